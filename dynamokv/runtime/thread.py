@@ -8,6 +8,8 @@ Rules:
     - A callback that is posted before the loop ends still runs. A later one is refused with
       ``ClosedError``. To decide this without a lock, each side first publishes its own step and
       then checks the other side's.
+    - The loop is made on its own thread, where no signal handler runs. Ctrl-C in asyncio's
+      constructor leaves half a loop behind, which cannot be closed.
     - A blocking job gets a daemon thread of its own, never one of asyncio's pool. The pool refuses
       work once the interpreter shuts down, which is when a member that was left open closes. And
       ``asyncio.run`` of the application would wait for the pool as long as a disk is stuck.
@@ -25,7 +27,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from dynamokv import limits, resources
-from dynamokv.errors import ClosedError, ResourceExhausted
+from dynamokv.errors import ClosedError
 from dynamokv.logs import get_logger
 from dynamokv.runtime.greenlets import check_loop_can_run
 from dynamokv.threads import OwnThread, check_may_wait, on_own_thread
@@ -85,26 +87,29 @@ class LoopThread:
         ResourceExhausted: there are too few descriptors, or no more threads.
     """
 
+    loop: asyncio.AbstractEventLoop
+
     def __init__(self, name: str) -> None:
         check_loop_can_run()
         resources.require(resources.START)
-        with resources.explained():
-            self.loop = asyncio.new_event_loop()
         self._owner = os.getpid()
+        self._abandoned = False
         self._ending = False
         self._ended = False
         self._closed = False
         self._failure: BaseException | None = None
         self._enders: deque[ThreadFuture] = deque()
-        self._thread = OwnThread(name, self._run)
+        started = ThreadFuture()
+        self._thread = OwnThread(name, self._run, started)
         try:
             resources.start_thread(self._thread)
-        except ResourceExhausted:
-            self.loop.close()
-            raise
+            started.wait()
         except BaseException:
             # Interrupted by a signal handler, the thread may still have been started.
-            self.loop.call_soon_threadsafe(self.loop.stop)
+            self._abandoned = True
+            if hasattr(self, "loop"):
+                with contextlib.suppress(ClosedError):
+                    self.post(self._finish, None)
             raise
 
     @property
@@ -193,7 +198,16 @@ class LoopThread:
                 # Raised by a logging handler, for example. Only the application ends its process.
                 log.exception("an attempt to end the process on a dynamokv thread was ignored")
 
-    def _run(self) -> None:
+    def _run(self, started: ThreadFuture) -> None:
+        try:
+            with resources.explained():
+                self.loop = asyncio.new_event_loop()
+        except BaseException as error:  # the constructor raises it
+            started.set_exception(error)
+            return
+        started.set_result(None)
+        if self._abandoned:
+            self._finish(None)
         asyncio.set_event_loop(self.loop)
         # asyncio's own handler logs directly, and an error of a logging handler would end the loop.
         self.loop.set_exception_handler(_report)

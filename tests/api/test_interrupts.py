@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import subprocess
@@ -69,6 +70,23 @@ def test_a_batch_can_be_interrupted() -> None:
         assert kv.batch_get(items) == items
 
 
+def test_an_interrupt_leaves_no_half_of_an_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    """asyncio printed a warning and an ``AttributeError`` when it collected such a loop."""
+    make, made, interrupted = asyncio.new_event_loop, [], threading.Event()
+
+    def interrupted_meanwhile() -> asyncio.AbstractEventLoop:
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+        interrupted.wait(2.0)
+        made.append(make())
+        return made[0]
+
+    monkeypatch.setattr(asyncio, "new_event_loop", interrupted_meanwhile)
+    with pytest.raises(KeyboardInterrupt):
+        dynamokv.connect(["127.0.0.1:1"])
+    interrupted.set()
+    until(lambda: made and made[0].is_closed(), "the loop is made whole, and closed")
+
+
 SCRIPTS = {
     "waiting for a ring": """
 import dynamokv, sys
@@ -114,7 +132,6 @@ def test_an_interrupted_process_ends(name: str, tmp_path: Path) -> None:
         finally:
             process.kill()
     assert process.returncode == -signal.SIGINT
-    # asyncio may complain after it, if the signal came while it made an event loop.
     assert "KeyboardInterrupt" in said.splitlines()
     assert "Warning" not in said
     assert "never retrieved" not in said
