@@ -5,20 +5,28 @@ Knows: rows in memory and their size. Must not know: how they became durable, wh
 A dict, not a skip list, because a ring mostly reads single keys. Scans and flushes sort when they
 need the order. One thread writes and any thread reads, without a lock: each dict operation is
 atomic in the interpreter.
+
+Keys are also listed in groups, by their first bytes, which name the partition of a row. A scan
+sorts only the groups in its range. Otherwise each scan of one partition would take a pass over all
+keys, and hold up the event loop for milliseconds.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final
 
 from dynamokv.ports import Row
 from dynamokv.storage.lsm.compaction.jobs import LogPart
 
+PREFIX_BYTES: Final = 2
+"""Keys that share so many bytes are one group."""
+
 SORTED_KEYS: Final = 2000
-"""New keys that a scan sorts in among the others. To sort all of a large memtable at once held up
-the event loop for a tenth of a second."""
+"""New keys of a group that a scan sorts in among the others. To sort a whole memtable at once takes
+a tenth of a second."""
 
 ROW_OVERHEAD_BYTES: Final = 200
 """Memory of a row besides its bytes: two bytes objects, a dict slot, and the dict's free space.
@@ -35,7 +43,7 @@ class Memtable:
             not included.
     """
 
-    __slots__ = ("_sorted", "logs", "rows", "size_bytes")
+    __slots__ = ("_groups", "_prefixes", "_sorted", "logs", "rows", "size_bytes")
 
     def __init__(self, rows: dict[bytes, bytes | None] | None = None) -> None:
         self.rows: dict[bytes, bytes | None] = {} if rows is None else rows
@@ -43,7 +51,12 @@ class Memtable:
             len(key) + len(value or b"") + ROW_OVERHEAD_BYTES for key, value in self.rows.items()
         )
         self.logs: list[LogPart] = []
-        self._sorted: list[bytes] = []
+        # By prefix: the keys as they came, and the first of these in order.
+        self._groups = defaultdict[bytes, list[bytes]](list)
+        self._sorted: dict[bytes, list[bytes]] = {}
+        self._prefixes: list[bytes] = []
+        for key in self.rows:
+            self._groups[key[:PREFIX_BYTES]].append(key)
 
     def apply(self, batch: Sequence[Row]) -> None:
         """Make the rows of a batch visible, one after the other."""
@@ -53,33 +66,35 @@ class Memtable:
             # For a known key, only the difference of the values counts.
             if key in rows:
                 added -= len(rows[key] or b"")
+                rows[key] = value
             else:
                 added += ROW_OVERHEAD_BYTES + len(key)
+                # In this order, a scan in another thread finds the row of each listed key.
+                rows[key] = value
+                self._groups[key[:PREFIX_BYTES]].append(key)
             if value is not None:
                 added += len(value)
-            rows[key] = value
         self.size_bytes += added
 
     def between(self, start: bytes, end: bytes) -> list[Row]:
         """Rows with start <= key < end in key order, as of this call. Includes deletion markers."""
-        rows = self.rows
-        known, new = self._keys()
-        keys = known[bisect_left(known, start) : bisect_left(known, end)]
-        if new:
-            keys += [key for key in new if start <= key < end]
-            keys.sort()
-        return [(key, rows[key]) for key in keys]
+        rows, prefixes = self.rows, self._prefixes
+        if len(prefixes) != len(self._groups):
+            prefixes = self._prefixes = sorted(self._groups)
+        first, last = bisect_left(prefixes, start[:PREFIX_BYTES]), bisect_left(prefixes, end)
+        return [
+            (key, rows[key])
+            for prefix in prefixes[first:last]
+            for key in self._keys_between(prefix, start, end)
+        ]
 
-    def _keys(self) -> tuple[list[bytes], list[bytes]]:
-        """Sorted keys, and the rest as they came."""
-        known = self._sorted
-        if len(known) == len(self.rows):
-            return known, []
-        # ``list`` is atomic, so no other thread can add a key while it runs. Keys are never removed
-        # and new ones come last, so those behind the known ones are new. Sorting a sorted list with
-        # a short tail takes one pass.
-        new = list(self.rows)[len(known) :]
-        known = known + new[:SORTED_KEYS]
-        known.sort()
-        self._sorted = known
-        return known, new[SORTED_KEYS:]
+    def _keys_between(self, prefix: bytes, start: bytes, end: bytes) -> list[bytes]:
+        """The keys of one group that are in a range, in order."""
+        known = self._sorted.get(prefix, [])
+        new = self._groups[prefix][len(known) :]
+        if new:
+            # Sorting a sorted list with a short tail takes one pass.
+            known = self._sorted[prefix] = sorted(known + new[:SORTED_KEYS])
+        keys = known[bisect_left(known, start) : bisect_left(known, end)]
+        rest = [key for key in new[SORTED_KEYS:] if start <= key < end]
+        return sorted(keys + rest) if rest else keys

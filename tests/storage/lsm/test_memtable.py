@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from random import Random
 
 import pytest
@@ -28,7 +29,31 @@ def test_a_range_is_in_order_between_writes(seed: int) -> None:
 def test_one_scan_sorts_a_part_of_the_new_keys() -> None:
     """The first scan after many writes held up the event loop, until all keys were sorted."""
     memtable = Memtable()
-    memtable.apply([(b"%05d" % number, b"") for number in reversed(range(3 * SORTED_KEYS))])
+    memtable.apply([(b"%06d" % number, b"") for number in reversed(range(3 * SORTED_KEYS))])
     for done in (1, 2, 3, 3):
-        assert memtable.between(b"00001", b"00003") == [(b"00001", b""), (b"00002", b"")]
-        assert len(memtable._sorted) == done * SORTED_KEYS
+        assert memtable.between(b"000001", b"000003") == [(b"000001", b""), (b"000002", b"")]
+        assert len(memtable._sorted[b"00"]) == done * SORTED_KEYS
+
+
+def test_a_scan_of_one_partition_compares_no_keys_of_others() -> None:
+    """After each new key, a scan took a pass over all keys. Requests waited for that."""
+    compared = set()
+
+    class Key(bytes):
+        def __lt__(self, other: bytes) -> bool:
+            compared.add(self[:2])
+            return super().__lt__(other)
+
+    memtable = Memtable()
+    memtable.apply([(Key(b"%04d" % number), b"") for number in reversed(range(1000))])
+    assert len(memtable.between(b"03", b"04")) == 100
+    assert compared == {b"03"}
+
+
+def test_keys_and_bounds_may_be_shorter_than_a_prefix() -> None:
+    keys = [bytes(key) for size in range(4) for key in product((0, 1, 255), repeat=size)]
+    memtable = Memtable(dict.fromkeys(keys[::2]))
+    memtable.apply([(key, None) for key in keys[1::2]])
+    for start, end in product(keys, keys):
+        wanted = [(key, None) for key in sorted(keys) if start <= key < end]
+        assert memtable.between(start, end) == wanted
