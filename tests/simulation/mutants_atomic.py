@@ -19,6 +19,7 @@ from dynamokv.wire.atomic import term_of
 from tests.protocol.atomic import (
     test_batch,
     test_changed_owners,
+    test_damaged_owner,
     test_operation,
     test_reads,
     test_replica,
@@ -140,6 +141,12 @@ _MUTANTS: Final = (
         "a node that may have lost something refuses all terms so far",
         (Edit(Terms.doubt, "self._unknown = now", "pass"),),
         trial=shown_by(test_reads.test_an_owner_that_could_not_read_a_row_confirms_nothing),
+    ),
+    Mutant(
+        "an owner counts before all others have restored it",
+        "an owner with a damaged partition shows nothing of it",
+        (Edit(replica.awaits_repair, "return True", "return False"),),
+        trial=shown_by(test_damaged_owner.test_it_refuses_claims_of_any_term_until_it_is_restored),
     ),
     Mutant(
         "a read waits for a silent owner",

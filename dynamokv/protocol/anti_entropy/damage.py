@@ -99,6 +99,10 @@ class DamagedPartitions(dict[int, Damage]):
         damage.given.add(peer)
         return self.pop(partition) if damage.given.issuperset(others) else None
 
+    def has_loss(self, partition: int) -> bool:
+        """Whether a partition is damaged, also if only the store knows that so far."""
+        return partition in self or bool(self._reader.quarantined() and self._lost(partition))
+
     def text(self) -> str:
         """Which partitions cannot be read, for operators; empty if there are none."""
         if not self:

@@ -16,6 +16,8 @@ Rules:
       afterwards.
     - *Promises are durable* before they are answered, also the coordinator's own. A node that may
       have lost something refuses all terms so far (``terms.py``).
+    - *An owner with a damaged partition shows nothing of it* until all others have restored it. The
+      first may bring an older value, and the two would be a majority without the decided one.
     - *What was found is proposed again* before it is shown or built upon. It may be on a minority
       only. A later coordinator could miss it then, though a caller has seen it.
     - *The value with the highest term counts*, and among those the latest. Others are leftovers of

@@ -16,7 +16,7 @@ from typing import Final
 from dynamokv.errors import StorageError
 from dynamokv.protocol.atomic.decision import Uncertain
 from dynamokv.protocol.atomic.operation import latest, settle
-from dynamokv.protocol.atomic.replica import agrees
+from dynamokv.protocol.atomic.replica import agrees, awaits_repair
 from dynamokv.protocol.atomic.steps import AtomicSteps, own_term
 from dynamokv.protocol.coordinator.quorum import Verdict, lacks_copy
 from dynamokv.protocol.effects import Effect, Origin, Send, Write, WriteFailed, Written, answer
@@ -84,6 +84,8 @@ class AtomicBatchOp(AtomicSteps):
         self.calls = list(map(decode_call, self.request.names, self.request.calls))
         knows_all = all(call.action != Action.READ for call in self.calls)
         for key in keys:
+            if awaits_repair(state, key):
+                return self._repeat(UNREADABLE)
             term = own_term(state, key)
             record = newest(key) or records.ABSENT
             self.terms[key], self.records[key] = term, record

@@ -9,6 +9,7 @@ from dynamokv.protocol.atomic.batch import AtomicBatchOp
 from dynamokv.protocol.atomic.operation import AtomicOp, first_up
 from dynamokv.protocol.atomic.reads import AtomicReadsOp
 from dynamokv.protocol.atomic.replica import (
+    awaits_repair,
     marks,
     serve_claim,
     serve_claim_all,
@@ -48,6 +49,12 @@ def _only_reads(request: AtomicRequest | AtomicBatch) -> bool:
     return all(call[0] == Action.READ for call in request.calls)
 
 
+def _leads(state: NodeState, name: bytes) -> bool:
+    """Whether this node is the owner that coordinates a key, and can do so."""
+    is_first = first_up(state, name) == state.node_id
+    return is_first and state.writable and not awaits_repair(state, state.locate(name)[0])
+
+
 class AtomicCoordinator:
     """Begins the requests for atomic keys of one node."""
 
@@ -61,14 +68,13 @@ class AtomicCoordinator:
         """Start a request, or pass that of the application on to the owner that coordinates it."""
         state, new_id = self._state, self._pending.new_id
         now = state.clock.monotonic()
-        leads = state.writable and first_up(state, request.names[0]) == state.node_id
         operation: Operation
         batched = type(request) is AtomicBatch
         if origin.peer != LOCAL and not self._is_new((origin.peer, origin.id, request.epoch)):
             return []
         if origin.peer == LOCAL and _only_reads(request) and state.owns(request.names[0]):
             operation = AtomicReadsOp(new_id(), origin, request, now, new_id)
-        elif origin.peer == LOCAL and not leads:
+        elif origin.peer == LOCAL and not _leads(state, request.names[0]):
             if batched:
                 request = request._replace(confirmed=marks(state, request.names))
             operation = ForwardOp(new_id(), origin, request, now + request.budget_ms / 1000)

@@ -10,7 +10,7 @@ from dynamokv import limits
 from dynamokv.causality.vector_clock import Dot, KeyState, Version, update
 from dynamokv.errors import StorageError
 from dynamokv.protocol.atomic.decision import Outcome, Uncertain, decide
-from dynamokv.protocol.atomic.replica import promised_for, serve_claim
+from dynamokv.protocol.atomic.replica import awaits_repair, promised_for, serve_claim
 from dynamokv.protocol.atomic.steps import AtomicSteps, own_term
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, lacks_copy
 from dynamokv.protocol.effects import (
@@ -248,6 +248,8 @@ class AtomicOp(AtomicSteps):
 
     def _read(self, state: NodeState) -> bytes | None:
         """This node's own record, ``b""`` for none; None if it cannot be read."""
+        if awaits_repair(state, self.key):
+            return None
         try:
             return state.reader.newest(self.key) or records.ABSENT
         except StorageError:

@@ -20,6 +20,7 @@ from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import Message, Refused, RefusedReason, Replicate, Same
 
 DIFFERS: Final = "this owner has another promise or record"
+DAMAGED: Final = "the partition is damaged here, and waits for its other owners"
 
 
 def promised_for(state: NodeState, key: bytes) -> bytes:
@@ -29,12 +30,25 @@ def promised_for(state: NodeState, key: bytes) -> bytes:
     return state.terms.promised_in(partition, state.topology.versions[partition])
 
 
+def awaits_repair(state: NodeState, key: bytes) -> bool:
+    """Whether the partition of a key is damaged here, and other owners have yet to restore it. The
+    repair begins now, unless it has."""
+    partition, unreadable = partition_of(key), state.trees.unreadable
+    if not unreadable.has_loss(partition) or len(state.owners[partition]) == 1:
+        return False
+    if partition not in unreadable:
+        state.damaged_read([partition])
+    return True
+
+
 def serve_claim(state: NodeState, peer: bytes, message: Claim) -> list[Effect]:
     """Promise the term, and show the record, when both are durable."""
     key = message.keys[0]
     promised = promised_for(state, key)
     if message.term < promised:
         return [Send(peer, Outbid(message.id, promised))]
+    if awaits_repair(state, key):
+        return refuse(peer, message.id, RefusedReason.STORAGE, DAMAGED)
     try:
         record, durable = state.reader.newest(key), state.reader.visible(key)
     except StorageError as error:
@@ -75,7 +89,7 @@ def agrees(state: NodeState, message: ClaimAll) -> bool:
         if stored.get(partition) != term or promised_in(partition, versions[partition]) != term:
             return False
         try:
-            if digest(visible(key) or records.ABSENT) != expected:
+            if awaits_repair(state, key) or digest(visible(key) or records.ABSENT) != expected:
                 return False
         except StorageError:
             return False
@@ -97,6 +111,7 @@ def marks(state: NodeState, names: list[bytes]) -> list[int]:
             term is None
             or state.node_id not in owners
             or partition in state.unprepared
+            or awaits_repair(state, key)
             or state.terms.promised_in(partition, versions[partition]) != term
         ):
             return []

@@ -198,6 +198,7 @@ def test_one_owner_down_is_noted() -> None:
 def test_an_unreadable_key() -> None:
     one = Together()
     claim = only(ClaimAll, one.ask_all(write(expected=0)))
+    one.store.disk.quarantines = False
     one.store.disk.damaged.add(one.key)
     assert failed(one.agree(claim.id)) == FailedCode.REGROUP
     assert failed(one.ask_all(write())) == FailedCode.REGROUP
@@ -291,6 +292,7 @@ def test_a_member_tells_what_it_holds_with_its_requests() -> None:
 
 def test_an_owner_that_cannot_tell_what_it_holds() -> None:
     one = Together()
+    one.store.disk.quarantines = False
     one.store.disk.damaged.add(one.key)
     assert marks(one.state, [one.name_]) == []
     one.state.writable = False
@@ -311,6 +313,7 @@ def test_an_owner_confirms_only_what_it_has(fields: dict[str, Any]) -> None:
     assert only(m.Same, one.receive(one.peers[0], claim)) == m.Same(7)
     other = one.receive(one.peers[0], claim._replace(**fields))
     assert only(m.Refused, other).reason == m.RefusedReason.DIFFERS
+    one.store.disk.quarantines = False
     one.store.disk.damaged.add(one.key)
     assert only(m.Refused, one.receive(one.peers[0], claim)).reason == m.RefusedReason.DIFFERS
 

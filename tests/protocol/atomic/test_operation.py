@@ -264,9 +264,11 @@ def test_the_own_disk_is_needed() -> None:
 def test_an_unreadable_key_is_left_to_the_other_owners() -> None:
     one = Coordinator()
     one.put()
+    one.store.disk.quarantines = False
     one.store.disk.damaged.add(one.key)
     assert failed(one.ask(read())) == FailedCode.UNAVAILABLE
     one.store.disk.damaged.clear()
+    one.state.trees.unreadable.clear()
     claim = claim_in(one.ask(read()))
     one.durable()
     one.store.disk.damaged.add(one.key)

@@ -71,5 +71,6 @@ def test_an_owner_that_cannot_write_promises_nothing() -> None:
 
 def test_an_owner_that_cannot_read_shows_nothing() -> None:
     one = Owner()
+    one.store.disk.quarantines = False
     one.store.disk.damaged.add(one.key)
     assert only(m.Refused, one.claim()).reason == RefusedReason.STORAGE

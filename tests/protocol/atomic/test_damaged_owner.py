@@ -1,0 +1,68 @@
+"""An owner whose partition is damaged counts for no atomic key of it.
+
+Once an owner that had missed the last write restored the row, the two were a majority for the older
+value.
+"""
+
+from __future__ import annotations
+
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.atomic.replica import DAMAGED, agrees, awaits_repair, marks
+from dynamokv.wire import atomic
+from dynamokv.wire import messages as m
+from dynamokv.wire import record as records
+from dynamokv.wire.atomic import AtomicRequest, Claim
+from dynamokv.wire.atomic_batch import AtomicBatch, ClaimAll, encode_call
+from dynamokv.wire.keys import partition_of
+from tests.protocol.atomic.coordinating import OTHER, Coordinator
+from tests.protocol.atomic.requests import write
+from tests.protocol.lone import only
+
+
+def damaged() -> Coordinator:
+    """The key itself can be read, and is of the present term."""
+    one = Coordinator()
+    one.put()
+    one.state.trees.cannot_read(partition_of(one.key))
+    return one
+
+
+def test_it_refuses_claims_of_any_term_until_it_is_restored() -> None:
+    one = damaged()
+    term = atomic.term_of(one.state.version + 1, 1, OTHER)
+    claim = Claim(7, one.state.version, 1_000, term, [one.key], [0])
+    assert only(m.Refused, one.receive(one.peers[0], claim)).detail == DAMAGED
+    one.state.trees.unreadable.clear()
+    one.receive(one.peers[0], claim)
+    assert only(atomic.Claimed, one.durable()).records == [one.store.newest(one.key)]
+
+
+def test_it_confirms_nothing_until_it_is_restored() -> None:
+    one = damaged()
+    state, digest = one.state, records.digest(one.store.newest(one.key))
+    term = state.terms.stored[partition_of(one.key)]
+    claim = ClaimAll(7, state.version, 1_000, [term], [one.key], [digest])
+    assert (agrees(state, claim), len(marks(state, [one.name_]))) == (False, 0)
+    state.trees.unreadable.clear()
+    assert (agrees(state, claim), len(marks(state, [one.name_]))) == (True, 1)
+
+
+def test_it_passes_its_own_calls_on() -> None:
+    one = damaged()
+    assert only(AtomicRequest, one.step(e.Request(1, write(names=[one.name_]))))
+
+
+def test_it_coordinates_nothing_for_others() -> None:
+    one = damaged()
+    single = write(names=[one.name_])._replace(id=7, epoch=one.state.version)
+    batch = AtomicBatch(8, one.state.version, 1_000, [one.name_], [encode_call(single)], [])
+    codes = [only(m.Failed, one.receive(one.peers[0], it)).code for it in (single, batch)]
+    assert codes == [m.FailedCode.UNAVAILABLE, m.FailedCode.REGROUP]
+
+
+def test_a_quarantine_that_no_read_has_met_counts_and_is_repaired() -> None:
+    """As after a restart."""
+    one = Coordinator()
+    one.store.disk.damaged.add(one.key + b" beside it")
+    assert awaits_repair(one.state, one.key)
+    assert list(one.state.trees.unreadable) == [partition_of(one.key)]
