@@ -51,8 +51,8 @@ HINTS: Final = (
         (
             Edit(
                 HintStore.count,
-                "found = self._reader.scan(self._cursor, _END)\n",
-                "self._cursor = _END\n        return strays\n",
+                "self._reader.scan(self._cursor, end)",
+                "()",
             ),
         ),
     ),

@@ -10,6 +10,8 @@ Rules:
     - Hinted handoff: for an unreachable owner, this node stores a hint in the same batch as the
       record. A fallback replica, if there is one, stores the record itself
       (``hinted_handoff/delivery.py``).
+    - A lost owner never returns for its hints. It gets a fallback replica only if the level needs
+      one. Otherwise each write would be sent to all owners again when it is replaced.
     - Sloppy quorum: at a sloppy level, the fallback replica's acknowledgement counts for the
       owner's, and the receipt says so. While the owners alone may still reach the level, the put
       waits for them, up to ``hedge_after``. ``ALL`` never counts fallback replicas.
@@ -35,7 +37,7 @@ acknowledge this put has the write and shows its context (``Siblings``). The put
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 from dynamokv import limits
 from dynamokv.causality.vector_clock import (
@@ -171,11 +173,9 @@ class PutOp:
                 unreachable[owner] = why_not
             else:
                 others.append(owner)
-        self.fallback_replicas = (
-            fallback_replicas(state, keys[0], unreachable)
-            if unreachable and len(owner_sets) == 1
-            else {}
-        )
+        self.fallback_replicas = {}
+        if unreachable and len(owner_sets) == 1 and _needs_fallback(state, quorum, unreachable):
+            self.fallback_replicas = fallback_replicas(state, keys[0], unreachable)
         if unreachable:
             covered = self.fallback_replicas.values() if self.sloppy else ()
             quorum.unreachable = covered
@@ -282,7 +282,7 @@ class PutOp:
     def _add_hints(self, state: NodeState, unreachable: Iterable[NodeId]) -> list[Row]:
         """The rows of hints for unreachable owners, to be written in one batch with the records."""
         rows: list[Row] = []
-        for owner in unreachable:
+        for owner in filter(state.is_member, unreachable):
             hint_rows = state.hints.add_reference(owner, *self._part(owner))
             rows += hint_rows
             if hint_rows:
@@ -374,6 +374,11 @@ class PutOp:
     def _end(self, code: FailedCode, detail: str) -> list[Effect]:
         self.done = True
         return [answer(self.origin, self.quorum.failed_as(self.origin.id, code, detail))]
+
+
+def _needs_fallback(state: NodeState, quorum: Quorum, unreachable: Collection[NodeId]) -> bool:
+    """Whether one of these owners may return, or the level cannot be reached without them."""
+    return any(map(state.is_member, unreachable)) or not quorum.can_spare(unreachable)
 
 
 def _is_for(state: NodeState, owner: NodeId, key: bytes) -> bool:

@@ -126,7 +126,7 @@ class Quorum:
             return _WON
         # Several groups may be of different sizes, and one of them alone may be too small.
         uncertain = self.failed or self.groups
-        if uncertain and not self._is_met([o for o in self.owners if o not in self.failed]):
+        if uncertain and not self.can_spare(self.failed):
             return _LOST
         return _PENDING if len(self.owners) >= self.needed else _LOST
 
@@ -138,6 +138,10 @@ class Quorum:
         expected = [*self.yes, *asked]
         counts = range(len(others))
         return next((n for n in counts if self._is_met([*expected, *others[:n]])), len(others))
+
+    def can_spare(self, owners: Collection[NodeId]) -> bool:
+        """Whether answers of all other owners are enough."""
+        return self._is_met([owner for owner in self.owners if owner not in owners])
 
     def prefer(self, owners: list[NodeId]) -> None:
         """Sort owners: those that count in several groups come first."""
@@ -153,9 +157,7 @@ class Quorum:
         )
 
     def _owners_may_suffice(self) -> bool:
-        return self._is_met(
-            [o for o in self.owners if o not in self.failed and o not in self.unreachable]
-        )
+        return self.can_spare([*self.failed, *self.unreachable])
 
     @property
     def sloppy(self) -> bool:

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Container
+from itertools import chain
 from typing import Final
 
 from dynamokv import limits
@@ -53,11 +54,13 @@ def fallback_replicas(
     able = {node for node in state.up if not state.why_not(node)} - taking
     if not able:
         return {}
-    following = (
-        owner for owners in (*table[partition + 1 :], *table[:partition]) for owner in owners
-    )
-    fallbacks = dict.fromkeys(owner for owner in following if owner in able)
+    following = chain.from_iterable(table[partition + 1 :] + table[:partition])
     down = [owner for owner in state.holders(partition) if owner in unreachable]
+    fallbacks: dict[NodeId, None] = {}
+    for owner in filter(able.__contains__, following):
+        fallbacks[owner] = None
+        if len(fallbacks) >= len(down):
+            break
     return dict(zip(fallbacks, down, strict=False))
 
 
@@ -150,9 +153,9 @@ class HintDelivery:
         if not hints.counted:
             effects += self._count_hints()
             if effects or not hints.counted:
-                # Continue in the next tick, so that other timers run in between, and no page has
+                # Continue in a later tick, so that requests are served in between, and no page has
                 # hints that this step reassigns.
-                self.due = now
+                self.due = now + (state.load.background_rate.pause(now) if effects else 0.0)
                 return effects
             self._look_again_at = now + LOOK_AGAIN_SECONDS if hints.doubtful else math.inf
         for target in list(hints.by_target):
@@ -299,6 +302,7 @@ class HintDelivery:
             if hint.kind is Kind.DATA:
                 kept[hint.key] = records.join_records(kept.get(hint.key), hint.content)
         rows = hints.forget(strays)
+        state.load.background_rate.spend(state.clock.monotonic(), 0, len(strays))
         for key, record in kept.items():
             state.counters["hints_rehomed"] += 1
             for owner in state.holders(row_keys.partition_of(key)):

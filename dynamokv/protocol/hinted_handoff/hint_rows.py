@@ -19,6 +19,9 @@ from dynamokv.wire import keys as row_keys
 
 _HEAD = Struct(">BQ")
 
+WINDOW_PARTITIONS = 32
+"""Partitions of one target whose hints are scanned at once."""
+
 
 class Kind(IntEnum):
     """Kind of a hint. The numbers are on disk: append only.
@@ -68,3 +71,12 @@ def after_partition(at: bytes) -> bytes:
     """The first key of the next partition of the same target."""
     target, row = row_keys.split_hint_row(at)
     return row_keys.HINTS + target + (row_keys.partition_of(row) + 1).to_bytes(2)
+
+
+def after_window(cursor: bytes, partitions: int) -> bytes:
+    """Where a scan from this cursor ends, if it wants only some rows. A store copies all rows of
+    the range that it holds in memory, however few are read."""
+    for partition in partitions_of(cursor):
+        if partition + WINDOW_PARTITIONS < partitions:
+            return after_partition(cursor)[:-2] + (partition + WINDOW_PARTITIONS).to_bytes(2)
+    return row_keys.END_OF_HINTS

@@ -35,10 +35,19 @@ from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import StorageError
 from dynamokv.ports import Clock, Reader, Row
-from dynamokv.protocol.hinted_handoff.hint_rows import Hint, Kind, after_partition, partitions_of
+from dynamokv.protocol.hinted_handoff.hint_rows import (
+    Hint,
+    Kind,
+    after_partition,
+    after_window,
+    partitions_of,
+)
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records
+
+STRAY_ITEMS = 8
+"""To reassign a hint takes as long as to count so many."""
 
 _DIGEST_BYTES = 8
 _END = row_keys.END_OF_HINTS
@@ -303,9 +312,9 @@ class HintStore:
         whose target does not own the row."""
         strays: list[tuple[bytes, bytes]] = []
         try:
-            found = self._reader.scan(self._cursor, _END)
-            if self._count(found, owners, strays, items):
-                self._cursor = _END
+            end = after_window(self._cursor, len(owners))
+            if self._count(self._reader.scan(self._cursor, end), owners, strays, items):
+                self._cursor = end
         except StorageError:
             self._skip_unreadable(owners, strays)
         if self.counted:
@@ -330,8 +339,9 @@ class HintStore:
             hint = Hint.read(at, value)
             if hint.target not in owners[hint.partition]:
                 strays.append((at, value))
+                items -= STRAY_ITEMS
             items -= 1
-            if not items:
+            if items <= 0:
                 return False
         return True
 

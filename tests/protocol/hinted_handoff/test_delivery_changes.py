@@ -169,7 +169,7 @@ def test_a_former_owner_is_sent_only_what_it_still_owns() -> None:
     owners[moved] = (lone.me, lone.peers[0])
     lone.learn(renewed(lone.topology, owners=tuple(owners)))
     lone.step(e.PeerUp(target))
-    effects = [*lone.after(LATER), *lone.step(e.Tick())]
+    effects = [*lone.after(LATER), *lone.after(0.02)]
     (page,) = [it for it in sent(m.Replicate, effects).values() if it.id]
     assert page.keys == [lone.state.locate(stays)[0]]
 
