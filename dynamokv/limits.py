@@ -292,7 +292,7 @@ EXCHANGE_LISTINGS_MAX: Final = 32
 """Key listings that a node makes for its peers at once. Further requests are dropped, and repeated
 by the peer."""
 
-EXCHANGE_KEYS: Final = 128
+EXCHANGE_KEYS: Final = 64
 """Records that an exchange transfers before they are durable."""
 
 TREES_KEPT_BYTES: Final = 4 * MiB
@@ -346,8 +346,8 @@ HINT_PAGE_BYTES: Final = 256 * KiB
 """Bytes of records in one such message, at least one record. A returning member gets so many from
 each of the others at once, beside its other work."""
 
-HINT_COUNT_ITEMS: Final = 2048
-"""Hints that are counted in one step after a start, in some milliseconds."""
+HINT_COUNT_ITEMS: Final = 256
+"""Hints that are counted in one step after a start or a change, in two milliseconds."""
 
 HINT_TICK_SECONDS: Final = 1.0
 """Time between two checks whether hints can be delivered. A peer's return starts this at once."""

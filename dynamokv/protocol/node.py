@@ -41,6 +41,7 @@ from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.register import AcceptorState
 from dynamokv.protocol.membership.request_versions import RequestGate, take_due
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.range_transfer.backpressure import adapt_rate, on_slow_down
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
 from dynamokv.protocol.tombstone_gc.collector import Collector
 from dynamokv.ring.record import RingRecord
@@ -156,6 +157,7 @@ class Node:
             m.Fetch: serve(serve_fetch),
             m.Hint: serve(serve_hint),
             m.CopyReport: serve(lambda _, *told: life.changes.on_report(*told)),
+            m.SlowDown: partial(on_slow_down, state),
             m.ChangeRequest: lambda peer, message: life.places.on_change_request(
                 Origin(peer, message.id), message
             ),
@@ -293,12 +295,10 @@ class Node:
         if self.state.closing:
             return []
         now = self.state.clock.monotonic()
-        self.state.load.background_rate.tick(now, tick.lag)
-        effects = self.pending.expire(now) + self.reach.tick(now) + self.builder.tick(now)
-        effects += (
-            self.anti_entropy.tick(now) + self.hint_delivery.tick(now) + self.collector.tick(now)
-        )
-        effects += self.life.change(now) + self.scans.tick(now)
+        effects = adapt_rate(self.state, now, tick.lag)
+        effects += self.pending.expire(now) + self.reach.tick(now) + self.builder.tick(now)
+        effects += self.anti_entropy.tick(now) + self.hint_delivery.tick(now)
+        effects += self.collector.tick(now) + self.life.change(now) + self.scans.tick(now)
         if now < self._next_upkeep:
             return effects
         self._next_upkeep = now + (limits.UPKEEP_SECONDS if self.ready else limits.SEEK_SECONDS)

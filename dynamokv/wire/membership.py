@@ -75,6 +75,10 @@ class CopyReport(NamedTuple):
     marks: list[int]
 
 
+class SlowDown(NamedTuple):
+    """Requests of an owner take longer than usual, while the receiver copies from it."""
+
+
 class ChangeRequest(NamedTuple):
     """Mark a member as leaving, as lost, or as staying after all. Answered by ``TopologyReply`` or
     ``JoinAnswer``. ``state`` is a ``ring.record_parts.MemberState``."""

@@ -46,6 +46,7 @@ from dynamokv.wire.membership import Management as Management
 from dynamokv.wire.membership import ManageRequest as ManageRequest
 from dynamokv.wire.membership import RecoverRequest as RecoverRequest
 from dynamokv.wire.membership import RecoverState as RecoverState
+from dynamokv.wire.membership import SlowDown as SlowDown
 from dynamokv.wire.membership import TopologyReply as TopologyReply
 from dynamokv.wire.membership import TopologyRequest as TopologyRequest
 from dynamokv.wire.outcomes import FailedCode as FailedCode
@@ -321,6 +322,7 @@ Message: TypeAlias = (
     | Announce
     | KnownEpoch
     | CopyReport
+    | SlowDown
     | ChangeRequest
     | RecoverRequest
     | RecoverState

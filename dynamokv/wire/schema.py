@@ -241,6 +241,7 @@ _TAGS: tuple[tuple[int, type[Any], tuple[Kind, ...]], ...] = (
     (67, m.AtomicBatchDone, (NUMBER, OUTCOMES)),
     (68, atomic_batch.ClaimAll, (NUMBER, NUMBER, DURATION, TERMS, ATOMIC_ROWS, NUMBERS)),
     (69, atomic_batch.ProposeAll, (NUMBER, NUMBER, DURATION, TERMS, ATOMIC_ROWS, BLOBS)),
+    (70, m.SlowDown, ()),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}

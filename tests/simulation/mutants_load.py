@@ -123,7 +123,7 @@ LOAD: Final = (
     Mutant(
         "background ignores pressure",
         "background work yields while the event loop is late",
-        (Edit(BackgroundRate.tick, "if self._is_hindered():", "if False:"),),
+        (Edit(BackgroundRate.tick, "if is_hindered or self.hinders_peer:", "if False:"),),
         trial=strain.repair_under_pressure,
     ),
     Mutant(

@@ -210,9 +210,9 @@ MOVES: Final = (
         "a next owner is complete once its copy is on the disk",
         (
             Edit(
-                PartitionCopies.tick,
-                "effects.append(Write([], CopiesStored(done), None, synced=True))",
-                "effects += self.on_stored(CopiesStored(done))",
+                PartitionCopies._report_done,
+                "[Write([], CopiesStored(done), None, synced=True)]",
+                "self.on_stored(CopiesStored(done))",
             ),
         ),
     ),
@@ -253,7 +253,7 @@ MOVES: Final = (
     Mutant(
         "who owns a partition again keeps its actor",
         "a node that takes a partition again has a new actor id",
-        (Edit(Leftovers.delete_some, "if partition in self._left:", "if False:"),),
+        (Edit(Leftovers.delete_some, "state.take_new_actor(regained=True)", "pass"),),
     ),
     Mutant(
         "tombstones are collected in a move",

@@ -107,6 +107,7 @@ MESSAGES: tuple[Message, ...] = (
     m.AtomicBatchDone(100, [b"", atomic_batch.encode_outcome(True, U64 - 1, b"\0value", 101)]),
     atomic_batch.ClaimAll(102, 103, 104, [TERM], ATOMIC_ROWS, [U64 - 1]),
     atomic_batch.ProposeAll(105, 106, 107, [TERM], ATOMIC_ROWS, [b"record"]),
+    m.SlowDown(),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -118,6 +118,7 @@ TAGS = [
     (67, "AtomicBatchDone", "id outcomes"),
     (68, "ClaimAll", "id epoch budget_ms terms keys digests"),
     (69, "ProposeAll", "id epoch budget_ms terms keys records"),
+    (70, "SlowDown", ""),
 ]
 
 

@@ -7,6 +7,8 @@ which partition is compared when, and with which peer (``scheduler``).
 Rules:
     - Flow control: one message is outstanding at a time. The next page begins when the last one is
       durable on both sides.
+    - The rows of a page are taken from the background rate when they are requested, and its bytes
+      when it arrives. Otherwise all exchanges would fetch at once, and hold up both event loops.
     - If an answer does not arrive, the same question is sent again, a few times. Then the exchange
       is given up, which costs only the differences that it would have found.
     - A fetched record is merged like any other record from a peer (``state.merge``). A pushed
@@ -262,7 +264,7 @@ class ExchangeSession:
             pending = joined or state.under_way(key)
             if pending is not None:
                 rows.append((key, pending))
-        state.load.background_rate.spend(now, weight_of(message), len(found))
+        state.load.background_rate.spend(now, weight_of(message), len(found) - len(sent.keys))
         self.due = math.inf
         stored = ExchangeStored(self.peer, self.partition, self.salt, stored=True)
         return [Write(rows, stored, stored._replace(stored=False))]
@@ -306,6 +308,7 @@ class ExchangeSession:
         if self._fetch:
             keys = self._fetch[: self._chunk]
             self._taken = len(keys)
+            background_rate.spend(now, 0, len(keys))
             return self._send(Fetch(self._new_id(), version, FETCH_BUDGET_MS, keys, []), now)
         keys, shown = self._to_push()
         if keys:

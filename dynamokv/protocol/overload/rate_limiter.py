@@ -64,11 +64,13 @@ class BackgroundRate:
     Attributes:
         share: the allowed part of the full rate, now.
         hindered: number of decisions that lowered the rate.
+        hinders_peer: since the last decision, an owner has asked this node to copy more slowly.
     """
 
     def __init__(self, bytes_per_second: int) -> None:
         self.share = 1.0
         self.hindered = 0
+        self.hinders_peer = False
         self._full_rate = bytes_per_second
         self._burst = bytes_per_second * limits.BACKGROUND_BURST_SECONDS
         self._tokens = self._burst
@@ -94,23 +96,26 @@ class BackgroundRate:
         self._total += seconds
         self._count += 1
 
-    def tick(self, now: float, lag: float) -> None:
-        """Adapt the rate if a decision is due; ``lag``: seconds by which the event loop was
-        late."""
+    def tick(self, now: float, lag: float) -> bool:
+        """Adapt the rate if a decision is due; ``lag``: seconds by which the event loop was late.
+        Returns whether the decision found this node's own foreground hindered."""
         self._lag = max(self._lag, lag)
         if self._decided_at is None:
             self._decided_at = now
         if now - self._decided_at < DECISION_SECONDS:
-            return
+            return False
         self._refill(now)
         self._decided_at = now
-        if self._is_hindered():
+        is_hindered = self._is_hindered()
+        if is_hindered or self.hinders_peer:
             self.hindered += 1
             self.share = max(limits.BACKGROUND_FLOOR, self.share / 2)
         else:
             self.share = min(1.0, self.share + STEP)
         self._before = self.answers()
         self._total, self._count, self._lag = 0.0, 0, 0.0
+        self.hinders_peer = False
+        return is_hindered
 
     def answers(self) -> tuple[int, float]:
         """The number of requests since the start, and the sum of their latencies."""

@@ -20,6 +20,7 @@ Rules:
 from __future__ import annotations
 
 import math
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.protocol.effects import CopiesStored, Effect, Received, Requeue, Send, Write
@@ -28,6 +29,10 @@ from dynamokv.protocol.range_transfer.leftovers import Leftovers
 from dynamokv.ring.record_parts import MovePhase
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire.messages import CopyReport, KnownEpoch
+
+REPORT_SECONDS: Final = 0.25
+"""Time between two reports while more copies are to come. Each costs this node a sync, and the
+leader a look at all moves."""
 
 
 class PartitionCopy:
@@ -71,6 +76,7 @@ class PartitionCopies:
         self.rows_before = 0
         self._stored: dict[int, int] = {}
         self._rows = 0
+        self._report_at = 0.0
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """Begin, continue or end copies, as the new topology says."""
@@ -126,13 +132,19 @@ class PartitionCopies:
             for partition, copy in self.moving.items()
             if copy.done or self._look(partition, copy, now)
         }
-        if done.keys() - self._stored.keys():
-            effects.append(Write([], CopiesStored(done), None, synced=True))
-        elif done:
-            effects += self.report()
         waits = limits.TREE_STEP_SECONDS if self.leftovers.partitions else limits.UPKEEP_SECONDS
         self.due = now + waits if self.leftovers.partitions or self.moving else math.inf
-        return effects
+        return effects + self._report_done(done, now) if done else effects
+
+    def _report_done(self, done: dict[int, int], now: float) -> list[Effect]:
+        """Report these copies with their marks; new ones when they are on the disk."""
+        is_news = bool(done.keys() - self._stored.keys())
+        if now < self._report_at and not (is_news and len(done) == len(self.moving)):
+            if is_news:
+                self.due = min(self.due, self._report_at)
+            return []
+        self._report_at = now + REPORT_SECONDS
+        return [Write([], CopiesStored(done), None, synced=True)] if is_news else self.report()
 
     def _ask_for_horizons(self) -> list[Effect]:
         """A copy counts only with the write watermarks of its owners, and a greeting may be
@@ -171,7 +183,7 @@ class PartitionCopies:
         """Whether the copy is done now."""
         state, topology = self.state, self.state.topology
         assert topology is not None
-        if not state.holds(partition):
+        if not (copy.equal or copy.joint) or not state.holds(partition):
             return False
         owners = topology.owners[partition]
         others = [o for o in owners if o != state.node_id and o in state.member_ids]

@@ -13,6 +13,7 @@ Rules:
     - Nothing is deleted before the topology that took the partition away is on the disk. After a
       crash, this node could otherwise be an owner without its rows.
     - A partition is empty when the disk has deleted its rows. It may still refuse that.
+    - Deletions count against the background rate, because a move leaves as many rows as it copies.
     - The horizon goes first. Without the rows, it would refuse the same rows as deleted when they
       come back.
     - A node that takes a partition again has a new actor id. It may have forgotten writes of its
@@ -40,13 +41,14 @@ class Leftovers:
     """The partitions whose rows have to be deleted.
 
     Attributes:
-        partitions: in the order in which they are emptied.
+        partitions: in the order in which they are emptied, after those that a copy waits for.
     """
 
     def __init__(self, state: NodeState) -> None:
         self.state = state
         self.partitions: dict[int, None] = {}
         self._left: set[int] = set()
+        self._cursor = b""
 
     def load(self) -> None:
         """Read which moves the store's copies belong to."""
@@ -76,16 +78,11 @@ class Leftovers:
             return []
         rows: list[Row] = []
         # Deletions are applied after this step, so each partition is read once in it.
-        for partition in list(self.partitions):
+        for partition in sorted(self.partitions, key=lambda partition: partition not in began):
             if left <= 0:
                 break
             try:
-                page = [
-                    key
-                    for key, _ in islice(
-                        state.reader.scan(*row_keys.partition_range(partition)), left
-                    )
-                ]
+                page = self._page(partition, left)
                 deleting = not page and any(
                     True for _ in state.reader.scan_visible(*row_keys.partition_range(partition))
                 )
@@ -93,12 +90,17 @@ class Leftovers:
                 # Try again after the others. An unreadable block is deleted with its file.
                 state.counters["damaged_reads"] += 1
                 self._later(partition)
-                break
+                left -= limits.TREE_BEGIN_ROWS
+                continue
             state.horizons.doubt(partition)
             rows += [(key, None) for key in page]
             left -= len(page) + limits.TREE_BEGIN_ROWS
+            if partition in self._left:
+                # The store has passed over an unknown number of deleted rows.
+                left = 0
             if page:
                 self._left.add(partition)
+                state.load.background_rate.spend(state.clock.monotonic(), 0, len(page))
                 continue
             if deleting:
                 break
@@ -115,6 +117,16 @@ class Leftovers:
             number = _COPY.pack(COPY_VERSION, began.get(partition, 0))
             rows.append((row_keys.copy_row(partition), number))
         return [Write(rows)] if rows else []
+
+    def _page(self, partition: int, count: int) -> list[bytes]:
+        """The next keys to delete; none only if the whole partition is empty."""
+        first, end = row_keys.partition_range(partition)
+        # Each page from the first row on would pass over all deleted rows again.
+        for start in (self._cursor, first) if first < self._cursor < end else (first,):
+            if page := [key for key, _ in islice(self.state.reader.scan(start, end), count)]:
+                self._cursor = page[-1]
+                break
+        return page
 
     def _later(self, partition: int) -> None:
         del self.partitions[partition]

@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from dynamokv.limits import MiB
+from dynamokv.limits import KiB
 from dynamokv.ports import Row
 from dynamokv.storage.lsm.compaction.merge import merge
 from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.sstable.table import Table, TableDamaged
 from dynamokv.storage.lsm.view import View
 
-SLICE_BYTES: Final = 1 * MiB
+SLICE_BYTES: Final = 128 * KiB
 """Memory for read-ahead. Smaller than for a compaction, because many scans end early."""
 
 MEMORY_ROWS: Final = 256

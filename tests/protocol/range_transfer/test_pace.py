@@ -1,0 +1,67 @@
+"""A move works in small steps, at the background rate. Its bursts held up requests for seconds."""
+
+from __future__ import annotations
+
+from dynamokv import limits
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.range_transfer.copies import REPORT_SECONDS
+from tests.protocol.anti_entropy.pair import Pair, held, row
+from tests.protocol.fakes import Store
+from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
+from tests.protocol.range_transfer.test_copies import reports
+
+
+def test_exchanges_do_not_all_fetch_before_the_first_has_paid() -> None:
+    rows = {row(number, number % 8): held() for number in range(8 * limits.EXCHANGE_KEYS)}
+    a_page = limits.EXCHANGE_KEYS * limits.BACKGROUND_ROW_BYTES
+    pair = Pair({}, rows, background_bytes_per_second=a_page)
+    pair.run(0.5)
+    assert pair.sent["Fetch"] == 1
+
+
+def leftovers(pages: int, partition: int) -> Store:
+    store = Store()
+    count = pages * limits.COLLECT_STEP_ROWS
+    store.rows.update({row(number, partition): held() for number in range(count)})
+    return store
+
+
+def test_leftovers_are_deleted_at_the_background_rate_and_hold_up_no_copy() -> None:
+    store = leftovers(4, PARTITION - 1)
+    keys = set(store.rows)
+    a_page = limits.COLLECT_STEP_ROWS * limits.BACKGROUND_ROW_BYTES
+    copying = Copying(store=store, background_bytes_per_second=a_page)
+    copying.settle(0.5)
+    assert 0 < len(keys - store.rows.keys()) <= limits.COLLECT_STEP_ROWS
+    assert copying.state.holds(PARTITION)
+
+
+def test_deleting_goes_on_behind_the_last_page_and_then_looks_at_all() -> None:
+    store = leftovers(3, PARTITION)
+    keys = sorted(store.rows)
+    copying = Copying(store=store)
+    copying.after(0.02)
+    copying.durable(failing="DiskFull")
+    copying.settle(0.02)
+    assert keys[0] in store.rows
+    assert keys[limits.COLLECT_STEP_ROWS] not in store.rows
+    copying.settle(0.5)
+    assert store.rows.keys().isdisjoint(keys)
+
+
+def test_copies_share_a_report_but_the_last_one_does_not_wait() -> None:
+    ring = moving_ring()
+    copying = Copying(ring.begun({p: (*ring.owners[p][:2], NEW) for p in (3, 4, 5)}))
+    copying.settle()
+
+    def reported(*done: int) -> list[list[int]]:
+        for partition in done:
+            for owner in copying.owners:
+                copying.copies.on_equal(owner, partition)
+        return [it.partitions for it in reports(copying.step(e.Tick()) + copying.durable())]
+
+    assert reported(2) == [[2]]
+    assert reported(2) == reported(3) == reported(4) == []
+    copying.wait(REPORT_SECONDS + 0.001)
+    assert reported() == [[2, 3, 4]]
+    assert reported(5) == [[2, 3, 4, 5]]
