@@ -3,8 +3,9 @@
 Three members with data directories, each in a process of its own, and a client, which checks every
 read (``elastic_client``). It calls at half of the peak of all members that there will be at once:
 they share the cores of this machine, and more members sustain less on it. Three more members join,
-three leave, and one loses its disk and is replaced from another address. With ``--newcomer-bytes``,
-a newcomer is ended again and again while it copies its share instead (``elastic_newcomer``).
+three leave, and two lose their disks and are replaced from other addresses: one after it was
+stopped, one after it was killed. With ``--newcomer-bytes``, a newcomer is ended again and again
+while it copies its share instead (``elastic_newcomer``).
 
 The exit status is 1 if a read was lost or stale, or the newcomer began anew or never arrived.
 """
@@ -38,7 +39,7 @@ Progress = Callable[[str], None]
 
 FIRST: Final = 3
 PEAK_KEYS: Final = 1000
-BEFORE, AFTER, AT_LAST = "before", "after", "every key, at last"
+BEFORE, LARGEST, AFTER, AT_LAST = "before", "all have joined", "after", "every key, at last"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,8 +51,9 @@ class Counts:
         largest: members of the ring whose peak is found out.
         share: of the peak, that is called.
         peak: seconds in which the peak is measured.
-        steady: seconds of calls before the changes, and after them.
-        joining, leaving, lost: members by their numbers, in this order.
+        steady: seconds of calls before the changes, after the joins, and at the end.
+        joining, leaving, stopped, killed: members by their numbers, in this order. The last two
+            kinds lose their disks, and are replaced.
         newcomer: bytes of the ring that a newcomer joins.
         timeout: seconds after which each of its starts ends.
     """
@@ -64,7 +66,8 @@ class Counts:
     steady: float
     joining: tuple[int, ...]
     leaving: tuple[int, ...]
-    lost: int
+    stopped: tuple[int, ...]
+    killed: tuple[int, ...]
     newcomer: int
     timeout: float
 
@@ -76,7 +79,8 @@ FULL: Final = Counts(
     steady=20.0,
     joining=(4, 5, 6),
     leaving=(1, 2, 4),
-    lost=5,
+    stopped=(5,),
+    killed=(6,),
     newcomer=0,
     timeout=5.0,
 )
@@ -89,7 +93,8 @@ QUICK: Final = Counts(
     steady=0.5,
     joining=(4,),
     leaving=(1,),
-    lost=2,
+    stopped=(),
+    killed=(2,),
     newcomer=24 * MiB,
     timeout=1.0,
 )
@@ -113,7 +118,7 @@ class Report:
     @property
     def changes(self) -> Phase:
         """All phases in which members changed, as one."""
-        names = [name for name in self.seconds if name not in (BEFORE, AFTER)]
+        names = [name for name in self.seconds if name not in (BEFORE, LARGEST, AFTER)]
         return together(self.phases[name] for name in names)
 
 
@@ -171,9 +176,10 @@ class Ring:
         await self.store.leave(self.addresses.pop(number))
         await self.members.pop(number).stop()
 
-    async def lose(self, number: int) -> str:
-        """This member is killed, and its disk is gone. Returns its address."""
-        await self.members.pop(number).kill()
+    async def lose(self, number: int, *, killed: bool) -> str:
+        """This member ends, and its disk is gone. Returns its address."""
+        member = self.members.pop(number)
+        await (member.kill() if killed else member.stop())
         shutil.rmtree(self._data_dir(number))
         return self.addresses.pop(number)
 
@@ -228,13 +234,17 @@ async def _change(ring: Ring, counts: Counts, progress: Progress) -> None:
         progress(name := f"member {number} joins")
         async with ring.phase(name):
             await ring.start(number)
+    async with ring.phase(LARGEST):
+        await asyncio.sleep(counts.steady)
     for number in counts.leaving:
         progress(name := f"member {number} leaves")
         async with ring.phase(name):
             await ring.leave(number)
-    progress(name := f"member {counts.lost} is replaced")
-    async with ring.phase(name):
-        await ring.start(max(counts.joining) + 1, replace=await ring.lose(counts.lost))
+    for successor, number in enumerate((*counts.stopped, *counts.killed), max(counts.joining) + 1):
+        killed = number in counts.killed
+        progress(name := f"{'killed' if killed else 'stopped'} {number} is replaced")
+        async with ring.phase(name):
+            await ring.start(successor, replace=await ring.lose(number, killed=killed))
 
 
 def _phase(told: dict[str, Any]) -> Phase:

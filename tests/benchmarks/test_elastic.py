@@ -23,7 +23,7 @@ def test_a_quick_run_changes_members_under_load() -> None:
     assert report.phases[elastic.AT_LAST].calls == elastic.QUICK.keys
     every = elastic.together(report.phases.values())
     assert (every.lost, every.stale) == (0, 0)
-    assert len(report.seconds) == 5
+    assert len(report.seconds) == 6
     lines = "\n".join(elastic.table(report))
     assert all(name in lines for name in report.phases)
 
