@@ -1,10 +1,12 @@
 """Mutants of the agreed ring record, and of the moves of partitions from owners to owners.
 
-The names of the rules are those of the design of membership.
+The names of the rules are those of the design of membership. Where rare things have to coincide
+before a run shows that a rule is broken, its mutant has a test of the rule.
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from dynamokv.protocol.anti_entropy.responder import ExchangeResponder
@@ -23,7 +25,22 @@ from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
 from dynamokv.protocol.tombstone_gc.collector import Collector
 from dynamokv.ring.record import RingRecord
+from tests.protocol.anti_entropy import test_scheduler_damage
+from tests.protocol.coordinator import test_fallback_replicas, test_put_restarts
+from tests.protocol.membership import (
+    test_changes,
+    test_lifecycle,
+    test_recovery_answers,
+    test_register,
+)
+from tests.protocol.membership.test_register import A, B, C
+from tests.protocol.range_transfer import test_copies, test_leftovers
+from tests.protocol.tombstone_gc import test_collector_topology
+from tests.ring import test_record
 from tests.simulation.mutants_patch import Edit, Mutant
+from tests.simulation.shown import shown_by
+
+OTHER_RING: Final = replace(test_lifecycle.RING, epoch=9, cluster_id=bytes(16))
 
 CHOICE: Final = (
     Mutant(
@@ -54,6 +71,9 @@ CHOICE: Final = (
         "a proposer ignores what it finds",
         "a proposer completes what it finds",
         (Edit(Proposer.receive, "if answer.accepted > self._found:", "if False:"),),
+        trial=shown_by(
+            test_register.test_a_proposer_completes_the_value_with_the_highest_ballot, (A, B, C)
+        ),
     ),
     Mutant(
         "a newer voter votes",
@@ -69,6 +89,9 @@ CHOICE: Final = (
                 "topology.cluster_id != state.topology.cluster_id or topology.epoch",
                 "topology.epoch",
             ),
+        ),
+        trial=shown_by(
+            test_lifecycle.test_what_is_another_rings_or_without_secrets_is_not_taken, OTHER_RING
         ),
     ),
 )
@@ -147,6 +170,7 @@ REQUESTS: Final = (
                 "False",
             ),
         ),
+        trial=shown_by(test_put_restarts.test_a_next_owner_takes_writes_and_coordinates_none),
     ),
     Mutant(
         "a removed member serves",
@@ -159,6 +183,7 @@ REQUESTS: Final = (
                 "or False",
             ),
         ),
+        trial=shown_by(test_lifecycle.test_the_application_of_who_was_replaced_is_told),
     ),
     Mutant(
         "a fallback is a next owner",
@@ -170,6 +195,7 @@ REQUESTS: Final = (
                 "set(state.owners[partition])",
             ),
         ),
+        trial=shown_by(test_fallback_replicas.test_a_next_owner_is_no_fallback_replica, True),
     ),
 )
 
@@ -204,6 +230,9 @@ MOVES: Final = (
         "a source that cannot read all of its rows counts",
         "quarantine disqualifies a source",
         (Edit(ExchangeResponder.on_question, "known = question.root == UNREADABLE", "pass"),),
+        trial=shown_by(
+            test_scheduler_damage.test_one_who_cannot_read_everything_answers_only_another_such_one
+        ),
     ),
     Mutant(
         "a copy is reported before it is durable",
@@ -220,11 +249,13 @@ MOVES: Final = (
         "a move settles without a new owner",
         "new owners are complete",
         (Edit(Changes._after_joint, "complete >= new | (staying & following) and", ""),),
+        trial=shown_by(test_changes.test_a_move_waits_for_its_new_owner),
     ),
     Mutant(
         "a move settles with too few copies",
         "a write quorum of the next owners is complete",
         (Edit(Changes._after_joint, "and len(complete & following) >= needed", ""),),
+        trial=shown_by(test_changes.test_a_move_waits_for_a_write_quorum_of_the_next_owners),
     ),
     Mutant(
         "a report from an earlier joint phase counts",
@@ -233,6 +264,7 @@ MOVES: Final = (
             Edit(Changes.on_topology_changed, "self._reports.pop(partition, None)", "pass"),
             Edit(Changes._reported, "if reported == mark", "if reported"),
         ),
+        trial=shown_by(test_changes.test_a_report_counts_for_its_own_joint_phase_only),
     ),
     Mutant(
         "owners that are up need not be read",
@@ -244,16 +276,21 @@ MOVES: Final = (
                 "bool(owner)",
             ),
         ),
+        trial=shown_by(
+            test_copies.test_a_copy_has_caught_up_when_it_equalled_all_owners_that_are_up
+        ),
     ),
     Mutant(
         "a horizon outlives its copy",
         "a horizon goes with its copy",
         (Edit(Leftovers.delete_some, "state.horizons.doubt(partition)", "pass"),),
+        trial=shown_by(test_leftovers.test_the_horizon_goes_before_the_rows),
     ),
     Mutant(
         "who owns a partition again keeps its actor",
         "a node that takes a partition again has a new actor id",
         (Edit(Leftovers.delete_some, "state.take_new_actor(regained=True)", "pass"),),
+        trial=shown_by(test_leftovers.test_a_copy_begins_with_nothing_and_a_new_actor),
     ),
     Mutant(
         "tombstones are collected in a move",
@@ -267,6 +304,7 @@ MOVES: Final = (
                 "",
             ),
         ),
+        trial=shown_by(test_collector_topology.test_no_round_in_a_partition_that_moves),
     ),
 )
 
@@ -275,6 +313,7 @@ RECOVERIES: Final = (
         "a recovery keeps the versions",
         "after a forced recovery, no member serves with one that does not know of it",
         (Edit(RingRecord.recovered, "(epoch,) * self.partitions", "self.versions"),),
+        trial=shown_by(test_record.test_a_recovery_wins_against_all_earlier_records),
     ),
     Mutant(
         "a recovery does not wait for all members",
@@ -286,6 +325,7 @@ RECOVERIES: Final = (
                 "if not attempt.records:",
             ),
         ),
+        trial=shown_by(test_recovery_answers.test_all_others_have_to_answer),
     ),
 )
 

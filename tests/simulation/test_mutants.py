@@ -15,6 +15,7 @@ from tests.simulation.campaign.plan import draw
 from tests.simulation.mutants import main
 from tests.simulation.mutants_patch import Edit, Misfit, Mutant
 from tests.simulation.mutants_protocol import PROTOCOL
+from tests.simulation.mutants_ring import RING
 from tests.simulation.mutants_run import KINDS, MUTANTS, hunt_all, try_seed
 from tests.simulation.mutants_storage import STORAGE
 from tests.simulation.mutants_unseen import REDUNDANT, UNSEEN
@@ -118,6 +119,12 @@ def test_quick_ones_are_found(name: str) -> None:
     seeds = range(QUICK[name], QUICK[name] + QUICK_SEEDS)
     assert hunt_all([MUTANTS[name]], seeds, 1, out) == 0, out.getvalue()
     assert "1 of 1 mutants found" in out.getvalue()
+
+
+@pytest.mark.parametrize("name", [mutant.name for mutant in RING if mutant.trial])
+def test_a_rule_of_the_ring_is_missed_by_its_test(name: str) -> None:
+    rule, _, fails_anyway = try_seed(name, 0)
+    assert (rule, fails_anyway) == ("trial", False)
 
 
 def test_a_survivor_is_told(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -26,6 +26,7 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
 from tests.simulation.campaign.checkers import all_checkers
+from tests.simulation.campaign.checkers.changes import ChangeChecks
 from tests.simulation.campaign.checkers.membership import MembersAgree
 from tests.simulation.campaign.coverage import Coverage
 from tests.simulation.campaign.detector_checks import DetectorChecks, doubts
@@ -113,8 +114,9 @@ class _Run:
         )
         history.checkers.append(members)
         wrong_clocks = any(kind.wrong_clocks for kind in plan.kinds)
+        changes = ChangeChecks(lambda text: self._report(Rule.MEMBERSHIP, text))
         writes = Writes(history, wrong_clocks=wrong_clocks)
-        world.cluster.watchers += [writes.watch, members.watch]
+        world.cluster.watchers += [writes.watch, members.watch, changes.watch]
         world.cluster.watchers += [Coverage(world.happened).watch, detector_checks.watch]
 
     def play(self) -> None:
