@@ -179,7 +179,8 @@ class NodeState(Ownership):
     def adopt(self, topology: RingRecord) -> None:
         """Make this topology the current one."""
         changed = self.set_topology(topology)
-        self.trees.adopt(topology, filter(self.holds, range(topology.partitions)), self.actor)
+        held = filter(self.holds, range(topology.partitions)) if self.node_id else ()
+        self.trees.adopt(topology, held, self.actor)
         self.horizons.lift_all(changed)
         for on_change in self.topology_listeners:
             on_change(changed)

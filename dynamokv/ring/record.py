@@ -43,6 +43,7 @@ from dynamokv.ring.record_parts import (
     RingMember,
     check_bytes,
     check_integer,
+    check_integers,
     check_text,
     check_type,
     shown,
@@ -129,8 +130,7 @@ class RingRecord(ByFields):
 
     def _check_partitions(self) -> None:
         ids = frozenset(member.node_id for member in self.members)
-        for version in self.versions:
-            check_integer("version", version, 1, self.epoch)
+        check_integers("version", self.versions, 1, self.epoch)
         # Many partitions are in the same state. One of each is checked, the first.
         states = zip(map(id, self.owners), self.versions, map(id, self.moves), strict=True)
         different = {state: partition for partition, state in reversed([*enumerate(states)])}

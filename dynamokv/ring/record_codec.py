@@ -28,6 +28,7 @@ from dynamokv.ring.record_parts import (
     PartitionMove,
     RingMember,
     check_integer,
+    check_integers,
     check_row,
     shown,
 )
@@ -96,6 +97,7 @@ def decode(fields: object) -> RingRecord:
     rows = check_row("members", row[9], 1, limits.MEMBERS_MAX)
     members = tuple(_decode_member(member) for member in rows)
     ages = check_row("versions", row[12], partitions, partitions)
+    check_integers("version", ages, 0, epoch - 1)
     return RingRecord(
         cluster_id=row[1],
         cluster=row[2],
@@ -108,7 +110,7 @@ def decode(fields: object) -> RingRecord:
         members=members,
         voters=_unpack("voters", row[10], members, 1)[0],
         owners=_unpack("owners", row[11], members, partitions),
-        versions=tuple(epoch - check_integer("version", age, 0, epoch - 1) for age in ages),
+        versions=tuple([epoch - age for age in ages]),
         moves=_decode_moves(row[13], members, epoch, partitions),
     )
 

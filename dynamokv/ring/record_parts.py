@@ -185,6 +185,13 @@ def check_integer(name: str, value: object, low: int, high: int) -> int:
     return value
 
 
+def check_integers(name: str, values: Sequence[Any], low: int, high: int) -> None:
+    """``check_integer`` for many values, of which few differ."""
+    # ``True`` and ``1.0`` would hide behind a 1 in the set.
+    for value in set(values) if set(map(type, values)) == {int} else values:
+        check_integer(name, value, low, high)
+
+
 def check_bytes(name: str, value: object, *lengths: int) -> None:
     """Refuse all but byte strings of one of these lengths."""
     if type(value) is not bytes or len(value) not in lengths:
