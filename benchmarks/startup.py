@@ -60,6 +60,13 @@ node = join(address, data_dir=folder)
 passed(clock)
 node.close()
 """,
+    "the same at another port": """
+from dynamokv import join
+began = clock()
+node = join("127.0.0.1:0", data_dir=folder + "-moving")
+passed(clock)
+node.close()
+""",
 }
 IMPORTS: Final = tuple(SCRIPTS)[:3]
 
@@ -99,8 +106,6 @@ async def run(rounds: int) -> dict[str, list[float]]:
 
             seed = await member("a")
             seeds = [seed, await member("b", seed), await member("c", seed)]
-            # A member that comes back at another address first makes sure that nobody is at its old
-            # one, which takes a second.
             with socket.create_server(("127.0.0.1", 0)) as free:
                 address = f"127.0.0.1:{free.getsockname()[1]}"
             arguments = [str(path / "own"), address, *seeds]
