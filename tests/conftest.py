@@ -14,6 +14,7 @@ from pkgutil import walk_packages
 import hypothesis
 import pytest
 
+from tests.support.garbage import collect_seldom
 from tests.support.small_rings import PARTITIONS
 
 EXAMPLES = 50
@@ -59,7 +60,7 @@ def pytest_collection() -> Generator[None, object, object]:
         with _unmeasured():
             return (yield)
     finally:
-        gc.freeze()
+        collect_seldom()
         gc.enable()
 
 

@@ -30,6 +30,7 @@ from tests.simulation.campaign.shrink import shrink
 from tests.simulation.campaign.summary import Summary
 from tests.simulation.campaign.trace import trace_of
 from tests.simulation.campaign.watchdog import play_within
+from tests.support.garbage import collect_seldom
 
 CHUNK_SEEDS: Final = 10
 """Played by one process before it reports."""
@@ -121,6 +122,7 @@ def _be_worker() -> None:
     """An interrupt ends this process at once, not just its task; and so does its parent's end."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     quietly()
+    collect_seldom()
     parent = multiprocessing.parent_process()
     assert parent is not None
 
