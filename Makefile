@@ -60,9 +60,12 @@ examples: $(READY_DEV) ## three small web services whose instances are members, 
 test: $(READY_DEV) $(READY_SECOND) ## run all tests; the pure packages must be covered to the last branch
 	@test -n '$(COVERED)' || { echo 'make: no tests of the pure packages found' >&2; exit 1; }
 	$(PY) -m coverage erase
-	$(PY) -m coverage run -m pytest $(PARALLEL) $(CORES) $(COVERED)
-	@# One process more than there are cores, since some of these tests wait.
-	$(PY) -m pytest $(PARALLEL) $$(($(CORES) + 1)) tests $(addprefix --ignore=,$(COVERED))
+	@# The tests of the pure packages only compute. They take the time in which the others wait for
+	@# their processes, so each of them may last long.
+	nice -n 15 $(PY) -m coverage run -m pytest $(PARALLEL) $(CORES) --timeout=900 $(COVERED) \
+	    > $(VENV)/covered.log 2>&1 & covered=$$!; trap 'kill $$covered' INT TERM; \
+	$(PY) -m pytest $(PARALLEL) $$(($(CORES) + 1)) tests $(addprefix --ignore=,$(COVERED)); \
+	status=$$?; wait $$covered || status=$$?; cat $(VENV)/covered.log; exit $$status
 	$(PY) -m coverage combine -q
 	$(PY) -m coverage report
 
@@ -121,7 +124,8 @@ $(READY): pyproject.toml $(PY)
 
 $(READY_DEV): pyproject.toml $(PY)
 	@echo 'Installing dynamokv and its development tools into $(VENV) ...'
-	@$(PY) -m pip install -q -e '.[dev]'
+	@# Most modules of these packages are never imported, and compiling them is most of the time.
+	@$(PY) -m pip install -q --no-compile -e '.[dev]'
 	@pwd -P > $(READY) && pwd -P > $@
 
 $(READY_BENCH): $(READY_DEV)

@@ -17,7 +17,7 @@ from tests.test_tidy import ROOT, read_tree
 PRONOUNS: Final = re.compile(
     r"\b(whoever|whomever|whosever|somebody|nobody|anybody|everybody|that one)\b", re.IGNORECASE
 )
-LEFT_IN_TESTS: Final = 80
+LEFT_IN_TESTS: Final = 79
 """Lower it whenever there are fewer."""
 
 
