@@ -10,8 +10,8 @@ Rules:
     - Hinted handoff: for an unreachable owner, this node stores a hint in the same batch as the
       record. A fallback replica, if there is one, stores the record itself
       (``hinted_handoff/delivery.py``).
-    - A lost owner never returns for its hints. It gets a fallback replica only if the level needs
-      one. Otherwise each write would be sent to all owners again when it is replaced.
+    - A lost owner never returns for its hints. Its fallback replica is asked only if the other
+      owners are too few, or late. Otherwise each write would be sent to all owners again later.
     - Sloppy quorum: at a sloppy level, the fallback replica's acknowledgement counts for the
       owner's, and the receipt says so. While the owners alone may still reach the level, the put
       waits for them, up to ``hedge_after``. ``ALL`` never counts fallback replicas.
@@ -37,7 +37,7 @@ acknowledge this put has the write and shows its context (``Siblings``). The put
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from dynamokv import limits
 from dynamokv.causality.vector_clock import (
@@ -84,6 +84,7 @@ class PutOp:
         made_again: the put was reissued.
         stored: the local write is durable.
         fallback_replicas: by fallback replica, the owner that it stores the records for.
+        spare: hints for lost owners, which are not sent as long as the others answer.
         hinted: unreachable owners for which a hint is stored, for the receipt.
         parts: by owner, which records are for it, if the keys have different owners.
     """
@@ -117,6 +118,7 @@ class PutOp:
         self.errors: list[int] = []
         self.sloppy = request.sloppy and request.level != Consistency.ALL
         self.fallback_replicas: dict[NodeId, NodeId] = {}
+        self.spare: list[Effect] = []
         self.hinted: list[bytes] = []
         self.parts: dict[NodeId, list[int]] = {}
 
@@ -173,8 +175,8 @@ class PutOp:
                 unreachable[owner] = why_not
             else:
                 others.append(owner)
-        self.fallback_replicas = {}
-        if unreachable and len(owner_sets) == 1 and _needs_fallback(state, quorum, unreachable):
+        self.fallback_replicas, self.spare = {}, []
+        if unreachable and len(owner_sets) == 1:
             self.fallback_replicas = fallback_replicas(state, keys[0], unreachable)
         if unreachable:
             covered = self.fallback_replicas.values() if self.sloppy else ()
@@ -213,7 +215,9 @@ class PutOp:
             part = message._replace(keys=keys, records=shown) if self.parts else message
             effects.append(Send(owner, part))
         for peer, owner in self.fallback_replicas.items():
-            effects.append(Send(peer, Hint(*message[:3], owner, self.keys, self.records)))
+            hint = Send(peer, Hint(*message[:3], owner, self.keys, self.records))
+            can_wait = not state.is_member(owner) and quorum.can_spare(unreachable)
+            (self.spare if can_wait else effects).append(hint)
         return effects
 
     def _part(self, owner: NodeId) -> tuple[list[bytes], list[bytes]]:
@@ -257,7 +261,7 @@ class PutOp:
             return self._end(
                 FailedCode.INDETERMINATE, f"the coordinator's own disk failed: {reason}"
             )
-        return self._settle(state)
+        return self._ask_spare() + self._settle(state)
 
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
         """Before the deadline: count fallback replicas from now on, though owners may still answer.
@@ -265,7 +269,7 @@ class PutOp:
         if now < self.deadline:
             self.turn = self.deadline
             self.quorum.prefer_owners = False
-            return self._settle(state)
+            return self._ask_spare() + self._settle(state)
         for owner in self.quorum.owners:
             self.quorum.fail(owner, "no answer in time")
         return self._end(FailedCode.INDETERMINATE, "")
@@ -278,6 +282,10 @@ class PutOp:
             and slot not in self.quorum.yes
             and slot not in self.quorum.failed
         )
+
+    def _ask_spare(self) -> list[Effect]:
+        hints, self.spare = self.spare, []
+        return hints
 
     def _add_hints(self, state: NodeState, unreachable: Iterable[NodeId]) -> list[Row]:
         """The rows of hints for unreachable owners, to be written in one batch with the records."""
@@ -374,11 +382,6 @@ class PutOp:
     def _end(self, code: FailedCode, detail: str) -> list[Effect]:
         self.done = True
         return [answer(self.origin, self.quorum.failed_as(self.origin.id, code, detail))]
-
-
-def _needs_fallback(state: NodeState, quorum: Quorum, unreachable: Collection[NodeId]) -> bool:
-    """Whether one of these owners may return, or the level cannot be reached without them."""
-    return any(map(state.is_member, unreachable)) or not quorum.can_spare(unreachable)
 
 
 def _is_for(state: NodeState, owner: NodeId, key: bytes) -> bool:

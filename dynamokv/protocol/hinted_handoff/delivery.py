@@ -56,6 +56,7 @@ def fallback_replicas(
         return {}
     following = chain.from_iterable(table[partition + 1 :] + table[:partition])
     down = [owner for owner in state.holders(partition) if owner in unreachable]
+    down.sort(key=state.is_member, reverse=True)  # lost owners last
     fallbacks: dict[NodeId, None] = {}
     for owner in filter(able.__contains__, following):
         fallbacks[owner] = None
