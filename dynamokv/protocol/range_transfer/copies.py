@@ -117,14 +117,7 @@ class PartitionCopies:
         """Delete leftovers, and report the copies that are done."""
         if now < self.due:
             return []
-        state, effects = self.state, list[Effect]()
-        if self.leftovers.partitions and state.load.background_rate.may_work(now):
-            began = {
-                partition: copy.began
-                for partition, copy in self.moving.items()
-                if partition in self.leftovers.partitions
-            }
-            effects = self.leftovers.delete_some(began)
+        effects = self._delete_leftovers(now) if self.leftovers.partitions else []
         self._note_progress(now)
         effects += self._ask_for_horizons()
         done = {
@@ -135,6 +128,15 @@ class PartitionCopies:
         waits = limits.TREE_STEP_SECONDS if self.leftovers.partitions else limits.UPKEEP_SECONDS
         self.due = now + waits if self.leftovers.partitions or self.moving else math.inf
         return effects + self._report_done(done, now) if done else effects
+
+    def _delete_leftovers(self, now: float) -> list[Effect]:
+        """Delete some. Missing trees are more urgent than leftovers that no copy waits for."""
+        trees, leftovers = self.state.trees, self.leftovers
+        began = {p: copy.began for p, copy in self.moving.items() if p in leftovers.partitions}
+        yields = trees.unknown and trees.build is not None and not began
+        if yields or not self.state.load.background_rate.turn(now, "leftovers"):
+            return []
+        return leftovers.delete_some(began)
 
     def _report_done(self, done: dict[int, int], now: float) -> list[Effect]:
         """Report these copies with their marks; new ones when they are on the disk."""

@@ -36,6 +36,18 @@ def test_leftovers_are_deleted_at_the_background_rate_and_hold_up_no_copy() -> N
     assert copying.state.holds(PARTITION)
 
 
+def test_leftovers_do_not_starve_the_tree_builder() -> None:
+    store = leftovers(8, PARTITION)
+    store.rows.update(leftovers(8, 0).rows)
+    ring = moving_ring(joint=True)
+    former = ring.owners[PARTITION][-1]
+    copying = Copying(
+        ring.settled([PARTITION]), node_id=former, store=store, background_bytes_per_second=10**6
+    )
+    copying.settle(0.5)
+    assert copying.state.trees.rows(0) == 8 * limits.COLLECT_STEP_ROWS
+
+
 def test_deleting_goes_on_behind_the_last_page_and_then_looks_at_all() -> None:
     store = leftovers(3, PARTITION)
     keys = sorted(store.rows)
