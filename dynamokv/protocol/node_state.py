@@ -253,6 +253,8 @@ class NodeState(Ownership):
             self.damaged_read([partition])
             self.take_new_actor()
             self.horizons.doubt(partition)
+            if row_keys.is_atomic_row(key):
+                self.trees.unreadable.overwritten[partition] = set()
             return None
 
     def damaged_read(self, partitions: Iterable[int]) -> None:

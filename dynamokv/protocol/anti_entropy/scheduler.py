@@ -111,6 +111,7 @@ class AntiEntropyScheduler:
 
     def _equal(self, peer: NodeId, partition: int) -> None:
         """This node has all that a peer holds. If that is proof enough, it asks no other one."""
+        self.state.trees.unreadable.overwritten.get(partition, set()).add(peer)
         if self.on_equal(peer, partition):
             for scheduled in self._scheduled.values():
                 scheduled.pop(partition, None)
@@ -202,6 +203,12 @@ class AntiEntropyScheduler:
         for partition in list(self.state.trees.unreadable):
             # A lost row may be written again and lost again, so check the quarantine each time.
             self.state.trees.unreadable.now(partition)
+        overwritten = self.state.trees.unreadable.overwritten
+        for partition, compared in list(overwritten.items()):
+            if compared.issuperset(_others(self.state, partition)):
+                del overwritten[partition]
+            elif partition in self.state.trees.by_partition:
+                self.schedule(partition)
         for peer, partition in self.rounds.next(self.state.up, now):
             self._schedule(peer, partition)
         self.state.trees.compared_at = self.rounds.compared_at()

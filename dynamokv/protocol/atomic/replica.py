@@ -36,7 +36,8 @@ def awaits_repair(state: NodeState, key: bytes) -> bool:
     partition, unreadable = partition_of(key), state.trees.unreadable
     if not unreadable.has_loss(partition) or len(state.owners[partition]) == 1:
         return False
-    if partition not in unreadable:
+    # Without a tree, the builder finds the damage, unless its quarantine is just being lifted.
+    if partition in state.trees.by_partition and partition not in unreadable.overwritten:
         state.damaged_read([partition])
     return True
 

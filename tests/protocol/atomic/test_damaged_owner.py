@@ -6,6 +6,7 @@ value.
 
 from __future__ import annotations
 
+from dynamokv.merkle.messages import CompareRoot, Differing
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.atomic.replica import DAMAGED, agrees, awaits_repair, marks
 from dynamokv.wire import atomic
@@ -16,7 +17,7 @@ from dynamokv.wire.atomic_batch import AtomicBatch, ClaimAll, encode_call
 from dynamokv.wire.keys import partition_of
 from tests.protocol.atomic.coordinating import OTHER, Coordinator
 from tests.protocol.atomic.requests import write
-from tests.protocol.lone import only
+from tests.protocol.lone import of, only
 
 
 def damaged() -> Coordinator:
@@ -66,3 +67,38 @@ def test_a_quarantine_that_no_read_has_met_counts_and_is_repaired() -> None:
     one.store.disk.damaged.add(one.key + b" beside it")
     assert awaits_repair(one.state, one.key)
     assert list(one.state.trees.unreadable) == [partition_of(one.key)]
+
+
+def test_a_call_does_not_begin_a_repair_anew_whose_quarantine_is_being_lifted() -> None:
+    one = damaged()
+    one.store.disk.damaged.add(one.key + b" beside it")
+    one.state.trees.unreadable.clear()
+    assert awaits_repair(one.state, one.key)
+    assert not one.state.trees.unreadable
+
+
+def test_it_waits_for_all_owners_though_the_first_has_made_all_readable() -> None:
+    one = Coordinator()
+    one.state.detector = None  # its peers answer no probes
+    one.put()
+    record = one.store.newest(one.key)
+    one.store.disk.damaged.add(one.key)
+    one.receive(one.peers[0], m.Replicate(0, one.state.version, 1_000, [one.key], [record]))
+    one.store.begin()
+    one.store.finish()
+    one.step(e.PeerDown(one.peers[1]))
+
+    def compare_for_some_seconds() -> None:
+        effects = []
+        for _ in range(30):
+            asked, effects = of(e.Send, effects + one.after(0.2)), []
+            for peer, question in asked:
+                if type(question) is CompareRoot:
+                    effects += one.receive(peer, Differing(question.id, []))
+
+    compare_for_some_seconds()
+    assert one.state.trees.tree(partition_of(one.key)) is not None
+    assert awaits_repair(one.state, one.key)
+    one.step(e.PeerUp(one.peers[1]))
+    compare_for_some_seconds()
+    assert not awaits_repair(one.state, one.key)

@@ -227,6 +227,7 @@ def test_an_owner_that_could_not_read_a_row_confirms_nothing() -> None:
     one.receive(one.peers[1], m.Replicate(0, one.state.version, 1_000, [one.key], [older]))
     one.durable()
     one.state.trees.unreadable.clear()
+    one.state.trees.unreadable.overwritten.clear()
     assert sent(ClaimAll, one.read_alone()) == {}
 
 
