@@ -17,6 +17,7 @@ from dynamokv.protocol.tombstone_gc.round import RoundDriver
 from dynamokv.protocol.tombstone_gc.sweeper import TombstoneSweeper
 from dynamokv.wire import horizon_rules
 from tests.protocol.coordinator import test_pending
+from tests.protocol.range_transfer import test_copies
 from tests.protocol.tombstone_gc import (
     test_horizons,
     test_reads_across_a_horizon,
@@ -199,7 +200,7 @@ ROUNDS: Final = (
         "a newcomer does not ask below what time nobody writes",
         "a next owner counts no owner from which it has not heard that",
         (Edit(PartitionCopies._is_proved, "copy.equal & state.horizons.heard", "copy.equal"),),
-        trial=nothing_deleted_returns,
+        trial=shown_by(test_copies.test_an_owner_whose_horizons_are_unknown_does_not_count),
     ),
     Mutant(
         "hints do not hold a round up",

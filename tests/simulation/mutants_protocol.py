@@ -20,9 +20,15 @@ from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.places import Places
 from dynamokv.protocol.node import Node
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record_codec import is_known
 from dynamokv.types import replicas_needed
 from tests.protocol import test_damaged_store, test_replica
-from tests.protocol.membership import test_founding_anew, test_one_ring, test_places
+from tests.protocol.membership import (
+    test_founding_anew,
+    test_late_record,
+    test_one_ring,
+    test_places,
+)
 from tests.simulation import test_first_words
 from tests.simulation.mutants_patch import Edit, Mutant
 from tests.simulation.mutants_versions import VERSIONS
@@ -247,7 +253,11 @@ TOPOLOGY: Final = (
     Mutant(
         "an older topology is taken over",
         "a topology is taken over only when it is newer",
-        (Edit(Lifecycle.adopt, "or topology.epoch <= state.epoch", "or not topology.epoch"),),
+        (
+            Edit(Lifecycle.adopt, "or topology.epoch <= state.epoch", "or not topology.epoch"),
+            Edit(is_known, "epoch <= record.epoch", "epoch == record.epoch"),
+        ),
+        trial=shown_by(test_late_record.test_an_earlier_record_is_ignored),
     ),
     Mutant(
         "a founder does not ask first",

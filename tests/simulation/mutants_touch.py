@@ -8,13 +8,16 @@ from typing import Final
 from dynamokv.causality.vector_clock import Version, join
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import record as records
+from tests.causality import test_expiry
 from tests.simulation.mutants_patch import Edit, Mutant
+from tests.simulation.shown import shown_by
 
 TOUCHES: Final = (
     Mutant(
         "an owner keeps its own expiry",
         "of two expiry times of one write, the later one stays",
         (Edit(join, "v.lasting(by_dot.get(v.dot, v))", "v"),),
+        trial=shown_by(test_expiry.test_the_later_expiry_stays_on_either_side),
     ),
     Mutant(
         "the earlier expiry wins",

@@ -75,6 +75,8 @@ def test_an_owner_whose_horizons_are_unknown_does_not_count() -> None:
     copying.state.horizons.heard.clear()
     copying.equals(*copying.owners)
     assert not done(copying)
+    copying.wait(SOURCE_SILENT_SECONDS)
+    assert not done(copying), "nor when no other one is waited for"
 
 
 def test_a_copy_is_reported_when_it_is_on_the_disk() -> None:
