@@ -13,8 +13,10 @@ from __future__ import annotations
 
 import pytest
 
+from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import replay
+from tests.simulation.campaign.world import World
 
 MOVING = (
     Plan(
@@ -57,5 +59,128 @@ def test_no_value_expires_while_replicas_are_compared() -> None:
             cold_keys=0,
             budget_ms=300,
             families=(("full disk", 1.0), ("power cut", 1.0), ("wrong address", 3.0)),
+        )
+    )
+
+
+def test_a_client_that_slept_while_all_its_members_left_gets_new_seeds() -> None:
+    world = World(Plan(seed=1, members=1, newcomers=1))
+    world.form()
+    (first,), (client,) = world.members(), world.clients
+    client.pause()
+    world.join()
+    world.cluster.run_until(world.all_ready, 20.0)
+    world.leave(first)
+    assert world.settle()
+    client.resume()
+    world.cluster.run(3.0)
+    assert client.state.up == {member.state.node_id for member in world.members()}
+    assert first not in world.members()
+
+
+def test_two_members_without_a_client_may_probe_each_other() -> None:
+    replay(Plan(seed=1, members=2, clients=0, operations_per_second=0.0, seconds=0.5))
+
+
+def test_a_former_owner_may_be_a_fallback_replica_before_the_client_knows() -> None:
+    """The campaign looked for the row at a member that held it as a hint."""
+    replay(
+        Plan(
+            seed=660,
+            newcomers=3,
+            partitions=16,
+            sibling_cap=4,
+            scan_page_items=16,
+            hedge_after=0.005,
+            latency_us=(100, 20000),
+            notice_us=200000,
+            disk_us=20000,
+            tombstone_grace=3.0,
+            tree_check_interval=1.0,
+            store=LSMOptions(
+                memtable_bytes=4096,
+                cache_bytes=262144,
+                block_bytes=128,
+                compression=Compression.NONE,
+                bloom_bits=4,
+                compaction=Compaction.SIZE_TIERED,
+                table_bytes=2048,
+                level_bytes=8192,
+                merge_tables=2,
+                slow_tables=4,
+                stop_tables=20,
+                scrub_seconds=1.0,
+            ),
+            hot_keys=2,
+            cold_keys=0,
+            sessions=2,
+            values_bytes=16,
+            budget_ms=300,
+            seconds=4.5,
+            families=(
+                ("reordering", 0.3),
+                ("very late", 1.0),
+                ("full queues", 1.0),
+                ("slow links", 0.3),
+                ("broken links", 0.3),
+                ("power cut", 0.3),
+                ("kill everything", 0.3),
+                ("wiped disk", 1.0),
+                ("join", 1.0),
+                ("stale contexts", 0.3),
+                ("bursts", 1.0),
+                ("restarted newcomer", 3.0),
+            ),
+            aftermath=False,
+        )
+    )
+
+
+def test_a_stray_that_joined_where_a_clone_had_made_room_is_removed() -> None:
+    replay(
+        Plan(
+            seed=929,
+            members=5,
+            newcomers=1,
+            n=2,
+            clients=3,
+            partitions=64,
+            in_flight_max=8,
+            hint_bytes=3072,
+            scan_page_items=16,
+            latency_us=(500, 500),
+            notice_us=5000,
+            disk_us=50,
+            tombstone_grace=3.0,
+            tree_check_interval=0.1,
+            store=LSMOptions(
+                memtable_bytes=4096,
+                cache_bytes=4096,
+                block_bytes=128,
+                bloom_bits=0,
+                table_bytes=2048,
+                level_bytes=65536,
+                merge_tables=2,
+                slow_tables=4,
+                stop_tables=42,
+                scrub_seconds=100.0,
+            ),
+            hot_keys=4,
+            cold_keys=0,
+            sessions=2,
+            atomic_users=1,
+            values_bytes=64,
+            families=(
+                ("one-way cut", 0.3),
+                ("broken links", 1.0),
+                ("failing writes", 0.3),
+                ("clock jump", 3.0),
+                ("pause", 3.0),
+                ("cloned disk", 1.0),
+                ("stale contexts", 1.0),
+                ("wrong address", 1.0),
+                ("busy member", 1.0),
+            ),
+            aftermath=False,
         )
     )

@@ -84,6 +84,8 @@ def test_it_waits_for_all_owners_though_the_first_has_made_all_readable() -> Non
     record = one.store.newest(one.key)
     one.store.disk.damaged.add(one.key)
     one.receive(one.peers[0], m.Replicate(0, one.state.version, 1_000, [one.key], [record]))
+    one.after(1.5)
+    assert one.state.trees.tree(partition_of(one.key)) is None
     one.store.begin()
     one.store.finish()
     one.step(e.PeerDown(one.peers[1]))

@@ -151,7 +151,8 @@ class QuietPhase:
 
     def frames_of_a_second(self) -> tuple[int, int]:
         """How many there are without requests, and how many there may be."""
-        network, users = self.world.network, len(self.world.users())
+        # Two members alone probe as often as they would beside a client.
+        network, users = self.world.network, max(3, len(self.world.users()))
         before = network.sent
         self.world.cluster.run(1.0)
         return network.sent - before, FRAMES_MAX * users * (users - 1)

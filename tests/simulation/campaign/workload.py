@@ -15,7 +15,6 @@ from random import Random
 from typing import TYPE_CHECKING, Final
 
 from dynamokv.protocol.coordinator.batch import group
-from dynamokv.ring.record_parts import holders_of
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
@@ -247,7 +246,7 @@ class Workload(ClientOperations):
                 self.history.refused(one, reason.name, context=reason is m.PutError.CONTEXT)
                 continue
             owners = user.state.locate(name)[1]
-            copies = _copies(self.world, one.key, owners, done)
+            copies = _copies(self.world, one.key, done)
             owners = owners if user.state.epoch == done.epoch else ()
             self.history.acknowledged(one, done, at, copies, owners)
             self._remember(user, name, one.key, done.contexts[at])
@@ -271,14 +270,12 @@ class Workload(ClientOperations):
             del tokens[1]
 
 
-def _copies(
-    world: ProcessManager, key: bytes, owners: tuple[NodeId, ...], done: m.PutDone
-) -> list[tuple[str, bytes | None]]:
+def _copies(world: ProcessManager, key: bytes, done: m.PutDone) -> list[tuple[str, bytes | None]]:
     """What those have that a receipt names, and that run. A stand-in has a hint, or has given it to
     the owner that it was for; so it is looked at together with these, if they all run."""
     members = [member for member in world.members() if member.machine not in world.lent]
     by_id = {member.state.node_id: member for member in members}
-    partition, holders = partition_of(key), holders_of(owners)
+    partition = partition_of(key)
     copies: list[tuple[str, bytes | None]] = []
     for member in members:
         record = member.state.topology
@@ -289,7 +286,7 @@ def _copies(
         there = member.state.holders(partition)
         if len(done.contexts) > 1 and not done.sloppy and member.state.node_id not in there:
             continue  # it owns others of these names, whose owners have parted meanwhile
-        if not done.sloppy or member.state.node_id in holders:
+        if not done.sloppy or member.state.node_id in there:
             copies.append((member.name, stored(member, key)))
         elif by_id.keys() >= set(done.hinted):
             targets = [stored(by_id[NodeId(owner)], key) for owner in done.hinted]

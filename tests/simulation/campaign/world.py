@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from dynamokv.protocol.effects import SeedResolved
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
@@ -103,11 +104,7 @@ class World(RingChanges):
             self.resume(process)
             if process in self.twins:
                 self.kill(process)
-        for twin in self.twins:
-            claimed = twin.state.settings.address
-            if claimed not in {it.address for it in (twin.machine, *self.machines)}:
-                # It may have taken the place of a member that left, which does not return there.
-                self.lost[twin.machine] = Going(twin.state.node_id, epoch=0)
+        self._give_up_strays()
         # A store that met an error of its disk takes writes again once it is opened anew.
         reopen = any(family.needs_reopening for family in self.families)
         # A twin that found its place free took it: the member asks for it when it starts.
@@ -125,6 +122,17 @@ class World(RingChanges):
         while self.coming:
             self.join()
 
+    def _give_up_strays(self) -> None:
+        """A stray may have joined at an address that was free: its member had left, or a clone of
+        that member had moved it. An operator removes such a stray."""
+        record = self.record()
+        strays = [it for it in self.twins if it.state.settings.address != it.machine.address]
+        moved = any(twin.ready for twin in self.twins if twin not in strays)
+        for stray in strays:
+            left = stray.state.settings.address not in {it.address for it in self.machines}
+            if left or (moved and record and record.member(stray.state.node_id)):
+                self.lost[stray.machine] = Going(stray.state.node_id, epoch=0)
+
     def settle(self) -> bool:
         """Wait until no member is to go any more, and no partition moves."""
         if self.lost:
@@ -138,7 +146,17 @@ class World(RingChanges):
                 # The ring has refused it: it was to replace a member that is out by now.
                 self.start(machine)
             self.cluster.run(TEND_SECONDS)
+        self._guide_stranded_clients()
         return True
+
+    def _guide_stranded_clients(self) -> None:
+        """If all members that a client has heard of are gone, its seed names the present ones."""
+        present = self.seeds()
+        for client in self.clients:
+            seeds, members = client.state.settings.seeds, client.state.topology.members
+            if {*seeds, *(member.address for member in members)}.isdisjoint(present):
+                self.happened["stranded clients"] += 1
+                client.feed(SeedResolved(seeds[0], present))
 
     def _down(self) -> list[Machine]:
         return [machine for machine in self.machines if self.process_on(machine) is None]
