@@ -106,8 +106,13 @@ class Load:
         return phase.taken.total() / (time.perf_counter() - began)
 
     async def begin(self, phase: str, rate: float = 0.0) -> None:
-        """What is due from now on belongs to this phase. With a rate, calls begin."""
+        """What is due from now on belongs to this phase. With a rate, calls begin.
+
+        Returns when the earlier calls have ended, so that the next change cannot fail them.
+        """
         self.phase = self.phases.setdefault(phase, Phase())
+        if self._calls:
+            await asyncio.wait(self._calls)
         if rate:
             self._offering = asyncio.create_task(self._offer(rate))
 
