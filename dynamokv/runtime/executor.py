@@ -319,10 +319,11 @@ class Executor:
         return [message for message in messages if type(message) in _OF_CLIENTS]
 
     def _is_elsewhere(self, link: bytes) -> bool:
-        """Whether this link is a member's. Another process has answered at its address, because
-        addresses are reused. So the link is dropped, and the core connects again later."""
+        """Whether this link is that of a member, or of a former one: a lost owner counts until its
+        partitions have moved. Another process has answered at its address, because addresses are
+        reused. So the link is dropped, and the core connects to a member again later."""
         state = self.core.state
-        if not state.node_id or not state.is_member(link):
+        if not state.node_id or not (state.is_member(link) or link in state.seen_up):
             return False
         if link in state.linked:
             self.counters["addresses_reused"] += 1

@@ -49,6 +49,7 @@ class Core:
             node_id=ME,
             topology=topology,
             linked={ME, PEER},
+            seen_up={PEER},
             is_member=lambda peer: peer in (ME, PEER),
             clock=SimpleNamespace(monotonic=lambda: 100.0),
             load=SimpleNamespace(queue_delay=QueueDelay()),

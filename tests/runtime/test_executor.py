@@ -184,6 +184,14 @@ def test_another_process_at_the_address_of_a_member_does_not_answer_for_it() -> 
     assert hands.core.events == [e.Received(PEER, found)], "the search for members goes on"
 
 
+def test_a_successor_does_not_answer_for_the_lost_member_at_its_address() -> None:
+    """Its store is empty, and the lost one is an owner until its partitions have moved."""
+    hands = Hands()
+    hands.core.state.is_member = lambda peer: peer == ME
+    hands.receive(m.Fetched(1, [b""]), source=PEER, sender=b"its successor...")
+    assert hands.core.events == [e.PeerDown(PEER)]
+
+
 def test_a_question_who_is_there_is_answered_on_its_connection() -> None:
     hands = Hands()
     hands.receive(m.Identify(1), source=ROUTE)

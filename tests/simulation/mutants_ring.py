@@ -25,6 +25,7 @@ from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
 from dynamokv.protocol.tombstone_gc.collector import Collector
 from dynamokv.ring.record import RingRecord
+from dynamokv.runtime.executor import Executor
 from tests.protocol.anti_entropy import test_scheduler_damage
 from tests.protocol.coordinator import test_fallback_replicas, test_put_restarts
 from tests.protocol.membership import (
@@ -37,6 +38,7 @@ from tests.protocol.membership.test_register import A, B, C
 from tests.protocol.range_transfer import test_copies, test_leftovers
 from tests.protocol.tombstone_gc import test_collector_topology
 from tests.ring import test_record
+from tests.runtime import test_executor
 from tests.simulation.mutants_patch import Edit, Mutant
 from tests.simulation.shown import shown_by
 
@@ -97,6 +99,14 @@ CHOICE: Final = (
 )
 
 REQUESTS: Final = (
+    Mutant(
+        "a successor answers for the lost member",
+        "an answer counts only for the member that gave it, also after that one was replaced",
+        (Edit(Executor._is_elsewhere, " or link in state.seen_up", ""),),
+        trial=shown_by(
+            test_executor.test_a_successor_does_not_answer_for_the_lost_member_at_its_address
+        ),
+    ),
     Mutant(
         "versions may differ",
         "versions are equal: a replica refuses requests of earlier owners",
