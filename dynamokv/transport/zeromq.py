@@ -202,7 +202,8 @@ class ZeroMQTransport:
         shared = next((one for one in self._links.values() if one.address == address), None)
         if shared is not None and self._router is None:
             self.disconnect(peer)
-            shared.names.append(peer)
+            # Frames arrive under the last name, which stays the member's if a seed leads there too.
+            shared.names.insert(0 if peer == address.encode() else len(shared.names), peer)
             self._links[peer] = shared
             if shared.working is not None:
                 self.report_link(peer, True)

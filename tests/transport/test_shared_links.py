@@ -29,6 +29,21 @@ async def test_a_second_name_works_at_once() -> None:
 
 
 @pytest.mark.asyncio
+async def test_answers_stay_a_members_when_a_seed_leads_to_it_later() -> None:
+    """A headless service had grown, and the client dropped all answers of the new member."""
+    with ends(2) as (member, client):
+        address = member.transport.bind(LOOPBACK)
+        client.transport.connect(b"id", address)
+        await until_async(lambda: client.up.get(b"id"), "the link")
+        client.transport.connect(address.encode(), address)
+        assert client.transport.send(b"id", b"request")
+        await until_async(lambda: member.frames, "the request")
+        assert member.transport.send(member.sources[0], b"answer")
+        await until_async(lambda: client.frames, "the answer")
+        assert client.sources == [b"id"]
+
+
+@pytest.mark.asyncio
 async def test_a_link_ends_with_its_last_name() -> None:
     with ends(2) as (member, client):
         address = member.transport.bind(LOOPBACK)
