@@ -84,6 +84,7 @@ class PutOp:
         made_again: the put was reissued.
         stored: the local write is durable.
         fallback_replicas: by fallback replica, the owner that it stores the records for.
+        unreachable: the owners that were not asked.
         spare: hints for lost owners, which are not sent as long as the others answer.
         hinted: unreachable owners for which a hint is stored, for the receipt.
         parts: by owner, which records are for it, if the keys have different owners.
@@ -118,6 +119,7 @@ class PutOp:
         self.errors: list[int] = []
         self.sloppy = request.sloppy and request.level != Consistency.ALL
         self.fallback_replicas: dict[NodeId, NodeId] = {}
+        self.unreachable: dict[NodeId, NotAsked] = {}
         self.spare: list[Effect] = []
         self.hinted: list[bytes] = []
         self.parts: dict[NodeId, list[int]] = {}
@@ -167,7 +169,8 @@ class PutOp:
         self.epoch = state.epoch
         self.quorum = quorum = quorum_of(self.request.level, *owner_sets)
         others: list[NodeId] = []
-        unreachable: dict[NodeId, NotAsked] = {}
+        self.unreachable = {}
+        unreachable = self.unreachable
         for owner in quorum.owners:
             if owner == state.node_id:
                 continue
@@ -231,6 +234,9 @@ class PutOp:
         """Count an acknowledgement. This node's own durable write arrives here as well."""
         if peer == state.node_id:
             self.stored = True
+        elif peer in self.unreachable:
+            # It has restarted at the address of another member, and got that member's hint or part.
+            return []
         owner = self.fallback_replicas.get(NodeId(peer))
         if owner is None:
             if type(message) is Siblings and not self.made_again:

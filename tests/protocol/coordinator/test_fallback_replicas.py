@@ -82,6 +82,15 @@ def test_another_member_is_sent_the_record_for_it() -> None:
     assert message == m.Hint(*replicate[:3], lone.others[0], *replicate[3:])
 
 
+def test_an_owner_that_was_not_asked_does_not_count() -> None:
+    """Restarted at the address of its fallback replica, it has stored a hint and no record."""
+    lone = Away(1)
+    lone.begin()
+    lone.durable()
+    assert lone.acknowledge(lone.others[0]) == []
+    assert reply(lone.acknowledge(lone.others[1])).replicas == [lone.me, lone.others[1]]
+
+
 def test_there_is_no_fallback_replica_while_all_owners_are_up() -> None:
     lone = Away(0)
     effects = lone.begin()
