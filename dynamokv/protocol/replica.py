@@ -56,20 +56,15 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
 
 
 def _supersedes(state: NodeState, message: Replicate) -> bool:
-    """Whether each record is a single version that replaces an older one of the same actor, or
-    nothing.
+    """Whether each record is one write of another actor, over exactly what this node holds.
 
     That is the usual write, and it needs no merge.
     """
-    newest, own = state.reader.newest, state.actor
-    lone_dot, replaces, dots = records.lone_dot, records.replaces, []
+    newest, own, dots = state.reader.newest, state.actor, []
     try:
         for key, incoming in zip(message.keys, message.records, strict=True):
-            dot = lone_dot(incoming)
+            dot = records.dot_over(incoming, newest(key))
             if not dot or dot.startswith(own):
-                return False
-            held = newest(key)
-            if held and not replaces(dot, held):
                 return False
             dots.append(dot[ACTOR_BYTES:])
     except (StorageError, ValueError):

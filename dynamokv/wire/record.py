@@ -42,7 +42,8 @@ _PLAIN = Struct(">BBHH8sQ8sQBQI")
 
 _ONE = b"\0\1"
 _ONE_AND_ONE = _ONE + _ONE
-_PLAIN_START = bytes((RECORD_VERSION, 0)) + _ONE_AND_ONE
+_SINGLE_START = bytes((RECORD_VERSION, 0)) + _ONE
+_PLAIN_START = _SINGLE_START + _ONE
 
 _ACTOR = slice(_HEAD.size, _HEAD.size + ACTOR_BYTES)
 _TIME = slice(_ACTOR.stop, _HEAD.size + _ENTRY.size)
@@ -55,8 +56,8 @@ _LASTING = bytes(9)
 _CONTEXT = slice(_HEAD.size, _HEAD.size + _ENTRY.size)
 """The only context entry of a plain record."""
 
-_LONE = Struct(">6s16s16sBQI")
-"""A plain record, split into the parts that ``lone_dot`` compares."""
+_DOTTED = Struct(">16sB8xI")
+"""A version: its dot, flags and length."""
 
 _NO_TIME = bytes(8)
 
@@ -91,11 +92,10 @@ def encode_over(
             *(RECORD_VERSION, 0, 1, 1, actor, time, actor, time, flags, expires_ms, length)
         )
         return head + value
-    context = {**context_of(held), actor: time}
-    head = _HEAD.pack(RECORD_VERSION, 0, 1, len(context))
-    entries = [_ENTRY.pack(*entry) for entry in sorted(context.items())]
+    context = _covering(context_bytes(held), _ENTRY.pack(actor, time))
+    head = _HEAD.pack(RECORD_VERSION, 0, 1, len(context) // _ENTRY.size)
     version = _VERSION.pack(actor, time, flags, expires_ms, length)
-    return b"".join((head, *entries, version, value))
+    return b"".join((head, context, version, value))
 
 
 def time_of(record: bytes, actor: Actor) -> int:
@@ -162,24 +162,36 @@ def check(record: bytes) -> Context:
     return context
 
 
-def lone_dot(record: bytes) -> bytes:
-    """The dot of a record with one value whose context covers only that write; ``b""`` for any
-    other record. Such dots of one actor sort by time."""
-    if len(record) < _PLAIN.size:
+def dot_over(record: bytes, held: bytes | None) -> bytes:
+    """The dot of a record that is one new value over ``held``, as ``encode_over`` makes it; ``b""``
+    for any other bytes. Such a record is valid, and is its own merge with ``held``."""
+    at = _HEAD.size + _ENTRY.size * int.from_bytes(record[4:6])
+    value_bytes = len(record) - at - _VERSION.size
+    if value_bytes < 0 or not record.startswith(_SINGLE_START):
         return b""
-    start, known, dot, flags, _, length = _LONE.unpack_from(record)
-    is_lone = start == _PLAIN_START and known == dot and dot[ACTOR_BYTES:] != _NO_TIME
-    return dot if is_lone and not flags and len(record) == _PLAIN.size + length else b""
+    dot: bytes
+    dot, flags, length = _DOTTED.unpack_from(record, at)
+    if flags or length != value_bytes or dot.endswith(_NO_TIME):
+        return b""
+    context = record[_HEAD.size : at]
+    if context == dot:
+        # The dots of an actor sort by time, behind the actor's id.
+        follows = not held or (held[4:6] == _ONE and dot[:ACTOR_BYTES] < held[_CONTEXT] < dot)
+        return dot if follows else b""
+    known = context_bytes(held or ABSENT)
+    return dot if known != context == _covering(known, dot) else b""
 
 
-def replaces(dot: bytes, held: bytes) -> bool:
-    """Whether a write with this dot, whose context covers only itself, covers all of ``held``."""
-    known = held[_CONTEXT]
-    return (
-        held[2:6] == _ONE_AND_ONE
-        and known[:ACTOR_BYTES] == dot[:ACTOR_BYTES]
-        and known[ACTOR_BYTES:] < dot[ACTOR_BYTES:]
-    )
+def _covering(context: bytes, dot: bytes) -> bytes:
+    """An encoded context, raised so that it covers an encoded dot."""
+    actor = dot[:ACTOR_BYTES]
+    for at in range(0, len(context), _ENTRY.size):
+        entry = context[at : at + _ENTRY.size]
+        if entry.startswith(actor):
+            return context[:at] + max(entry, dot) + context[at + _ENTRY.size :]
+        if entry > dot:
+            return context[:at] + dot + context[at:]
+    return context + dot
 
 
 def newest_first(record: bytes) -> list[Version]:

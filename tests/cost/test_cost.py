@@ -13,7 +13,7 @@ BOUNDS = {
     "core: get": Cost(29, 1017),
     "core: put": Cost(45, 1591),
     "core: fetch": Cost(11, 207),
-    "core: replicate": Cost(11, 388),
+    "core: replicate": Cost(10, 384),
     "core: get for a client": Cost(34, 1117),
     "core: put for a client": Cost(50, 1686),
     "client: get": Cost(40, 1423),
