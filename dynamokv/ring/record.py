@@ -255,10 +255,10 @@ class RingRecord(ByFields):
             if now & changed:
                 raise ValueError(f"partition {min(now & changed)} needs a record for each phase")
             changed |= now
-        moves = [
-            move if move is None or move.began <= epoch else replace(move, began=epoch)
-            for move in after.moves
-        ]
+        # Partitions of one move go on sharing an object.
+        late = {id(move): move for move in after.moves if move and move.began > epoch}
+        begun = {at: replace(move, began=epoch) for at, move in late.items()}
+        moves = [begun.get(id(move), move) for move in after.moves]
         versions = [min(version, epoch) for version in after.versions]
         return replace(after, epoch=epoch, moves=tuple(moves), versions=tuple(versions))
 

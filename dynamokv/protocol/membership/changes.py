@@ -47,10 +47,14 @@ QUORUM: Final = Consistency.QUORUM
 
 JOINT_SHARE: Final = 4
 """One in so many of all partitions is joint at most, because a request for these needs more
-replicas. Joint moves begin when as large a part of the copies has caught up."""
+replicas."""
 
 JOINT_MIN: Final = 64
 """But so many partitions may be joint in any ring."""
+
+READY_SHARE: Final = 8
+"""Joint moves begin when one in so many of all partitions has caught up, or all that move have.
+Each record holds up the requests of every member and client."""
 
 READY_SECONDS: Final = 10.0
 """Partitions that are ready for their next phase wait so long for the others."""
@@ -257,10 +261,10 @@ class Changes:
         joint, settled = found[NextPhase.JOINT], found[NextPhase.SETTLED]
         incomplete = len(found[NextPhase.INCOMPLETE])
         copying = len(joint) + len(found[NextPhase.COPYING])
-        enough = settled or len(joint) >= copying / JOINT_SHARE
-        if (enough and not incomplete) or not in_time:
+        enough = len(joint) >= min(copying, topology.partitions / READY_SHARE) or not in_time
+        if ((enough or settled) and not incomplete) or not in_time:
             joint = joint[: max(JOINT_MIN, topology.partitions // JOINT_SHARE) - incomplete]
-            if joint:
+            if joint and enough:
                 yield lambda record: record.joint(joint)
             if settled:
                 yield lambda record: record.settled(settled)
