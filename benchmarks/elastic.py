@@ -38,7 +38,6 @@ from dynamokv.parsing import number_of_bytes
 Progress = Callable[[str], None]
 
 FIRST: Final = 3
-PEAK_KEYS: Final = 1000
 BEFORE, LARGEST, AFTER, AT_LAST = "before", "all have joined", "after", "every key, at last"
 
 
@@ -198,7 +197,7 @@ class Ring:
 async def changed(counts: Counts, progress: Progress) -> Report:
     """All changes under load."""
     progress("finding out what the largest ring sustains")
-    async with _ring(counts, counts.largest, PEAK_KEYS) as ring:
+    async with _ring(counts, counts.largest, counts.keys) as ring:
         peak = await ring.client.ask("peak", seconds=counts.peak)
     progress(f"putting {counts.keys:,} keys")
     async with _ring(counts, FIRST, counts.keys) as ring:
