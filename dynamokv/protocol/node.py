@@ -107,7 +107,7 @@ class Node:
         reach.on_return += [anti_entropy.on_return, hint_delivery.on_return]
         for part in (pending, anti_entropy, hint_delivery, collector):
             state.topology_listeners.append(part.on_topology_changed)
-        anti_entropy.on_equal = life.copies.on_equal
+        anti_entropy.on_equal, anti_entropy.on_step = life.copies.on_equal, life.copies.on_step
         life.gossip.greet = collector.gossip.greet
         self.gate = RequestGate(state, lambda: life.replaced)
         self._steady, self._next_upkeep = False, 0.0

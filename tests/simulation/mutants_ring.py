@@ -287,7 +287,7 @@ MOVES: Final = (
             ),
         ),
         trial=shown_by(
-            test_copies.test_a_copy_has_caught_up_when_it_equalled_all_owners_that_are_up
+            test_copies.test_a_copy_is_complete_when_it_equalled_all_owners_that_are_up, "equal"
         ),
     ),
     Mutant(

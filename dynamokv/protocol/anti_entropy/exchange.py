@@ -9,6 +9,7 @@ Rules:
       durable on both sides.
     - The rows of a page are taken from the background rate when they are requested, and its bytes
       when it arrives. Otherwise all exchanges would fetch at once, and hold up both event loops.
+    - Rows that are only compared count too, because the peer reads as many.
     - If an answer does not arrive, the same question is sent again, a few times. Then the exchange
       is given up, which costs only the differences that it would have found.
     - A fetched record is merged like any other record from a peer (``state.merge``). A pushed
@@ -49,6 +50,9 @@ from dynamokv.wire.weight import weight_of
 
 ANSWER_SECONDS = limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND
 """Additional seconds allowed for an answer that carries records."""
+
+COMPARED_ROW_BYTES = limits.BACKGROUND_ROW_BYTES // 8
+"""Cost of a row that is compared, for the background rate."""
 
 FETCH_BUDGET_MS = round(
     (limits.EXCHANGE_RETRY_SECONDS + ANSWER_SECONDS) * limits.EXCHANGE_TRIES * 1000
@@ -156,6 +160,11 @@ class ExchangeSession:
         return type(self._sent) is CompareRoot
 
     @property
+    def is_stalled(self) -> bool:
+        """Whether it was given up, or an answer is overdue."""
+        return self.failed or (self._sent is not None and self._tries > 0)
+
+    @property
     def reads(self) -> bool:
         """Whether the next step reads rows from the store."""
         return self._sent is None and type(self._exchange.next) is Read
@@ -168,6 +177,10 @@ class ExchangeSession:
                 return self.give_up()
             return self._repeat(now)
         waits = self._exchange.next
+        background_rate = self._state.load.background_rate
+        if type(waits) in (Read, Repair) and not background_rate.turn(now, "exchanges"):
+            self.due = now + background_rate.pause(now)
+            return []
         if type(waits) is Read:
             return self._read(waits.start, now)
         if type(waits) is Repair:
@@ -294,19 +307,16 @@ class ExchangeSession:
         except StorageError:
             self._state.damaged_read([self.partition])
             return self.give_up()
+        self._state.load.background_rate.spend(now, len(rows) * COMPARED_ROW_BYTES)
         self._exchange.on_rows(rows, following)
         return self._go_on(now)
 
     def _repair(self, now: float) -> list[Effect]:
         """Fetch the next keys; when none are left, push the next ones; when both lists are empty,
         go on."""
-        background_rate = self._state.load.background_rate
-        if not background_rate.turn(now, "exchanges"):
-            self.due = now + background_rate.pause(now)
-            return []
-        version = self.version
+        background_rate, version = self._state.load.background_rate, self.version
         if self._fetch:
-            keys = self._fetch[: self._chunk]
+            keys = self._fetch[: min(self._chunk, background_rate.part_of(limits.TREE_STEP_ROWS))]
             self._taken = len(keys)
             background_rate.spend(now, 0, len(keys))
             return self._send(Fetch(self._new_id(), version, FETCH_BUDGET_MS, keys, []), now)

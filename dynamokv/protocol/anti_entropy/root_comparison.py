@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterable
 from itertools import islice
-from typing import Any
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
@@ -17,6 +17,9 @@ from dynamokv.merkle.messages import CompareRoots, SameRoots
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
+
+ROOTS_MAX: Final = 64
+"""Roots in one question. Both sides first hash the pending changes of these trees, in one step."""
 
 
 class _Question(NamedTuple):
@@ -64,7 +67,7 @@ class RootComparison:
         new = [p for p in partitions if p not in differing and p in trees.by_partition]
         if len(new) <= limits.EXCHANGES_PER_PEER:
             return []
-        asked = dict.fromkeys(islice(new, limits.ROUND_PARTITIONS_MAX))
+        asked = dict.fromkeys(islice(new, ROOTS_MAX))
         roots = [trees.by_partition[partition].root() for partition in asked]
         id = self._new_id()
         self._open[peer] = _Question(id, asked, now + limits.EXCHANGE_RETRY_SECONDS)
@@ -80,11 +83,16 @@ class RootComparison:
         """An exchange of this partition begins: compare its root again afterwards."""
         self._differing.get(peer, set()).discard(partition)
 
-    def on_topology_changed(self) -> None:
-        """Drop all questions: their partitions may have other owners."""
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """Drop all questions, whose partitions may have other owners, and the answers about those
+        that have changed."""
         for peer in list(self._open):
             self._end(peer)
-        self._differing.clear()
+        self._differing = {
+            peer: partitions - changed
+            for peer, partitions in self._differing.items()
+            if self._state.is_member(peer)
+        }
 
     def _on_reply(self, peer: bytes, message: Any) -> list[Effect]:
         peer = NodeId(peer)

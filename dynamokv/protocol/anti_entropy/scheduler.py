@@ -63,6 +63,7 @@ class AntiEntropyScheduler:
         rounds: the comparisons that no difference has asked for.
         on_equal: called when this node has all that a peer holds of a partition. It returns whether
             the partition need not be compared with others.
+        on_step: called after each step of an exchange.
     """
 
     def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
@@ -83,6 +84,7 @@ class AntiEntropyScheduler:
         self._start_at = 0.0
         self._roots = RootComparison(state, new_id, self._on_equal_root, self._on_roots_answered)
         self.on_equal: Callable[[NodeId, int], bool] = lambda _peer, _partition: False
+        self.on_step: Callable[[ExchangeSession], None] = lambda _session: None
 
     # --- what to compare --------------------------------------------------------------------------
 
@@ -169,7 +171,7 @@ class AntiEntropyScheduler:
         if not changed:
             return
         state, self._startable = self.state, True
-        self._roots.on_topology_changed()
+        self._roots.on_topology_changed(changed)
         for session in [each for each in self.sessions.values() if each.partition in changed]:
             self._drop(session)
         for scheduled in self._scheduled.values():
@@ -223,12 +225,13 @@ class AntiEntropyScheduler:
             return effects
         self._startable = False
         busy = {partition for _, partition in self.sessions}
+        window = background_rate.part_of(limits.EXCHANGES_PER_PEER)
         for peer, scheduled in self._scheduled.items():
             if peer not in state.up:
                 continue
             effects += self._roots.ask(peer, scheduled, now)
             for partition in list(scheduled):
-                full = self._under_way[peer] >= limits.EXCHANGES_PER_PEER
+                full = self._under_way[peer] >= window
                 if full or len(self.sessions) >= limits.EXCHANGES_MAX:
                     break
                 if partition in busy or self._roots.is_open(peer, partition):
@@ -296,6 +299,7 @@ class AntiEntropyScheduler:
     def _after(self, session: ExchangeSession, effects: list[Effect]) -> list[Effect]:
         """If the session has ended, count it, and schedule the next one where a difference may
         remain."""
+        self.on_step(session)
         if not session.over or self.sessions.get((session.peer, session.partition)) is not session:
             return effects
         failed = session.failed

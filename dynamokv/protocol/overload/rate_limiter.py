@@ -9,6 +9,10 @@ Rules:
     - The rate adapts by additive increase and multiplicative decrease (Chiu and Jain 1989). It
       halves at each decision while requests take longer than usual, or the event loop is late.
       Otherwise it grows by an eighth of the full rate.
+    - Latency that less background work might avoid does not become the usual one. Otherwise a long
+      transfer would raise its own limit.
+    - A burst, and what is done at once, shrink with the rate. Otherwise requests would be held up
+      less often, but as long as before.
     - The rate never falls below a floor. Otherwise a ring that is always busy would never repair
       itself.
     - Tasks that must wait are served in the order in which they came. Otherwise the task that asks
@@ -34,7 +38,7 @@ LATENCY_RATIO: Final = 1.5
 """The foreground counts as hindered when its requests take this many times their usual latency,
 plus ``LATENCY_SECONDS``."""
 
-LATENCY_SECONDS: Final = 0.002
+LATENCY_SECONDS: Final = 0.001
 """Slowdowns below this are ignored: a large ratio of a tiny latency means nothing."""
 
 LAG_SECONDS: Final = 0.05
@@ -89,6 +93,15 @@ class BackgroundRate:
         """The current rate."""
         return self._full_rate * self.share
 
+    def part_of(self, count: int) -> int:
+        """What the current rate allows of a count that suits the full one; at least 1."""
+        return max(1, round(count * self.share))
+
+    def slow_start(self) -> None:
+        """Much work is about to begin. The rate has grown while it was not used, so it proves
+        nothing."""
+        self.share = limits.BACKGROUND_FLOOR
+
     # --- measurements of the foreground -----------------------------------------------------------
 
     def answered(self, seconds: float) -> None:
@@ -128,10 +141,13 @@ class BackgroundRate:
             return late
         mean = self._total / self._count
         usual = mean if self._usual_latency is None else self._usual_latency
+        is_unused = self._tokens >= self._burst * self.share
         # A lasting latency becomes the usual one, so that a ring that is slow for good repairs
         # itself at the full rate again.
-        memory = MEMORY if mean > usual else MEMORY_OF_BETTER
-        self._usual_latency = usual + (mean - usual) / memory
+        if mean <= usual:
+            self._usual_latency = usual + (mean - usual) / MEMORY_OF_BETTER
+        elif is_unused or self.share == limits.BACKGROUND_FLOOR:
+            self._usual_latency = usual + (mean - usual) / MEMORY
         limit = usual * LATENCY_RATIO + LATENCY_SECONDS
         return late or mean > limit
 
@@ -182,6 +198,6 @@ class BackgroundRate:
             self._refilled_at = now
         added = max(0.0, now - self._refilled_at) * self.bytes_per_second
         self._refilled_at = max(now, self._refilled_at)
-        self._tokens = min(self._burst, self._tokens + added)
+        self._tokens = min(self._burst * self.share, self._tokens + added)
         saved = self._repair_tokens + added * REPAIR_SHARE
         self._repair_tokens = min(self._burst * REPAIR_SHARE, saved)

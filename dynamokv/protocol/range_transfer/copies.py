@@ -4,14 +4,17 @@ Anti-entropy compares the copy with the owners, beginning with nothing. This mod
 copy has caught up, and when it is complete, and reports both to the member that proposes changes.
 
 Rules:
-    - While the move is copying, a copy has caught up once it equalled that of each owner that is
-      up. Writes that arrive since are few.
+    - While the move is copying, a copy has caught up once it equalled that of one owner. Writes
+      that arrive since are few. They would make each further comparison read both copies.
     - In a joint move it is *complete* once it was compared, under that version, with N - W + 1 of
       the N owners, itself included if it is one. One of them has each write that W owners had
       acknowledged. A source that answers under this version acknowledges no write of an earlier
       one.
-    - A new owner compares with all owners that are up, unless one makes no progress for a while. So
-      also what one owner alone acknowledged is copied.
+    - A new owner then compares with all owners that are up, unless one makes no progress for a
+      while. So also what one owner alone acknowledged is copied.
+    - Time in which a copy waits for its turn does not count against an owner. So each step of a
+      first exchange is progress for all copies. Repeated exchanges are not, because they may fail
+      for ever.
     - A copy is reported as complete when it is on the disk, whatever the durability.
     - Reports are repeated until the topology changes, because they may be lost. They name the
       version that they are about.
@@ -23,6 +26,7 @@ import math
 from typing import Final
 
 from dynamokv import limits
+from dynamokv.protocol.anti_entropy.exchange import ExchangeSession
 from dynamokv.protocol.effects import CopiesStored, Effect, Received, Requeue, Send, Write
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
@@ -30,9 +34,9 @@ from dynamokv.ring.record_parts import MovePhase
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire.messages import CopyReport, KnownEpoch
 
-REPORT_SECONDS: Final = 0.25
-"""Time between two reports while more copies are to come. Each costs this node a sync, and the
-leader a look at all moves."""
+REPORT_SECONDS: Final = 1.0
+"""Time between two reports while more copies of a phase are to come. Each costs this node a sync,
+and the leader a look at all moves."""
 
 
 class PartitionCopy:
@@ -42,11 +46,12 @@ class PartitionCopy:
         began: the epoch at which the move began.
         mark: what a report names: ``began``, or the version of a joint move.
         equal: owners whose copy this one has equalled.
+        tried: owners with which an exchange has ended.
         since: the last progress, in the clock's monotonic seconds.
         done: it has caught up, or is complete.
     """
 
-    __slots__ = ("began", "done", "equal", "joint", "mark", "since")
+    __slots__ = ("began", "done", "equal", "joint", "mark", "since", "tried")
 
     def __init__(self, began: int, mark: int, now: float, *, joint: bool) -> None:
         self.began = began
@@ -54,6 +59,7 @@ class PartitionCopy:
         self.joint = joint
         self.since = now
         self.equal: set[NodeId] = set()
+        self.tried: set[NodeId] = set()
         self.done = False
 
 
@@ -75,7 +81,7 @@ class PartitionCopies:
         self.began = state.clock.monotonic()
         self.rows_before = 0
         self._stored: dict[int, int] = {}
-        self._rows = 0
+        self._steps = self._progress = 0
         self._report_at = 0.0
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
@@ -85,7 +91,8 @@ class PartitionCopies:
             self.moving.clear()
             return
         now = self.due = state.clock.monotonic()
-        if not self.moving:
+        was_idle = not self.moving
+        if was_idle:
             self.began = now
             self.rows_before = state.counters["repaired_by_exchange_fetched"]
         self._stored = {p: mark for p, mark in self._stored.items() if p not in changed}
@@ -101,17 +108,27 @@ class PartitionCopies:
                 self.leftovers.partitions.pop(partition, None)
             else:
                 self.leftovers.partitions[partition] = None
+        is_urgent = len(state.member_ids) < len(topology.members)  # one of them is lost
+        if was_idle and not is_urgent and not all(copy.joint for copy in self.moving.values()):
+            state.load.background_rate.slow_start()
 
     def on_equal(self, peer: NodeId, partition: int) -> bool:
         """This node has all that an owner holds. Returns whether it needs no other proof."""
         copy = self.moving.get(partition)
         if copy is None:
             return False
+        self._steps += peer not in copy.equal
         copy.equal.add(peer)
         copy.since = self.due = self.state.clock.monotonic()
-        return self.state.node_id in self.state.owners[partition] and self._is_proved(
-            partition, copy
-        )
+        return not self._needs_all(partition, copy) and self._is_proved(partition, copy)
+
+    def on_step(self, session: ExchangeSession) -> None:
+        """An exchange has gone on, waits for the background rate, or has ended."""
+        copy = self.moving.get(session.partition)
+        if copy is not None and session.peer not in copy.tried:
+            self._steps += not session.is_stalled
+            if session.over:
+                copy.tried.add(session.peer)
 
     def tick(self, now: float) -> list[Effect]:
         """Delete leftovers, and report the copies that are done."""
@@ -140,13 +157,15 @@ class PartitionCopies:
 
     def _report_done(self, done: dict[int, int], now: float) -> list[Effect]:
         """Report these copies with their marks; new ones when they are on the disk."""
-        is_news = bool(done.keys() - self._stored.keys())
-        if now < self._report_at and not (is_news and len(done) == len(self.moving)):
-            if is_news:
+        news = done.keys() - self._stored.keys()
+        unfinished = {copy.joint for copy in self.moving.values() if not copy.done}
+        ends_phase = any(self.moving[partition].joint not in unfinished for partition in news)
+        if now < self._report_at and not ends_phase:
+            if news:
                 self.due = min(self.due, self._report_at)
             return []
         self._report_at = now + REPORT_SECONDS
-        return [Write([], CopiesStored(done), None, synced=True)] if is_news else self.report()
+        return [Write([], CopiesStored(done), None, synced=True)] if news else self.report()
 
     def _ask_for_horizons(self) -> list[Effect]:
         """A copy counts only with the write watermarks of its owners, and a greeting may be
@@ -156,10 +175,10 @@ class PartitionCopies:
         return [Send(peer, KnownEpoch(self.state.epoch, greet=True)) for peer in unheard]
 
     def _note_progress(self, now: float) -> None:
-        """As long as rows arrive, no owner is skipped."""
-        rows = self.state.counters["repaired_by_exchange_fetched"]
-        if rows != self._rows:
-            self._rows = rows
+        """As long as rows arrive or exchanges go on, no owner is skipped."""
+        progress = self._steps + self.state.counters["repaired_by_exchange_fetched"]
+        if progress != self._progress:
+            self._progress = progress
             for copy in self.moving.values():
                 copy.since = now
 
@@ -191,12 +210,16 @@ class PartitionCopies:
         others = [o for o in owners if o != state.node_id and o in state.member_ids]
         equal = copy.equal & state.horizons.heard
         patience = now - copy.since >= limits.SOURCE_SILENT_SECONDS
-        # An owner that stays has taken the writes of its time, at whatever level.
         copy.done = self._is_proved(partition, copy) and (
-            state.node_id in owners
+            not self._needs_all(partition, copy)
             or all(owner in equal or owner not in state.up or patience for owner in others)
         )
         return copy.done
+
+    def _needs_all(self, partition: int, copy: PartitionCopy) -> bool:
+        """Whether this copy is compared with all owners that are up. An owner that stays has taken
+        the writes of its time, at whatever level."""
+        return copy.joint and self.state.node_id not in self.state.owners[partition]
 
     def _is_proved(self, partition: int, copy: PartitionCopy) -> bool:
         """Whether this copy has equalled those of enough owners."""

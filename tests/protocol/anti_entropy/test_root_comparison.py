@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dynamokv.limits import EXCHANGE_ROUND_SECONDS
 from dynamokv.merkle.messages import CompareRoots, SameRoots
+from dynamokv.protocol.anti_entropy.root_comparison import ROOTS_MAX
 from tests.protocol.lone import CLIENT, Lone, sent
 from tests.ring.records import renewed, ring_record, with_all_voters
 
@@ -41,3 +42,23 @@ def test_an_answer_counts_once_and_from_the_member_that_was_asked() -> None:
     lone.receive(peer, answer)
     lone.receive(peer, answer)
     assert lone.state.counters["trees_compared"] == before + len(question.partitions)
+
+
+def test_roots_that_differed_are_asked_for_again_only_if_their_partitions_have_changed() -> None:
+    """Each record of a move made both sides hash the trees of all partitions that had to wait."""
+    count = 2 * ROOTS_MAX
+    lone = Lone(topology=ring_record(2, n=2, partitions=count), n=2, partitions=count)
+    for partition in range(count):
+        lone.state.trees.begin_empty(partition)
+    roots, (peer,) = lone.node.anti_entropy._roots, set(lone.state.member_ids) - {lone.me}
+
+    def differing() -> list[int]:
+        question = sent(CompareRoots, roots.ask(peer, range(count), 0.0))[peer]
+        lone.receive(peer, SameRoots(question.id, []))
+        return question.partitions
+
+    roots.on_topology_changed(frozenset(range(count)))
+    assert differing() == [*range(ROOTS_MAX)]
+    assert differing() == [*range(ROOTS_MAX, count)]
+    roots.on_topology_changed(frozenset(range(20)))
+    assert differing() == [*range(20)]

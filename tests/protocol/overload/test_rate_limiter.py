@@ -68,6 +68,23 @@ def test_it_halves_while_the_foreground_is_slower_than_usual_and_recovers() -> N
     assert pressed.background_rate.hindered == 3
 
 
+@pytest.mark.parametrize(("work", "share"), [(0, 1.0), (RATE, 0.5)])
+def test_latency_beside_background_work_does_not_become_usual(work: int, share: float) -> None:
+    pressed = Pressed()
+    pressed.decisions(1, latency=0.010)
+    for _ in range(200):
+        pressed.background_rate.spend(pressed.now, work)
+        assert pressed.decisions(1, latency=0.015) == [1.0]
+    assert pressed.decisions(1, latency=0.020) == [share]
+
+
+def test_a_lower_rate_saves_up_a_smaller_burst() -> None:
+    pressed = Pressed()
+    pressed.decisions(10, lag=LAG_SECONDS * 2)
+    burst = BACKGROUND_BURST_SECONDS * BACKGROUND_FLOOR * RATE
+    assert pressed.moved(1e-6, piece=100) == pytest.approx(burst, abs=100)
+
+
 def test_it_halves_while_the_loop_is_late() -> None:
     pressed = Pressed()
     assert pressed.decisions(2, lag=LAG_SECONDS * 2) == [0.5, 0.25]

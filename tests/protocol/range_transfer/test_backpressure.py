@@ -30,11 +30,13 @@ def test_a_hindered_owner_tells_the_members_that_copy_from_it() -> None:
 def test_a_copy_that_replaces_a_lost_one_is_not_held_back() -> None:
     ring = moving_ring().with_voters([FIRST]).marked(LAST, MemberState.LOST)
     assert told_to_slow_down(Copying(ring, node_id=FIRST), 2 * LAG_SECONDS) == []
+    assert Copying(ring).state.load.background_rate.share == 1.0
 
 
 @pytest.mark.parametrize(("senders", "share"), [((FIRST, SECOND), 0.5), ((CLIENT,), 1.0)])
 def test_notices_of_members_halve_the_rate_once(senders: tuple[bytes, ...], share: float) -> None:
     newcomer = Copying()
+    newcomer.state.load.background_rate.share = 1.0
     for sender in senders:
         newcomer.receive(sender, m.SlowDown())
     for expected in (share, min(1.0, share + STEP)):

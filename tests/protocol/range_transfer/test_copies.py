@@ -20,25 +20,28 @@ def done(copying: Copying) -> bool:
     return copying.copies.moving[PARTITION].done
 
 
-def test_a_copy_has_caught_up_when_it_equalled_all_owners_that_are_up() -> None:
-    copying = Copying()
-    first, second, third = copying.owners
-    copying.step(e.PeerDown(third))
-    assert not done(copying)
-    copying.equals(first)
-    assert not done(copying)
-    copying.equals(second)
-    assert done(copying)
-
-
-def test_one_owner_is_enough_when_the_others_make_no_progress() -> None:
+def test_a_copy_has_caught_up_when_it_equalled_one_owner() -> None:
     copying = Copying()
     copying.settle()
     copying.wait(SOURCE_SILENT_SECONDS)
-    assert not done(copying), "none is not"
-    copying.equals(copying.owners[0])
     assert not done(copying)
-    copying.wait(SOURCE_SILENT_SECONDS)
+    assert copying.copies.on_equal(copying.owners[0], PARTITION), "no other one is read"
+    assert done(copying)
+
+
+@pytest.mark.parametrize("third", ["equal", "down", "without progress"])
+def test_a_copy_is_complete_when_it_equalled_all_owners_that_are_up(third: str) -> None:
+    copying = Copying(moving_ring(joint=True))
+    copying.settle()
+    assert not any(copying.copies.on_equal(owner, PARTITION) for owner in copying.owners[:2])
+    assert not done(copying)
+    if third == "equal":
+        copying.equals(copying.owners[2])
+    elif third == "down":
+        copying.step(e.PeerDown(copying.owners[2]))
+        copying.wait(UPKEEP_SECONDS)
+    else:
+        copying.wait(SOURCE_SILENT_SECONDS)
     assert done(copying)
 
 

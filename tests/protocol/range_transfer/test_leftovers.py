@@ -188,7 +188,7 @@ def test_many_rows_are_deleted_in_steps() -> None:
     copying.after(0.02)
     copying.durable()
     assert 0 < len([key for key in keys if key in store.rows]) < 2000
-    copying.settle(1.0)
+    copying.settle(2.0)
     assert not any(key in store.rows for key in keys)
 
 

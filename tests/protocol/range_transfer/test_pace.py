@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from dynamokv import limits
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.anti_entropy.exchange import COMPARED_ROW_BYTES
 from dynamokv.protocol.range_transfer.copies import REPORT_SECONDS
+from dynamokv.wire.messages import Fetch
 from tests.protocol.anti_entropy.pair import Pair, held, row
 from tests.protocol.fakes import Store
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
@@ -17,6 +19,38 @@ def test_exchanges_do_not_all_fetch_before_the_first_has_paid() -> None:
     pair = Pair({}, rows, background_bytes_per_second=a_page)
     pair.run(0.5)
     assert pair.sent["Fetch"] == 1
+
+
+def test_at_the_lowest_rate_one_exchange_at_a_time_fetches_small_pages() -> None:
+    pair = Pair({}, {row(number, number % 8): held() for number in range(8 * 64)})
+    pages: list[int] = []
+    pair.lose = lambda message: type(message) is Fetch and pages.append(len(message.keys))
+    for _ in range(100):
+        pair.one.state.load.background_rate.hinders_peer = True
+        pair.one.state.load.background_rate.slow_start()
+        pair.other.node.anti_entropy._scheduled.clear()
+        pair.round()
+        assert len(pair.one.node.anti_entropy.sessions) <= 1
+    assert max(pages) < limits.EXCHANGE_KEYS
+
+
+def test_rows_that_are_only_compared_count_against_the_rate() -> None:
+    rows = {row(number, 0): held() for number in range(4 * limits.TREE_STEP_ROWS)}
+    a_step = limits.TREE_STEP_ROWS * COMPARED_ROW_BYTES
+    pair = Pair(rows, rows | {row(10**6, 0): held()}, background_bytes_per_second=a_step)
+    pair.run(2.5)
+    assert not pair.sent["CompareKeys"]
+    pair.run(5.0)
+    assert pair.sent["CompareKeys"]
+
+
+def test_a_move_begins_at_the_lowest_rate_but_a_later_phase_does_not() -> None:
+    copying = Copying()
+    rate = copying.state.load.background_rate
+    assert rate.share == limits.BACKGROUND_FLOOR
+    copying.settle(6.0)
+    copying.learn(moving_ring(joint=True))
+    assert rate.share == 1.0
 
 
 def leftovers(pages: int, partition: int) -> Store:
@@ -51,7 +85,7 @@ def test_leftovers_do_not_starve_the_tree_builder() -> None:
 def test_deleting_goes_on_behind_the_last_page_and_then_looks_at_all() -> None:
     store = leftovers(3, PARTITION)
     keys = sorted(store.rows)
-    copying = Copying(store=store)
+    copying = Copying(store=store, background_bytes_per_second=10**9)
     copying.after(0.02)
     copying.durable(failing="DiskFull")
     copying.settle(0.02)
@@ -77,3 +111,13 @@ def test_copies_share_a_report_but_the_last_one_does_not_wait() -> None:
     copying.wait(REPORT_SECONDS + 0.001)
     assert reported() == [[2, 3, 4]]
     assert reported(5) == [[2, 3, 4, 5]]
+
+
+def test_the_last_joint_copy_does_not_wait_for_those_that_are_copying() -> None:
+    ring = moving_ring(joint=True)
+    copying = Copying(ring.begun({p: (*ring.owners[p][:2], NEW) for p in (3, 4)}))
+    copying.settle()
+    copying.copies.on_equal(copying.owners[0], 3)
+    copying.settle()
+    copying.equals(*copying.owners)
+    assert PARTITION in reports(copying.settle())[0].partitions
