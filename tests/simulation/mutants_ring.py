@@ -101,7 +101,7 @@ CHOICE: Final = (
 REQUESTS: Final = (
     Mutant(
         "a successor answers for the lost member",
-        "an answer counts only for the member that gave it, also after that one was replaced",
+        "an answer counts only for the member that gave it, also after a replacement",
         (Edit(Executor._is_elsewhere, " or link in state.seen_up", ""),),
         trial=shown_by(
             test_executor.test_a_successor_does_not_answer_for_the_lost_member_at_its_address

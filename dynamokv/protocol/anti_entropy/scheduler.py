@@ -63,7 +63,7 @@ class AntiEntropyScheduler:
         rounds: the comparisons that no difference has asked for.
         on_equal: called when this node has all that a peer holds of a partition. It returns whether
             the partition need not be compared with others.
-        on_step: called after each step of an exchange.
+        on_step: called after each step of an exchange, with whether it is stalled, and over.
     """
 
     def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
@@ -84,7 +84,7 @@ class AntiEntropyScheduler:
         self._start_at = 0.0
         self._roots = RootComparison(state, new_id, self._on_equal_root, self._on_roots_answered)
         self.on_equal: Callable[[NodeId, int], bool] = lambda _peer, _partition: False
-        self.on_step: Callable[[ExchangeSession], None] = lambda _session: None
+        self.on_step: Callable[[NodeId, int, bool, bool], None] = lambda *_: None
 
     # --- what to compare --------------------------------------------------------------------------
 
@@ -299,7 +299,7 @@ class AntiEntropyScheduler:
     def _after(self, session: ExchangeSession, effects: list[Effect]) -> list[Effect]:
         """If the session has ended, count it, and schedule the next one where a difference may
         remain."""
-        self.on_step(session)
+        self.on_step(session.peer, session.partition, session.is_stalled, session.over)
         if not session.over or self.sessions.get((session.peer, session.partition)) is not session:
             return effects
         failed = session.failed

@@ -26,7 +26,6 @@ import math
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.protocol.anti_entropy.exchange import ExchangeSession
 from dynamokv.protocol.effects import CopiesStored, Effect, Received, Requeue, Send, Write
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
@@ -122,13 +121,13 @@ class PartitionCopies:
         copy.since = self.due = self.state.clock.monotonic()
         return not self._needs_all(partition, copy) and self._is_proved(partition, copy)
 
-    def on_step(self, session: ExchangeSession) -> None:
+    def on_step(self, peer: NodeId, partition: int, is_stalled: bool, is_over: bool) -> None:
         """An exchange has gone on, waits for the background rate, or has ended."""
-        copy = self.moving.get(session.partition)
-        if copy is not None and session.peer not in copy.tried:
-            self._steps += not session.is_stalled
-            if session.over:
-                copy.tried.add(session.peer)
+        copy = self.moving.get(partition)
+        if copy is not None and peer not in copy.tried:
+            self._steps += not is_stalled
+            if is_over:
+                copy.tried.add(peer)
 
     def tick(self, now: float) -> list[Effect]:
         """Delete leftovers, and report the copies that are done."""

@@ -192,7 +192,7 @@ def test_a_stand_in_counts_once() -> None:
 
 
 def test_an_owner_and_its_stand_in_are_one() -> None:
-    """It was away when the put began; its acknowledgement is the better one."""
+    """It was away when the put began, so only the fallback replica was asked."""
     lone = Away(2)
     (first, second) = sent(m.Hint, lone.begin(level=3))
     lone.durable()
@@ -200,7 +200,7 @@ def test_an_owner_and_its_stand_in_are_one() -> None:
     target = operation.fallback_replicas[first]  # type: ignore[union-attr]
     assert no_reply(lone.acknowledge(first) + lone.acknowledge(target))
     done = reply(lone.acknowledge(second))
-    assert (done.sloppy, done.replicas) == (True, [lone.me, target, second])
+    assert (done.sloppy, done.replicas) == (True, [lone.me, first, second])
 
 
 def test_a_strict_put_counts_owners_only_and_leaves_its_hints_all_the_same() -> None:
