@@ -92,8 +92,6 @@ class Quorum:
             self.yes.append(owner)
             if self.failed:
                 self.failed.pop(owner, None)
-        elif self.fallbacks:
-            self.fallbacks.pop(owner, None)
 
     def add_fallback(self, owner: NodeId, fallback: NodeId) -> None:
         """Count the acknowledgement of a fallback replica for this owner."""

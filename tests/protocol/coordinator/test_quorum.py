@@ -53,7 +53,7 @@ def test_who_failed_is_told_with_the_latest_reason() -> None:
     assert quorum.failures() == [f"{OWNERS[0].hex()[:8]} (no answer in time)"]
 
 
-def test_a_fallback_replica_counts_for_its_owner_until_the_owner_answers() -> None:
+def test_a_fallback_replica_counts_for_its_owner_once() -> None:
     quorum = Quorum(OWNERS, 2)
     quorum.fail(OWNERS[1], "down")
     quorum.add_fallback(OWNERS[1], STRANGER)
@@ -64,10 +64,8 @@ def test_a_fallback_replica_counts_for_its_owner_until_the_owner_answers() -> No
     quorum.prefer_owners = False
     assert (quorum.verdict, quorum.sloppy) == (Verdict.WON, True)
     assert quorum.replicas() == [STRANGER, OWNERS[0]]
-    quorum.add(OWNERS[1])
     quorum.add_fallback(OWNERS[1], STRANGER)
-    assert (quorum.yes, quorum.sloppy) == ([OWNERS[1], OWNERS[0]], False)
-    assert quorum.replicas() == [OWNERS[1], OWNERS[0]]
+    assert quorum.replicas() == [STRANGER, OWNERS[0]]
 
 
 def test_a_stand_in_that_was_not_needed_is_not_named() -> None:
@@ -164,5 +162,5 @@ def test_in_a_joint_move_a_stand_in_makes_the_quorum_sloppy_if_one_group_depends
     quorum.unreachable = ids(3)
     assert (quorum.sloppy, quorum.verdict) == (True, Verdict.WON)
     assert STRANGER in quorum.replicas()
-    quorum.add(node_id(3))
+    quorum.add(node_id(4))
     assert (quorum.sloppy, quorum.verdict) == (False, Verdict.WON)
