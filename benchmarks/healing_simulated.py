@@ -96,13 +96,13 @@ def _is_equal(members: list[Process]) -> bool:
     nodes = [member.core for member in members]
     if not all(isinstance(node, Node) and node.ready for node in nodes):
         return False
-    homes = [node.state for node in nodes]
-    if any(state.topology is None or any(state.topology.moves) for state in homes):
+    states = [member.member_state for member in members]
+    if any(state.topology is None or any(state.topology.moves) for state in states):
         return False
-    if any(not state.hints.counted or state.hints.by_target for state in homes):
+    if any(not state.hints.counted or state.hints.by_target for state in states):
         return False
-    for partition in range(homes[0].settings.partitions):
-        roots = {state.trees.root(partition) for state in homes}
+    for partition in range(states[0].settings.partitions):
+        roots = {state.trees.root(partition) for state in states}
         if None in roots or len(roots) > 1:
             return False
     return True

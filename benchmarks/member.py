@@ -61,7 +61,7 @@ def rate(node: Node, count: int) -> float:
 def keep_no_trees(runtime: Runtime) -> None:
     """There are none to compare any more, and no write looks whether there are. Only a ring that is
     complete can do without them: newcomers are filled by comparing."""
-    trees, committer = runtime.state.trees, runtime.committer
+    trees, committer = runtime.member.state.trees, runtime.committer
     assert committer is not None
     trees.adopt = lambda *_: None  # type: ignore[method-assign]
     committer._note_changes = lambda batch: None  # type: ignore[method-assign]

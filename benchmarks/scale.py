@@ -233,7 +233,7 @@ def simulated(members: int, rows: int = ROWS, partitions: int = PARTITIONS) -> C
     rest = {kind: size / REST_SECONDS for kind, size in traffic.sizes.items()}
     seconds = join_seconds + AFTER_SECONDS
 
-    record, newcomer = ring.record, ring.members[-1].state
+    record, newcomer = ring.record, ring.members[-1].member_state
     share = scale_record.shares(record)[newcomer.node_id]
     gained = sum(newcomer.node_id in owners for owners in record.owners)
     held = sum(map(newcomer.trees.rows, range(record.partitions)))

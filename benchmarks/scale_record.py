@@ -29,7 +29,8 @@ from dynamokv.protocol.failure_detector.gossip import Update, columns
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.founding import founding_topology
 from dynamokv.protocol.membership.topology_gossip import TopologyGossip
-from dynamokv.protocol.node_state import NodeState, Settings
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import Settings
 from dynamokv.ring.quotas import zones_of
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import decode, encode

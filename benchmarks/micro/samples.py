@@ -16,9 +16,10 @@ from dynamokv.limits import CLOCK_DRIFT_MAX_MS
 from dynamokv.ports import Clock, Reader
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.node import Node
-from dynamokv.protocol.node_state import NodeState, Settings
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import Settings
+from dynamokv.ring.conversion import convert
 from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_codec import convert
 from dynamokv.ring.topology import Member, Topology
 from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.types import Actor, ClusterId, NodeId

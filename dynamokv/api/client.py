@@ -12,7 +12,7 @@ from dynamokv.api.defaults import DEFAULT_CLUSTER, NO_ADDRESSES, given
 from dynamokv.api.management import AsyncManagement, BlockingManagement
 from dynamokv.api.session import Session
 from dynamokv.config import ClientConfig
-from dynamokv.runtime import status
+from dynamokv.runtime import owners
 from dynamokv.runtime.client import open_client
 from dynamokv.wire.messages import Management
 
@@ -96,7 +96,7 @@ class DistributedKVStore(AsyncManagement, AsyncClosing):
 
     async def ring(self) -> dict[str, Any]:
         """The owners of each partition, as this client knows them."""
-        return status.ring(await self._session.open())
+        return owners.ring(await self._session.open())
 
     async def _open(self) -> None:
         await self._session.open()
@@ -149,7 +149,7 @@ class Client(BlockingManagement, ThreadHandle):
 
     def ring(self) -> dict[str, Any]:
         """The owners of each partition, as this client knows them."""
-        return self._session.view(status.ring)
+        return self._session.view(owners.ring)
 
 
 def connect(

@@ -14,7 +14,7 @@ from dynamokv.api.management import AsyncManagement, BlockingManagement
 from dynamokv.api.session import Session
 from dynamokv.config import NodeConfig
 from dynamokv.parsing import rate_limit
-from dynamokv.runtime import metrics, status
+from dynamokv.runtime import metrics, owners, status
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.open import open_node
 from dynamokv.runtime.rate_limits import apply_limits, changed
@@ -160,7 +160,7 @@ class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
 
     def ring(self) -> dict[str, Any]:
         """The owners of each partition."""
-        return status.ring(self._session.running())
+        return owners.ring(self._session.running())
 
 
 async def refresh(node: AsyncNode) -> None:
@@ -240,7 +240,7 @@ class Node(BlockingManagement, Limiting, ThreadHandle):
 
     def ring(self) -> dict[str, Any]:
         """The owners of each partition."""
-        return self._session.view(status.ring)
+        return self._session.view(owners.ring)
 
     def _running(self) -> Runtime:
         return self._session.running()

@@ -19,12 +19,11 @@ from dynamokv.errors import (
     ForkedError,
     Indeterminate,
     ReadFailed,
-    StorageError,
     UsageError,
 )
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.status import Process
+from dynamokv.runtime.owners import Process
 from dynamokv.runtime.thread import CLOSED, LoopThread, ThreadFuture
 from dynamokv.threads import check_may_wait
 from dynamokv.wire import messages as m
@@ -69,15 +68,7 @@ class Access(abc.ABC):
     def read_here(self, name: bytes) -> bytes | None:
         """The record in this process's own replica, ``b""`` for none. ``None`` if this process does
         not own the key, or cannot read it. Any thread may call."""
-        state = self.running().state
-        key, owners = state.locate(name)
-        if state.node_id not in owners:
-            return None
-        try:
-            return state.reader.visible(key) or b""
-        except StorageError:
-            # Another owner answers the read. The store has logged the damage.
-            return None
+        return self.running().state.read_here(name)
 
     def group(self, names: list[bytes], sizes: list[int], *, writes: bool) -> list[list[int]]:
         """The positions of the names, grouped by the members that can serve them together. Any

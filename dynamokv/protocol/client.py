@@ -19,7 +19,7 @@ from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.membership import seeds
 from dynamokv.protocol.membership.former_members import FormerMembers
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record_codec import decode
 from dynamokv.ring.record_parts import addresses_of
 from dynamokv.types import NodeId
@@ -39,7 +39,7 @@ LINK_SECONDS: Final = 1.0
 class ClientNode:
     """The core of one client. Pass it events, and carry out the effects that it returns."""
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: ProcessState) -> None:
         self.state = state
         self.pending = PendingRequests(state)
         self.ready = False
@@ -130,7 +130,7 @@ class ClientNode:
         ):
             return []
         old, new = addresses_of(state.topology), addresses_of(topology)
-        state.adopt(topology)
+        state.set_topology(topology)
         self._adopted = fields
         self._former.add(peer for peer in old if peer not in new)
         changed = {peer: address for peer, address in new.items() if old.get(peer) != address}

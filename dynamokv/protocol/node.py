@@ -27,7 +27,8 @@ from dynamokv.protocol.coordinator.fast_path import FastPath
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.handover import Handover
-from dynamokv.protocol.coordinator.pending import Operation, PendingRequests
+from dynamokv.protocol.coordinator.operation import Operation
+from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.touch import TouchOp
@@ -63,7 +64,7 @@ REPLIES = (
     *(m.Scanned, m.AtomicDone, m.AtomicBatchDone, Claimed, Outbid),
 )
 
-_OPERATIONS: Final[dict[type[Any], type[Operation]]] = {
+_OPERATIONS: Final[dict[type[Any], type[Operation[NodeState]]]] = {
     m.GetRequest: GetOp,
     m.PutRequest: PutOp,
     m.Touch: TouchOp,
@@ -71,7 +72,6 @@ _OPERATIONS: Final[dict[type[Any], type[Operation]]] = {
 
 _new: Final = tuple.__new__
 
-_Handler = Callable[[Any], list[Effect]]
 _MessageHandler = Callable[[bytes, Any], list[Effect]]
 
 
@@ -118,7 +118,7 @@ class Node:
             state, pending, shutdown.refuse, self.fast_path.messages, self._messages
         )
 
-    def _event_handlers(self) -> dict[type[Any], _Handler]:
+    def _event_handlers(self) -> dict[type[Any], Callable[[Any], list[Effect]]]:
         state, pending, life = self.state, self.pending, self.life
         return {
             e.Forget: lambda event: [

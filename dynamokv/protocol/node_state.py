@@ -1,23 +1,19 @@
-"""Node state: identity, topology, clocks, store and reachability, which all mechanisms of a node
-share.
+"""Node state: identity, clocks, store and reachability, which all mechanisms of a member share.
 
-It answers what follows from this state alone, such as who owns a key, or how a peer's record merges
-with the local one. It must not know requests, or when a mechanism changes the state. The mechanisms
-meet only here, so that none depends on another. A client has a node state too, without a store and
-without partitions.
+It answers what follows from this state alone, such as how a peer's record merges with the local
+one. It must not know requests, or when a mechanism changes the state. The mechanisms meet only
+here, so that none depends on another. What a client knows too is in ``process_state.py``.
 """
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Iterable
-from enum import Enum
 from typing import Any, TypeAlias
 
 from dynamokv import limits
 from dynamokv.causality.hlc import HybridClock, wall_ms_of
 from dynamokv.causality.vector_clock import Context, dominates
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import StorageError
 from dynamokv.ports import Clock, Reader, Rng
 from dynamokv.protocol.anti_entropy.trees import MerkleTrees
@@ -26,16 +22,12 @@ from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.failure_detector.detector import FailureDetector
 from dynamokv.protocol.hinted_handoff.hint_store import HintStore
 from dynamokv.protocol.identity import new_actor
-from dynamokv.protocol.overload.admission import Refusal
-from dynamokv.protocol.overload.load_control import LoadControl
-from dynamokv.protocol.ownership import NO_OWNERS as NO_OWNERS
-from dynamokv.protocol.ownership import Ownership
+from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.protocol.tombstone_gc.horizons import Horizons, KeptOut, has_ended
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records
-from dynamokv.wire.messages import FailedCode
 
 Answered: TypeAlias = Callable[[bytes, Any], list[Effect]]
 """Handles a peer's answer or refusal."""
@@ -47,70 +39,25 @@ LAG_SAMPLES = 1024
 """Number of applied writes from which the replication lag is computed."""
 
 
-class Settings(NamedTuple):
-    """The part of the configuration on which protocol decisions depend."""
-
-    cluster: str = "dynamokv"
-    address: str = ""
-    zone: str = ""
-    weight: int = 1
-    durable: bool = True
-    replace: str = ""
-    wait: bool = True
-    seeds: tuple[str, ...] = ()
-    partitions: int = limits.PARTITIONS_DEFAULT
-    n: int = 3
-    expect_members: int | None = None
-    hedge_after: float = 0.03
-    sibling_cap: int = limits.SIBLINGS_MAX
-    in_flight_max: int = limits.IN_FLIGHT_MAX
-    in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
-    credit_messages: int = limits.CREDIT_MESSAGES
-    credit_bytes: int = limits.CREDIT_BYTES
-    background_bytes_per_second: int = limits.BACKGROUND_BYTES_PER_SECOND
-    tree_check_interval: float = limits.TREE_CHECK_SECONDS
-    hint_bytes: int = limits.HINT_BYTES
-    hint_bytes_per_target: int = limits.HINT_BYTES_PER_TARGET
-    scan_page_items: int = limits.SCAN_PAGE_ITEMS
-    tombstone_grace: float = limits.TOMBSTONE_GRACE_SECONDS
-    fast_path: bool = True
-
-
 class ClockDrift(ValueError):
     """A record's timestamp is too far ahead of this node's clock."""
 
 
-class NotAsked(Enum):
-    """Why a peer cannot be sent a request now; the value is for error texts."""
-
-    DOWN = "down"
-    NO_CREDIT = "no credit: too many requests to it are unanswered"
-
-
-class NodeState(Ownership):
-    """The shared state of one node. Its methods look up, create timestamps and merge records; they
-    decide nothing else.
+class NodeState(ProcessState):
+    """The shared state of one member. Its methods look up, create timestamps and merge records;
+    they decide nothing else.
 
     Attributes:
-        seeds: the addresses that each seed stands for (``membership/seeds.py``).
         store_forgot: the store found data missing when it was opened, and that is not handled yet.
         was_clean: the last run ended cleanly, or there was none. Otherwise its last writes may be
             lost.
         stored_epoch: the latest epoch whose record is durable here, and with it all writes that
             were accepted before.
-        linked: members with a working connection.
-        connecting: members that a client begins to connect to, and until when it waits for that.
-        up: linked members that requests are sent to.
-        slow: members of ``up`` that are asked last where there is a choice.
-        stopping: members that have said that they stop, and until when they should have.
         doubted: members whose answers were late since the failure detector last checked.
         detector: the failure detector; ``None`` while this node does not probe.
-        seen_up: members that have been up before.
-        greeted_by: members whose own connection to this node has worked.
         returned: when each member that was unreachable came back.
         amnesia: a new actor id was taken and is not durable yet.
         lacks_writes: it was taken because the store lacks a write, and that is not reported yet.
-        writable: the disk accepts writes, as far as is known.
         closing: a clean shutdown is in progress, and nothing new is accepted.
         calls: handlers of answers, by message id; requests have their own table.
         topology_listeners: called after each change of the topology.
@@ -130,38 +77,17 @@ class NodeState(Ownership):
         forgot: bool = False,
         was_clean: bool = True,
     ) -> None:
-        super().__init__(node_id)
+        super().__init__(settings, clock, rng, node_id)
         self.actor = actor
-        self.settings = settings
         self.reader = reader
-        self.clock = clock
-        self.rng = rng
         self.hybrid = hybrid
-        self.seeds: dict[str, tuple[str, ...]] = {seed: (seed,) for seed in settings.seeds}
         self.store_forgot, self.was_clean = forgot, was_clean
         self.stored_epoch = 0
-        self.linked: set[NodeId] = {node_id} if node_id else set()
-        self.connecting: dict[NodeId, float] = {}
-        self.up: set[NodeId] = set(self.linked)
-        self.slow: set[NodeId] = set()
-        self.stopping: dict[NodeId, float] = {}
         self.doubted: dict[NodeId, None] = {}
         self.detector: FailureDetector | None = None
-        self.seen_up: set[NodeId] = set()
-        self.greeted_by: set[NodeId] = set()
         self.returned: dict[NodeId, float] = {}
         self.amnesia = self.lacks_writes = False
-        self.writable = True
         self.closing = False
-        self.counters: Counter[str] = Counter()
-        self.load = LoadControl(
-            in_flight_max=settings.in_flight_max,
-            in_flight_bytes_max=settings.in_flight_bytes_max,
-            credit_messages=settings.credit_messages,
-            credit_bytes=settings.credit_bytes,
-            hedge_after=settings.hedge_after,
-            background_bytes_per_second=settings.background_bytes_per_second,
-        )
         self.trees = MerkleTrees(reader)
         self.horizons = Horizons(reader, clock, self.counters)
         self.terms = Terms(reader)
@@ -185,6 +111,13 @@ class NodeState(Ownership):
         for on_change in self.topology_listeners:
             on_change(changed)
 
+    def forget_member(self, peer: NodeId) -> None:
+        """Drop what is known of a former member."""
+        super().forget_member(peer)
+        if self.topology is not None:
+            # A copy may still count on what it was told by an owner that is lost since.
+            self.horizons.heard.intersection_update([m.node_id for m in self.topology.members])
+
     def leave_ring(self) -> None:
         """Forget the topology: this node has lost its place before it owned anything."""
         self.topology, self.epoch, self.version, self.member_ids = None, 0, 0, ()
@@ -200,21 +133,6 @@ class NodeState(Ownership):
     def member_ids_up(self) -> set[NodeId]:
         """The members that can be reached, this node included."""
         return self.up.intersection(self.member_ids) | {self.node_id}
-
-    def why_not(self, peer: NodeId) -> NotAsked | None:
-        """Why this peer cannot be sent a request now; ``None`` if it can."""
-        if peer not in self.up:
-            return NotAsked.DOWN
-        credit = self.load.credit
-        if peer not in credit.short or credit.has_room(peer, self.clock.monotonic()):
-            return None
-        return NotAsked.NO_CREDIT
-
-    def overloaded(self, refusal: Refusal) -> tuple[FailedCode, str]:
-        """Count a refused request. Returns the code and text of its error."""
-        self.counters["overloaded"] += 1
-        self.counters[refusal.counter] += 1
-        return FailedCode.OVERLOADED, refusal.text
 
     def recently_returned(self, now: float) -> set[NodeId]:
         """Peers that were unreachable until recently: they may have missed writes."""
@@ -239,6 +157,18 @@ class NodeState(Ownership):
         self.actor = new_actor(self.rng)
         self.amnesia = True
         self.lacks_writes |= not regained
+
+    def read_here(self, name: bytes) -> bytes | None:
+        """The record in the own replica, ``b""`` for none. ``None`` if this node does not own the
+        key, or cannot read it. Any thread may call."""
+        key, owners = self.locate(name)
+        if self.node_id not in owners:
+            return None
+        try:
+            return self.reader.visible(key) or b""
+        except StorageError:
+            # Another owner answers the read. The store has logged the damage.
+            return None
 
     def held(self, key: bytes) -> bytes | None:
         """The record that a write builds on; ``None`` if there is none, or it is damaged.

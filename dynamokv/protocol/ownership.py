@@ -29,6 +29,7 @@ class Ownership:
         copying: partitions that this node copies as a next owner, each with the epoch at which the
             move began. Nothing is left of earlier copies.
         owns_data: this node is an owner of some partition.
+        owns_all: it is one of the ``shared_owners``.
         unprepared: partitions for which this node counts, but still has to delete the rows of an
             earlier copy. It serves nothing of them.
         shared_owners: the owners of all partitions, if they are the same everywhere.
@@ -40,7 +41,7 @@ class Ownership:
         self.epoch = self.version = self.members_epoch = 0
         self.member_ids: tuple[NodeId, ...] = ()
         self.copying: dict[int, int] = {}
-        self.owns_data = False
+        self.owns_data = self.owns_all = False
         self.unprepared: set[int] = set()
         self.shared_owners: tuple[NodeId, ...] | None = None
         self._owners: tuple[tuple[NodeId, ...], ...] = ()
@@ -63,6 +64,7 @@ class Ownership:
         self.owns_data = any(self.node_id in owners for owners in set(topology.owners))
         self._owners = _requested_owners(topology)
         self.shared_owners = self._owners[0] if len(set(self._owners)) == 1 else None
+        self.owns_all = self.node_id in (self.shared_owners or NO_OWNERS)
         self._stages = _stages(topology)
         changed = frozenset(range(topology.partitions))
         if before:

@@ -25,7 +25,7 @@ from dynamokv.causality.vector_clock import Version
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.forward import ANSWERS
 from dynamokv.protocol.effects import Effect, Event, Send
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
@@ -82,7 +82,7 @@ class WorkerNode:
         member: the id of the member, once it is known.
     """
 
-    def __init__(self, state: NodeState, place: str, on_member_lost: Callable[[], None]) -> None:
+    def __init__(self, state: ProcessState, place: str, on_member_lost: Callable[[], None]) -> None:
         self.state = state
         self._on_lost = on_member_lost
         self.member = NodeId(b"")
@@ -224,7 +224,7 @@ class WorkerNode:
             or topology.epoch > state.epoch
             or (topology.cluster_id != state.topology.cluster_id)
         ):
-            state.adopt(topology)
+            state.set_topology(topology)
             # The member reaches the others for this worker.
             state.linked = set(state.member_ids)
         effects: list[Effect] = []

@@ -1,4 +1,4 @@
-"""Encoding of the ring record for the wire and the disk, and its conversion from a ``Topology``.
+"""Encoding of the ring record for the wire and the disk.
 
 The result is plain values for CBOR, which ``docs/formats/ring-record.md`` shows byte by byte. 512
 partitions and 100 members take less than 10 KB, because each change sends the record to all.
@@ -19,7 +19,6 @@ from struct import iter_unpack, pack
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.ring.placement import place
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_parts import (
     U64_MAX,
@@ -32,8 +31,6 @@ from dynamokv.ring.record_parts import (
     check_row,
     shown,
 )
-from dynamokv.ring.topology import Topology
-from dynamokv.ring.topology import decode as decode_topology
 from dynamokv.types import NodeId
 
 FORMAT: Final = 1
@@ -122,57 +119,6 @@ def is_known(fields: object, record: RingRecord) -> bool:
         return False
     epoch = fields[3]
     return fields[1] == record.cluster_id and type(epoch) is int and epoch <= record.epoch
-
-
-def read_stored(fields: object) -> RingRecord:
-    """The record in a data directory, also from the release that stored a ``Topology``.
-
-    Raises:
-        ValueError: the row is damaged.
-        ConversionError: it cannot be converted yet.
-    """
-    if isinstance(fields, list) and fields and type(fields[0]) is bytes:
-        return convert(decode_topology(fields))
-    return decode(fields)
-
-
-class ConversionError(Exception):
-    """A stored topology cannot become a ring record; the text says what to do."""
-
-
-def convert(topology: Topology) -> RingRecord:
-    """The ring record for a topology that an earlier release has stored.
-
-    Owners stay where ``place`` has put them, so no data moves. The first member is the only voter,
-    as it alone decided until now. The ring counts as durable, because the topology was on a disk.
-
-    Raises:
-        ConversionError: a member is still bootstrapping. The ring record could not say which copies
-            are complete.
-    """
-    if topology.change is not None:
-        raise ConversionError(
-            f"member {topology.change.hex()} is still being filled: start the members with the "
-            "earlier release, wait until none is joining or being replaced, and upgrade then"
-        )
-    return RingRecord(
-        cluster_id=topology.cluster_id,
-        cluster=topology.cluster,
-        epoch=topology.epoch,
-        partitions=topology.partitions,
-        n=topology.n,
-        seed=topology.seed,
-        context_key=topology.context_key,
-        durable=True,
-        members=tuple(
-            RingMember(member.node_id, member.address, member.zone, member.weight)
-            for member in topology.members
-        ),
-        voters=(topology.members[0].node_id,),
-        owners=place(topology),
-        versions=(topology.epoch,) * topology.partitions,
-        moves=(None,) * topology.partitions,
-    )
 
 
 def _decode_member(fields: object) -> RingMember:

@@ -11,7 +11,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, Final, Protocol
@@ -147,6 +147,16 @@ def addresses_of(record: HasMembers | None) -> dict[NodeId, str]:
     """The addresses of the members that are not lost; none without a record."""
     members = record.members if record is not None else ()
     return {m.node_id: m.address for m in members if m.state is not MemberState.LOST}
+
+
+def undecidable(down: Collection[str], voters: int) -> str:
+    """Why no change can be decided, if so many of the voters are down."""
+    if 2 * len(down) < voters:
+        return ""
+    return (
+        f"{len(down)} of the {voters} members that decide are down: start {', '.join(sorted(down))}"
+        ", or give up for good what cannot return, with recover()"
+    )
 
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)

@@ -1,6 +1,6 @@
 """Topology: the record of the ring's members in data directories of earlier releases.
 
-It is only read: ``record_codec.convert`` makes a ring record of it, with the owners that
+It is only read: ``conversion.convert`` makes a ring record of it, with the owners that
 ``placement.place`` derives from it. Rows come from the disk, so ``decode`` checks each field.
 """
 

@@ -26,7 +26,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.coordinator.batch import common_owners
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire import atomic_batch
 from dynamokv.wire import messages as m
@@ -57,10 +57,11 @@ _NOT_READ: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
 class _Batch:
     """Calls that share one request: their tickets and their own requests."""
 
-    __slots__ = ("bytes", "calls", "coordinator", "deadline")
+    __slots__ = ("bytes", "calls", "coordinator", "deadline", "names")
 
     def __init__(self) -> None:
         self.calls: list[tuple[int, Any]] = []
+        self.names: list[bytes] = []
         self.bytes = 0.0
         self.deadline = 0.0
         self.coordinator: NodeId | None = None
@@ -77,7 +78,7 @@ class Batcher:
 
     def __init__(
         self,
-        state: NodeState,
+        state: ProcessState,
         begin: Callable[[int, Any], None],
         answer: Callable[[int, Message], None],
         flush_within: Callable[[float], object],
@@ -111,15 +112,18 @@ class Batcher:
             options, size = (kind, request.budget_ms), self._read_bytes
         else:
             return self._add_alone(ticket, request)
-        if len(request.names) != 1:
+        names, writes = request.names, kind is m.PutRequest
+        if len(names) != 1:
             return self._add_alone(ticket, request)
-        name, writes = request.names[0], kind is m.PutRequest
+        name = names[0]
         if writes:
             if name in self._written:
                 self.flush()
                 begun = True
             self._written.add(name)
-        batch_key = common_owners(self._state, name, writes=writes), options
+        batch_key = options
+        if not self._state.owns_all:
+            batch_key = common_owners(self._state, name, writes=writes), options
         batch = self._open.get(batch_key)
         if batch is not None and batch.bytes + size > BYTES_MAX:
             self._send(batch)
@@ -221,6 +225,7 @@ class Batcher:
             joined = request._replace(names=names, values=[call.values[0] for _, call in calls])
         else:
             joined = request._replace(names=list(dict.fromkeys(names)))
+        batch.names = joined.names
         batch.deadline = self._state.clock.monotonic() + request.budget_ms / 1000
         self._last_ticket -= 1
         self._under_way[self._last_ticket] = batch
@@ -230,8 +235,8 @@ class Batcher:
         _, epoch, needed, replicas, records, seals = reply
         size = sum(map(len, records)) / max(1, len(records))
         self._read_bytes += (size - self._read_bytes) / SMOOTHING
-        names = dict.fromkeys([call.names[0] for _, call in batch.calls])
-        places = dict(zip(names, range(len(records)), strict=False))
+        places = dict(zip(batch.names, range(len(records)), strict=False))
+        answer = self._answer
         for caller, request in batch.calls:
             at = places.get(request.names[0])
             if at is None:
@@ -239,8 +244,8 @@ class Batcher:
                 left = max(1, round((batch.deadline - self._state.clock.monotonic()) * 1000))
                 self._begin(caller, request._replace(budget_ms=left))
                 continue
-            own = (records[at : at + 1], seals[at : at + 1])
-            self._answer(caller, _new(m.GetDone, (caller, epoch, needed, replicas, *own)))
+            done = (caller, epoch, needed, replicas, [records[at]], seals and [seals[at]])
+            answer(caller, _new(m.GetDone, done))
 
     def _begin_each(self, batch: _Batch, reply: m.Failed) -> None:
         """Repeat each call alone. Some key of the batch cannot be read, or its bucket has no
@@ -267,6 +272,6 @@ class Batcher:
     def _writes(self, batch: _Batch, reply: m.PutDone) -> None:
         _, epoch, needed, replicas, sloppy, hinted, contexts, errors = reply
         for at, (caller, _) in enumerate(batch.calls):
-            own = (contexts[at : at + 1], errors[at : at + 1])
-            done = (caller, epoch, needed, replicas, sloppy, hinted, *own)
+            context, error = contexts[at : at + 1], errors and errors[at : at + 1]
+            done = (caller, epoch, needed, replicas, sloppy, hinted, context, error)
             self._answer(caller, _new(m.PutDone, done))

@@ -15,9 +15,10 @@ from dynamokv.protocol.identity import Identity, next_life
 from dynamokv.protocol.membership.ballots import read_votes
 from dynamokv.protocol.membership.register import AcceptorState
 from dynamokv.protocol.node import Node
-from dynamokv.protocol.node_state import NodeState, Settings
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import Settings
+from dynamokv.ring.conversion import ConversionError, read_stored
 from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_codec import ConversionError, read_stored
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys

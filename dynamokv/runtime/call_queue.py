@@ -34,8 +34,8 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.admission import Refusal
+from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire import messages as m
 from dynamokv.wire.weight import weight_of
 
@@ -79,7 +79,7 @@ class CallQueue:
 
     def __init__(
         self,
-        state: NodeState,
+        state: ProcessState,
         calls: Collection[int],
         begin: Callable[[int, Any], None],
         refuse: Callable[[int, m.Message], None],

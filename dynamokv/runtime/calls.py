@@ -7,15 +7,15 @@ the limit of calls in flight they are queued (``call_queue``).
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import defaultdict
 from collections.abc import Callable
 from threading import get_ident
+from time import perf_counter
 from typing import Any, Final, Protocol
 
 from dynamokv.errors import ClosedError
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import ProcessState
 from dynamokv.runtime.batcher import Batcher
 from dynamokv.runtime.call_queue import UNSEEN_BYTES, CallQueue
 from dynamokv.runtime.executor import Executor
@@ -62,7 +62,7 @@ class Calls:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        state: NodeState,
+        state: ProcessState,
         executor: Executor,
         flush: Callable[[], None],
         flush_soon: Callable[[], None],
@@ -106,9 +106,8 @@ class Calls:
         if self._closed:
             return self._refuse_new(waiter)
         self._ticket = ticket = self._ticket + 1
-        window = self._windows[type(request)]
         waiters = self._waiters
-        waiters[ticket] = (waiter, time.perf_counter(), window)
+        waiters[ticket] = (waiter, perf_counter(), self._windows[type(request)])
         count = len(waiters)
         if count == 1:
             # Without concurrent calls there is nothing to share a batch with.
@@ -129,7 +128,7 @@ class Calls:
         if self._closed:
             return self._refuse_new(waiter)
         self._ticket = ticket = self._ticket + 1
-        self._waiters[ticket] = (waiter, time.perf_counter(), Window())
+        self._waiters[ticket] = (waiter, perf_counter(), Window())
         self._executor.step(e.Manage(ticket, request))
         self._flush_soon()
         return ticket
@@ -188,7 +187,7 @@ class Calls:
         if found is None:
             return
         waiter, started, window = found
-        window.add(time.perf_counter() - started)
+        window.add(perf_counter() - started)
         if not self.queue.room:
             self.queue.call_ended()
         if not waiter.done():

@@ -9,7 +9,7 @@ from dataclasses import fields
 from typing import Any
 
 from dynamokv.config import ClientConfig, NodeConfig
-from dynamokv.protocol.node_state import Settings
+from dynamokv.protocol.process_state import Settings
 
 
 def core_settings(config: NodeConfig | ClientConfig, **changes: Any) -> Settings:

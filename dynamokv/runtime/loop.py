@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from dynamokv import limits
 from dynamokv.logs import get_logger
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import ProcessState
 from dynamokv.runtime.background import Background
 from dynamokv.runtime.calls import Calls
 from dynamokv.runtime.executor import Executor
@@ -44,6 +44,7 @@ class Runtime:
     """A running core. ``committer`` is None for a client.
 
     Attributes:
+        member: the core, of a member only.
         on_place_lost: called if the ring has given up this member while it was away.
         keys_error: why a changed file of keys is not used; empty if it is.
     """
@@ -58,7 +59,7 @@ class Runtime:
     ) -> None:
         self.loop = loop
         self.core = core
-        self.state: NodeState = core.state
+        self.state: ProcessState = core.state
         self.committer = committer
         self.background = Background(loop)
         self.closed = False
@@ -81,9 +82,10 @@ class Runtime:
         transport.listener = self
         self.state.load.queue_delay.more_waits = transport.has_frames
         if committer is not None:
+            self.member = cast("Node", core)
             committer.release = self.executor.release
             committer.on_job_done = self.flush
-            committer.change_listener = self.state.trees
+            committer.change_listener = self.member.state.trees
 
     @property
     def address(self) -> str:
@@ -136,7 +138,7 @@ class Runtime:
 
     async def _hand_over(self, deadline: float) -> None:
         """Let other members take over, for a moment at most."""
-        handover = cast("Node", self.core).handover
+        handover = self.member.handover
         self.executor.perform(handover.begin())
         self.flush()
         for _ in range(HANDOVER_LOOKS):

@@ -19,11 +19,8 @@ from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import ChangeRefused, ChangeTimeout
 from dynamokv.logs import get_logger
-from dynamokv.protocol.membership.progress import changes, undecidable
-from dynamokv.ring.record_parts import named
+from dynamokv.ring.record_parts import named, undecidable
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.metrics import in_flight
-from dynamokv.runtime.status import members
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management, Message
@@ -150,16 +147,22 @@ async def end_requests(runtime: Runtime) -> None:
     soon as it has left, and their clients would not know what became of them."""
     until = runtime.loop.time() + REQUESTS_SECONDS
     while True:
-        if not in_flight(runtime) or runtime.loop.time() >= until:
+        if not runtime.member.pending.operations or runtime.loop.time() >= until:
             return
         await asyncio.sleep(LOOK_SECONDS)
 
 
 async def _view(runtime: Runtime) -> View:
     """The view of this member, or, for a client, of any member that answers."""
-    if runtime.committer is not None:
-        core: Any = runtime.core
-        return View(members(runtime.state), changes(core.life))
+    document = runtime.describe() if runtime.committer is not None else await _ask_status(runtime)
+    if not document:
+        return View({}, {})
+    status = codec.decode(document)["status"]
+    return View(status["members"], status["changes"])
+
+
+async def _ask_status(runtime: Runtime) -> bytes:
+    """What any member says about itself; empty if none answers."""
     future: asyncio.Future[Message] = runtime.loop.create_future()
     ticket = runtime.calls.submit(m.StatusRequest(0, 0, VIEW_MS), future)
     try:
@@ -167,7 +170,4 @@ async def _view(runtime: Runtime) -> View:
     except asyncio.CancelledError:
         runtime.calls.forget(ticket)
         raise
-    if type(reply) is not m.StatusReply:
-        return View({}, {})
-    status = codec.decode(reply.document)["status"]
-    return View(status["members"], status["changes"])
+    return reply.document if type(reply) is m.StatusReply else b""

@@ -45,13 +45,13 @@ def node_metrics(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
     assert runtime.committer is not None
     storage = runtime.committer.engine.stats()
     return metrics_of(
-        runtime.state,
+        runtime.member.state,
         reads=runtime.calls.reads,
         writes=runtime.calls.writes,
         storage=storage,
         fraction=_fraction(config, _bytes(storage)),
         loop_lag=runtime.background.loop_lag,
-        in_flight=in_flight(runtime),
+        in_flight=len(runtime.member.pending.operations),
         calls=runtime.calls.queue,
         counters=counters(runtime),
     )
@@ -123,12 +123,6 @@ def counters(runtime: Runtime) -> dict[str, int]:
         merged["commits"] = committer.commits
         merged["commit_failures"] = committer.failures
     return merged
-
-
-def in_flight(runtime: Runtime) -> int:
-    """Requests that this process coordinates now."""
-    core: Any = runtime.core
-    return len(core.pending.operations)
 
 
 def _bytes(storage: Mapping[str, Stat]) -> int:

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Protocol
 
 from dynamokv.errors import AuthenticationError, ClusterMismatch, JoinRefused, JoinTimeout
 from dynamokv.logs import get_logger
-from dynamokv.protocol.node_state import NodeState
-from dynamokv.runtime.executor import Core
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.runtime.interfaces import Core
 from dynamokv.wire.messages import JoinReason
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ LOOK_SECONDS = 1.0
 """Time between two looks at the progress of a copy."""
 
 
-def all_linked(state: NodeState, *, member: bool) -> bool:
+def all_linked(state: ProcessState, *, member: bool) -> bool:
     """Whether a process that is ready reaches all of its peers. ``member``: as in ``Startup``."""
     assert state.topology is not None
     peers = [one.node_id for one in state.topology.members]

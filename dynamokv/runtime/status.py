@@ -1,5 +1,5 @@
-"""Status of a process as plain data, ready for JSON: the partition owners, the members as the
-failure detector sees them, and the state of trees, hints and the store.
+"""Status of a member as plain data, ready for JSON: the members as the failure detector sees them,
+and the state of trees, hints and the store.
 
 The simulated ring of ``dynamokv.testing`` calls ``status_of`` too, so that its members report the
 same names as real ones.
@@ -8,7 +8,7 @@ same names as real ones.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Protocol, cast
+from typing import TYPE_CHECKING, Any
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.config import NodeConfig
@@ -26,27 +26,6 @@ from dynamokv.runtime.loop import Runtime
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import Node
-
-
-class Process(Protocol):
-    """A running process: the real runtime, or a simulated one."""
-
-    @property
-    def state(self) -> NodeState:
-        """The topology that it knows, and its replica's state."""
-        ...
-
-
-def ring(process: Process) -> dict[str, Any]:
-    """The owners of each partition, the primary first, and the number of partitions that each
-    member owns."""
-    state = process.state
-    owners = [[owner.hex() for owner in row] for row in state.owners]
-    counts: dict[str, int] = {}
-    for row in owners:
-        for owner in row:
-            counts[owner] = counts.get(owner, 0) + 1
-    return {"epoch": state.epoch, "partitions": len(owners), "owners": owners, "owned": counts}
 
 
 def members(state: NodeState) -> dict[str, dict[str, Any]]:
@@ -114,7 +93,7 @@ def node_status(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
 def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[dict[str, Any], list[int]]:
     """The same, with the consistency levels that this member can reach now."""
     assert runtime.committer is not None, "only members have a status of their own"
-    core = cast("Node", runtime.core)
+    core = runtime.member
     found, levels = status_of(
         core,
         config,

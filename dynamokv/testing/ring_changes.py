@@ -170,7 +170,7 @@ class Change:
         process = self._process
         if process.committer is not None:
             core: Any = process.core
-            return View(members(process.state), changes(core.life))
+            return View(members(process.member_state), changes(core.life))
         if process.paused:
             return View({}, {})
         request = m.StatusRequest(0, 0, VIEW_MS)

@@ -17,7 +17,7 @@ from dynamokv.api.closing import AsyncClosing, Closing
 from dynamokv.api.limiting import Limiting
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.protocol.node import Node
-from dynamokv.runtime import metrics, status, status_reply
+from dynamokv.runtime import metrics, owners, status, status_reply
 from dynamokv.runtime.rate_limits import changed, limit_core
 from dynamokv.testing.ring_changes import AsyncChanges, BlockingChanges
 from dynamokv.testing.ring_session import SimulatedSession
@@ -80,7 +80,7 @@ class _Member(Place, Limiting):
 
     def ring(self) -> dict[str, Any]:
         """The owners of each partition."""
-        return status.ring(self.session.running())
+        return owners.ring(self.session.running())
 
     def status(self) -> dict[str, Any]:
         """The state of this member, of its store, and of every member as this one sees it."""
@@ -113,7 +113,7 @@ class _Member(Place, Limiting):
             **process.executor.counters,
         }
         return metrics.metrics_of(
-            process.state,
+            process.member_state,
             reads=session.reads,
             writes=session.writes,
             storage=process.engine.stats(),
@@ -185,7 +185,7 @@ class AsyncSimulatedClient(_Client, AsyncChanges, AsyncClosing):
 
     async def ring(self) -> dict[str, Any]:
         """The owners of each partition, as this client knows them."""
-        return status.ring(self.session.running())
+        return owners.ring(self.session.running())
 
     async def status(self) -> dict[str, Any]:
         """The status of any member that answers."""
@@ -213,7 +213,7 @@ class SimulatedClient(_Client, BlockingChanges, Closing):
 
     def ring(self) -> dict[str, Any]:
         """The owners of each partition, as this client knows them."""
-        return status.ring(self.session.running())
+        return owners.ring(self.session.running())
 
     def status(self) -> dict[str, Any]:
         """The status of any member that answers."""

@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from benchmarks.micro import samples
 from benchmarks.workload import VALUE
-from dynamokv.causality.hlc import HybridClock
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.anti_entropy.partition_tree import PartitionTree
@@ -19,11 +18,11 @@ from dynamokv.protocol.anti_entropy.trees import MerkleTrees
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.effects import Write
 from dynamokv.protocol.node import Node
-from dynamokv.protocol.node_state import NodeState, Settings
+from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.ring.record_codec import encode
 from dynamokv.runtime.clocks import SystemRng
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.types import Actor, Durability, NodeId
+from dynamokv.types import Durability
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import row_key
 from tests.cost.counting import Cost, cost_of
@@ -59,17 +58,7 @@ def _put(core: Node) -> Any:
 
 def _client() -> ClientNode:
     settings = Settings(seeds=("10.0.0.0:7401",))
-    clock, rng = Still(), SystemRng()
-    state = NodeState(
-        node_id=NodeId(b""),
-        actor=Actor(b""),
-        settings=settings,
-        reader=samples.Rows(),
-        clock=clock,
-        rng=rng,
-        hybrid=HybridClock(last=0, drift_max_ms=0),
-    )
-    client = ClientNode(state)
+    client = ClientNode(ProcessState(settings, Still(), SystemRng()))
     client.receive(HERE, m.Announce(encode(samples.topology(samples.NODES))))
     for node in samples.NODES:
         client.step(e.PeerUp(node))

@@ -12,7 +12,8 @@ from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.node_state import NodeState, Settings
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import Settings
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
 from dynamokv.protocol.tombstone_gc.collector import Collector
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock

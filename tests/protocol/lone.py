@@ -13,7 +13,8 @@ from dynamokv.merkle.messages import Question
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
 from dynamokv.protocol.node import Node
-from dynamokv.protocol.node_state import NodeState, Settings
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import Settings
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock

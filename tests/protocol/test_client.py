@@ -8,20 +8,18 @@ from typing import Any
 
 import pytest
 
-from dynamokv.causality.hlc import HybridClock
 from dynamokv.limits import CLOSE_SECONDS_MAX, SEEK_SECONDS, UPKEEP_SECONDS
 from dynamokv.protocol import client
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.membership.former_members import LINGER_SECONDS
-from dynamokv.protocol.node_state import NodeState, Settings
+from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import decode, encode
-from dynamokv.runtime.client import NoStore
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
-from dynamokv.types import Actor, ClusterId, NodeId
+from dynamokv.types import ClusterId
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import FailedCode, Message
@@ -54,15 +52,8 @@ class Asking:
     def __init__(self, *, known: bool = True, **settings: Any) -> None:
         self.schedule = Schedule()
         seeds = (SEED.decode(), OTHER_SEED.decode())
-        state = NodeState(
-            node_id=NodeId(b""),
-            actor=Actor(b""),
-            settings=Settings(cluster="test", seeds=seeds, hedge_after=5.0, **settings),
-            reader=NoStore(),
-            clock=NodeClock(self.schedule),
-            rng=Random(0),
-            hybrid=HybridClock(last=0, drift_max_ms=0),
-        )
+        given = Settings(cluster="test", seeds=seeds, hedge_after=5.0, **settings)
+        state = ProcessState(given, NodeClock(self.schedule), Random(0))
         self.client = ClientNode(state)
         self.links = self.client.start()
         if known:

@@ -8,16 +8,13 @@ from typing import Any
 
 import pytest
 
-from dynamokv.causality.hlc import HybridClock
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.node_state import NodeState, Settings
+from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.protocol.worker import MEMBER, WorkerNode
-from dynamokv.runtime.client import NoStore
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
-from dynamokv.types import Actor, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Action
@@ -49,15 +46,7 @@ class Worker:
 
     def __init__(self, *, linked: bool = True) -> None:
         self.schedule = Schedule()
-        state = NodeState(
-            node_id=NodeId(b""),
-            actor=Actor(b""),
-            settings=Settings(cluster="test"),
-            reader=NoStore(),
-            clock=NodeClock(self.schedule),
-            rng=Random(0),
-            hybrid=HybridClock(last=0, drift_max_ms=0),
-        )
+        state = ProcessState(Settings(cluster="test"), NodeClock(self.schedule), Random(0))
         self.losses = 0
         self.node = WorkerNode(state, "ipc:/place", self._on_lost)
         self.links = self.node.start()

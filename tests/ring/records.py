@@ -6,8 +6,8 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
+from dynamokv.ring.conversion import convert
 from dynamokv.ring.record import RingRecord, Step
-from dynamokv.ring.record_codec import convert
 from dynamokv.ring.record_parts import (
     JointOwners,
     MemberState,

@@ -9,7 +9,7 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.limits import KiB, MiB
-from dynamokv.protocol.node_state import Settings
+from dynamokv.protocol.process_state import Settings
 from dynamokv.runtime.call_queue import CallQueue
 from dynamokv.runtime.client import client_core
 from dynamokv.testing.simulation.clocks import NodeClock

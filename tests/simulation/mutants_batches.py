@@ -11,7 +11,7 @@ BATCHES: Final = (
     Mutant(
         "all reads of a batch get the first record",
         "each caller gets the reply that it would have got alone",
-        (Edit(Batcher._reads, "records[at : at + 1]", "records[:1]"),),
+        (Edit(Batcher._reads, "[records[at]]", "[records[0]]"),),
     ),
     Mutant(
         "all writes of a batch get the first receipt",

@@ -20,7 +20,8 @@ from dynamokv.protocol.atomic.replica import agrees, awaits_repair
 from dynamokv.protocol.atomic.steps import AtomicSteps, own_term
 from dynamokv.protocol.coordinator.quorum import Verdict, lacks_copy
 from dynamokv.protocol.effects import Effect, Origin, Send, Write, WriteFailed, Written, answer
-from dynamokv.protocol.node_state import NO_OWNERS, NodeState
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Action, AtomicRequest, Register

@@ -18,7 +18,8 @@ from dynamokv.protocol.atomic.replica import (
 )
 from dynamokv.protocol.coordinator.fast_path import FastHandler, serve_current
 from dynamokv.protocol.coordinator.forward import ForwardOp
-from dynamokv.protocol.coordinator.pending import Operation, PendingRequests
+from dynamokv.protocol.coordinator.operation import Operation
+from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.membership.request_versions import Handler
 from dynamokv.protocol.node_state import NodeState
@@ -58,7 +59,7 @@ def _leads(state: NodeState, name: bytes) -> bool:
 class AtomicCoordinator:
     """Begins the requests for atomic keys of one node."""
 
-    def __init__(self, state: NodeState, pending: PendingRequests) -> None:
+    def __init__(self, state: NodeState, pending: PendingRequests[NodeState]) -> None:
         self._state = state
         self._pending = pending
         # By sender, id and epoch. When the first set is full, it takes the place of the second.
@@ -68,7 +69,7 @@ class AtomicCoordinator:
         """Start a request, or pass that of the application on to the owner that coordinates it."""
         state, new_id = self._state, self._pending.new_id
         now = state.clock.monotonic()
-        operation: Operation
+        operation: Operation[NodeState]
         batched = type(request) is AtomicBatch
         if origin.peer != LOCAL and not self._is_new((origin.peer, origin.id, request.epoch)):
             return []

@@ -22,7 +22,8 @@ from dynamokv.protocol.effects import (
     Written,
     answer,
 )
-from dynamokv.protocol.node_state import NO_OWNERS, NodeState
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.types import NodeId
 from dynamokv.wire import atomic
 from dynamokv.wire import record as records

@@ -6,7 +6,8 @@ from collections.abc import Callable
 
 from dynamokv.protocol.coordinator.quorum import Quorum, quorum_of
 from dynamokv.protocol.effects import Effect, Origin, Send
-from dynamokv.protocol.node_state import NO_OWNERS, NodeState
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.keys import partition_of
 

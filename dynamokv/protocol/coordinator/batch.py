@@ -10,21 +10,20 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dynamokv import limits
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 
 
-def first_owner(state: NodeState, name: bytes) -> NodeId:
+def first_owner(state: ProcessState, name: bytes) -> NodeId:
     """The owner that coordinates forwarded puts of this name."""
     return state.owners[row_keys.partition_of(state.locate(name)[0])][0]
 
 
-def common_owners(state: NodeState, name: bytes, *, writes: bool) -> object:
+def common_owners(state: ProcessState, name: bytes, *, writes: bool) -> object:
     """The grouping key that ``group`` uses: two names can share a request if it is equal for
     both."""
-    shared = state.shared_owners
-    if shared is not None and (not writes or state.node_id in shared):
+    if state.owns_all or (state.shared_owners is not None and not writes):
         return None
     owners = state.locate(name)[1]
     if not writes or state.node_id in owners:
@@ -33,7 +32,7 @@ def common_owners(state: NodeState, name: bytes, *, writes: bool) -> object:
 
 
 def group(
-    state: NodeState, names: Sequence[bytes], sizes: Sequence[int], *, writes: bool = False
+    state: ProcessState, names: Sequence[bytes], sizes: Sequence[int], *, writes: bool = False
 ) -> list[list[int]]:
     """Positions of ``names`` in groups that share their owners, each within the limits of one
     message.

@@ -17,11 +17,12 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.new_versions import NewVersion
+from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.quorum import Quorum
 from dynamokv.protocol.effects import Effect, Origin
@@ -45,14 +46,19 @@ OWNERS: Final = (2, 3)
 """The numbers of owners of which ``MAJORITY`` is a majority."""
 
 
-class FastGet:
+class FastGet(FastOperation):
     """A read that completes when one other owner confirms this node's copy."""
 
-    is_light = False
-
     __slots__ = (
-        *("began", "deadline", "delay", "epoch", "id", "key", "origin", "owners", "peer"),
-        *("raised", "record", "request", "turn", "version"),
+        "delay",
+        "epoch",
+        "key",
+        "owners",
+        "peer",
+        "raised",
+        "record",
+        "request",
+        "version",
     )
 
     def __init__(self, id: int, origin: Origin, request: m.GetRequest, began: float) -> None:
@@ -109,15 +115,10 @@ class FastGet:
         return operation
 
 
-class FastPut:
+class FastPut(FastOperation):
     """A write that completes when it is durable on this node and on one other owner."""
 
-    is_light = False
-
-    __slots__ = (
-        *("began", "deadline", "epoch", "id", "key", "made", "origin", "owners"),
-        *("request", "turn", "yes"),
-    )
+    __slots__ = ("epoch", "key", "made", "owners", "request", "yes")
 
     def __init__(self, id: int, origin: Origin, request: m.PutRequest, began: float) -> None:
         self.id = id
@@ -172,6 +173,3 @@ class FastPut:
             operation.quorum.add(NodeId(owner))
         operation.stored = state.node_id in self.yes
         return operation
-
-
-FastOperation: TypeAlias = FastGet | FastPut

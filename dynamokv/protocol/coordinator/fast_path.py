@@ -39,7 +39,7 @@ class FastPath:
             node.
     """
 
-    def __init__(self, state: NodeState, pending: PendingRequests) -> None:
+    def __init__(self, state: NodeState, pending: PendingRequests[NodeState]) -> None:
         self.state = state
         self.pending = pending
         self.messages: dict[type[Any], FastHandler] = {

@@ -33,7 +33,7 @@ from typing import Any, Final, TypeAlias
 from dynamokv import limits
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire.atomic import Action, is_uncertain
 from dynamokv.wire.messages import (
@@ -115,7 +115,7 @@ class ForwardOp:
         self.failures: list[str] = []
         self.short: list[NodeId] = []
 
-    def start(self, state: NodeState) -> list[Effect]:
+    def start(self, state: ProcessState) -> list[Effect]:
         """Send the request to an owner that is up."""
         self.epoch, self.version = state.epoch, state.version
         owners = self._candidates(state)
@@ -150,7 +150,7 @@ class ForwardOp:
             self.failures.append(f"{state.node_id.hex()[:8]} (its disk refuses writes)")
         return self._next(state)
 
-    def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
+    def on_reply(self, state: ProcessState, peer: bytes, message: Message) -> list[Effect]:
         """Return the owner's answer, or try the next owner if this one did nothing.
 
         An owner did nothing if it was overloaded, or could not reach the other owners, as after a
@@ -176,7 +176,7 @@ class ForwardOp:
         return [answer(self.origin, _new(type(message), (id, *message[1:])))]
 
     def on_failure(
-        self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
+        self, state: ProcessState, peer: bytes, reason: str, *, untouched: bool
     ) -> list[Effect]:
         """Try the next owner, unless this one may have applied a write."""
         if peer not in self.asked:
@@ -191,7 +191,7 @@ class ForwardOp:
             self.request = self.request._replace(again=True)
         return self._try_another(state, peer, reason)
 
-    def on_timer(self, state: NodeState, now: float) -> list[Effect]:
+    def on_timer(self, state: ProcessState, now: float) -> list[Effect]:
         """Before the deadline: also send a late read to the next owner, if the hedging budget
         allows. At the deadline: fail."""
         if self.waits_for_link:
@@ -212,18 +212,18 @@ class ForwardOp:
         """Whether this owner has the request and has not answered."""
         return peer in self.asked
 
-    def _candidates(self, state: NodeState) -> tuple[NodeId, ...]:
+    def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
         """The owners of the keys, or all members if any of them can coordinate the request."""
         if isinstance(self.request, _FOR_ANY_MEMBER):
             return state.member_ids
         return state.locate_all(self.request.names)[1] or ()
 
-    def _try_another(self, state: NodeState, peer: bytes, reason: str) -> list[Effect]:
+    def _try_another(self, state: ProcessState, peer: bytes, reason: str) -> list[Effect]:
         self.asked.remove(NodeId(peer))
         self.failures.append(f"{peer.hex()[:8]} ({reason})")
         return self._next(state)
 
-    def _next(self, state: NodeState) -> list[Effect]:
+    def _next(self, state: ProcessState) -> list[Effect]:
         now, credit = state.clock.monotonic(), state.load.credit
         left = self.deadline - now
         stopping = state.stopping
@@ -268,7 +268,7 @@ class ForwardOp:
         return [answer(self.origin, failed._replace(id=self.origin.id, code=code))]
 
 
-def _first_link(state: NodeState, owners: tuple[NodeId, ...], deadline: float) -> float:
+def _first_link(state: ProcessState, owners: tuple[NodeId, ...], deadline: float) -> float:
     """Until when to wait for a link to one of these owners; 0 if there is one, or none will come in
     time."""
     if not state.up.isdisjoint(owners):

@@ -31,7 +31,9 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, lacks_copy, quorum_of
 from dynamokv.protocol.coordinator.read_repair import repair
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
-from dynamokv.protocol.node_state import NO_OWNERS, NodeState, NotAsked
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.ownership import NO_OWNERS
+from dynamokv.protocol.process_state import NotAsked
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.context import seal_of

@@ -36,7 +36,7 @@ class Handover:
     def __init__(
         self,
         state: NodeState,
-        pending: PendingRequests,
+        pending: PendingRequests[NodeState],
         refuse: Handler,
         *handlers: dict[type[Any], Any],
     ) -> None:

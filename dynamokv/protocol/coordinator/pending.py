@@ -16,15 +16,14 @@ from __future__ import annotations
 import heapq
 from collections.abc import Collection
 from math import inf
-from typing import Any, Protocol
+from typing import Any, Generic, TypeVar
 
 from dynamokv import limits
-from dynamokv.protocol.coordinator.fast_operations import FastOperation
 from dynamokv.protocol.coordinator.forward import ForwardOp
-from dynamokv.protocol.coordinator.get import GetOp
-from dynamokv.protocol.effects import Effect, Origin, Send, answer
-from dynamokv.protocol.node_state import NodeState, NotAsked
+from dynamokv.protocol.coordinator.operation import FastOperation, Operation
+from dynamokv.protocol.effects import Effect, Send, answer
 from dynamokv.protocol.overload.admission import BEHIND
+from dynamokv.protocol.process_state import NotAsked, ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, Claimed, Propose
@@ -45,56 +44,10 @@ _HEAVY = frozenset({m.Fetched, m.GetDone, m.StatusReply, m.AtomicDone, m.AtomicB
 """Answers whose size counts against the memory limit of admission control."""
 
 
-class Operation(Protocol):
-    """One pending request.
-
-    Attributes:
-        id: the request id that peers answer to. An operation takes a new id before it sends a
-            different question, so that late answers to the earlier one are ignored.
-        turn: when ``on_timer`` is called next, if that is before the deadline.
-        is_light: its steps change nothing that background work depends on.
-        replied: the client has its answer; what is left runs in the background.
-        done: nothing is left to do.
-    """
-
-    id: int
-    origin: Origin
-    deadline: float
-    turn: float
-    epoch: int
-    is_light: bool
-    replied: bool
-    done: bool
-
-    @property
-    def request(self) -> Message:
-        """The request as it came in."""
-        ...
-
-    def start(self, state: NodeState) -> list[Effect]:
-        """Start, or restart under a new topology."""
-        ...
-
-    def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
-        """Handle a peer's answer."""
-        ...
-
-    def on_failure(
-        self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
-    ) -> list[Effect]:
-        """Handle that a peer will not answer; ``untouched`` if it certainly did nothing."""
-        ...
-
-    def on_timer(self, state: NodeState, now: float) -> list[Effect]:
-        """Handle a timer: at ``turn``, or for the last time when ``now`` reaches the deadline."""
-        ...
-
-    def waits_for(self, peer: bytes) -> bool:
-        """Whether an answer of this peer is awaited."""
-        ...
+State = TypeVar("State", bound=ProcessState)
 
 
-class PendingRequests:
+class PendingRequests(Generic[State]):
     """All pending requests of one node.
 
     Attributes:
@@ -105,9 +58,9 @@ class PendingRequests:
             restart.
     """
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: State) -> None:
         self.state = state
-        self.operations: dict[int, Operation | FastOperation] = {}
+        self.operations: dict[int, Operation[State] | FastOperation] = {}
         self.by_ticket: dict[int, int] = {}
         self._timers: list[tuple[float, int]] = []
         self.outdated: dict[int, int] = {}
@@ -121,7 +74,7 @@ class PendingRequests:
         self.last_id += 1
         return self.last_id
 
-    def start(self, operation: Operation, now: float) -> list[Effect]:
+    def start(self, operation: Operation[State], now: float) -> list[Effect]:
         """Admit a request and start it, or refuse it before any work."""
         state = self.state
         request = operation.request
@@ -258,9 +211,10 @@ class PendingRequests:
             if operation.id >= before:
                 # Ids and the table are in the order in which requests began.
                 break
-            if type(operation) is not GetOp:
+            if type(operation.request) is not m.GetRequest:
                 continue
-            read = {partition_of(key) for key in operation.keys}.intersection(partitions)
+            keys, _ = self.state.locate_all(operation.request.names)
+            read = {partition_of(key) for key in keys}.intersection(partitions)
             if read and operation.replied:
                 self.state.counters["repairs_shed"] += 1
                 self.end(operation.id, ticket_of(operation), self.state.clock.monotonic())
@@ -298,7 +252,7 @@ class PendingRequests:
         return timers[0][0] if timers else inf
 
     def _went_on(
-        self, id: int, operation: Operation, effects: list[Effect], now: float
+        self, id: int, operation: Operation[State], effects: list[Effect], now: float
     ) -> list[Effect]:
         """Account for one step of a request: take credit for what it sent, and free its place once
         it is answered."""
@@ -320,7 +274,7 @@ class PendingRequests:
                 self._shed(now)
         return effects
 
-    def _full_operation(self, id: int) -> Operation | None:
+    def _full_operation(self, id: int) -> Operation[State] | None:
         """The operation with this id; a fast one is first converted into the full one."""
         operation = self.operations.get(id)
         if isinstance(operation, FastOperation):
@@ -334,7 +288,7 @@ class PendingRequests:
         assert oldest is not None
         self.end(oldest.id, ticket_of(oldest), now)
 
-    def _all(self) -> list[Operation]:
+    def _all(self) -> list[Operation[State]]:
         """All requests as full operations, in the order in which they began."""
         found = [self._full_operation(id) for id in list(self.operations)]
         return [operation for operation in found if operation is not None]
@@ -349,13 +303,13 @@ class PendingRequests:
         self.by_ticket.pop(ticket, None)
 
 
-def ticket_of(operation: Operation | FastOperation) -> int:
+def ticket_of(operation: Operation[Any] | FastOperation) -> int:
     """The application's ticket for this request; -1 if another process sent it."""
     return -1 if operation.origin.peer else operation.origin.id
 
 
 def _charge(
-    state: NodeState, operation: Operation, effects: list[Effect], now: float
+    state: State, operation: Operation[State], effects: list[Effect], now: float
 ) -> list[Effect]:
     """Take credit for each message to a peer, and fail those for which there is none."""
     take, id, weight, last = state.load.credit.take, operation.id, 0, None

@@ -57,7 +57,9 @@ from dynamokv.protocol.effects import (
     answer,
 )
 from dynamokv.protocol.hinted_handoff.delivery import fallback_replicas
-from dynamokv.protocol.node_state import NO_OWNERS, NodeState, NotAsked
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.ownership import NO_OWNERS
+from dynamokv.protocol.process_state import NotAsked
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records

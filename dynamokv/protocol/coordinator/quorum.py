@@ -17,7 +17,8 @@ from enum import Enum
 from itertools import chain
 from typing import TypeAlias
 
-from dynamokv.protocol.node_state import NodeState, NotAsked
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import NotAsked
 from dynamokv.ring.record_parts import JointOwners
 from dynamokv.types import NodeId, replicas_needed
 from dynamokv.wire.keys import partition_of

@@ -25,8 +25,10 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
-from dynamokv.protocol.node_state import NO_OWNERS, NodeState, NotAsked
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.admission import Refusal
+from dynamokv.protocol.ownership import NO_OWNERS
+from dynamokv.protocol.process_state import NotAsked
 from dynamokv.protocol.replica import read_rows, serve_scan
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import record as records

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from dynamokv.protocol.effects import Disconnect, Effect
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
 
 LINGER_SECONDS: Final = 5.0
@@ -20,7 +20,7 @@ LINGER_SECONDS: Final = 5.0
 class FormerMembers:
     """The members that have left lately, with the time until which their links are kept."""
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: ProcessState) -> None:
         self.state = state
         self._until: dict[NodeId, float] = {}
 
@@ -31,12 +31,8 @@ class FormerMembers:
 
     def tick(self, now: float) -> list[Effect]:
         """Disconnect from those whose time is over, and forget what was known of them."""
-        state, over = self.state, [peer for peer, until in self._until.items() if until <= now]
+        over = [peer for peer, until in self._until.items() if until <= now]
         for peer in over:
             del self._until[peer]
-            state.seen_up.discard(peer)
-            state.greeted_by.discard(peer)
-        if over and state.topology is not None:
-            # A copy may still count on what it was told by an owner that is lost since.
-            state.horizons.heard.intersection_update([m.node_id for m in state.topology.members])
+            self.state.forget_member(peer)
         return [Disconnect(peer) for peer in over]

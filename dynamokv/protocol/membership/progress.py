@@ -7,18 +7,14 @@ This module only reads state. ``readiness`` explains a process that is not ready
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.lost_owners import lost_members, without_quorum
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record_parts import MemberState, undecidable
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.types import NodeId
-
-if TYPE_CHECKING:
-    # A client reads the status of members, and must not load what only members run.
-    from dynamokv.protocol.membership.lifecycle import Lifecycle
 
 _CHANGES: Final = {
     MemberState.UP: "taking partitions",
@@ -80,16 +76,6 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
         if member.node_id in needed and member.node_id not in state.up
     )
     return f"waits for {', '.join(down)}, which cannot be reached" if down else ""
-
-
-def undecidable(down: Collection[str], voters: int) -> str:
-    """Why no change can be decided, if so many of the voters are down."""
-    if 2 * len(down) < voters:
-        return ""
-    return (
-        f"{len(down)} of the {voters} members that decide are down: start {', '.join(sorted(down))}"
-        ", or give up for good what cannot return, with recover()"
-    )
 
 
 def filling(life: Lifecycle) -> dict[str, Any] | None:

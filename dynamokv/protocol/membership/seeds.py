@@ -13,24 +13,24 @@ Rules:
 
 from __future__ import annotations
 
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import ProcessState
 
 
-def addresses(state: NodeState) -> dict[bytes, str]:
+def addresses(state: ProcessState) -> dict[bytes, str]:
     """What the seeds stand for now, without this process's own address, by the names of their
     connections."""
     found = [address for group in state.seeds.values() for address in group]
     return {address.encode(): address for address in found if address != state.settings.address}
 
 
-def founding_addresses(state: NodeState) -> list[str]:
+def founding_addresses(state: ProcessState) -> list[str]:
     """What the least seed stands for, in ascending order. The process at the first address founds
     the ring."""
     least = min(state.seeds, default="")
     return sorted(state.seeds[least]) if least else [state.settings.address]
 
 
-def shared_seed(state: NodeState) -> str:
+def shared_seed(state: ProcessState) -> str:
     """The least seed, if it stands for several processes; empty otherwise."""
     least = min(state.seeds, default="")
     return least if least and state.seeds[least] != (least,) else ""

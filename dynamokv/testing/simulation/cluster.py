@@ -21,7 +21,7 @@ from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
-from dynamokv.protocol.node_state import Settings
+from dynamokv.protocol.process_state import Settings
 from dynamokv.runtime import boot
 from dynamokv.runtime.client import client_core
 from dynamokv.storage.lsm.options import LSMOptions

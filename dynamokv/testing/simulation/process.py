@@ -17,14 +17,16 @@ import math
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Final, Protocol
+from typing import Final, Protocol, cast
 
 from dynamokv.errors import StorageError
 from dynamokv.ports import StorageEngine
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import After, Effect, Event
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.runtime.commit_queue import text_of
-from dynamokv.runtime.executor import Core, Executor
+from dynamokv.runtime.executor import Executor
+from dynamokv.runtime.interfaces import Core
 from dynamokv.testing.disk_faults import Crash
 from dynamokv.testing.simulation.calls import TICKETS, SimulatedCalls
 from dynamokv.testing.simulation.committer import SimulatedCommitter
@@ -74,6 +76,7 @@ class Process:
         refused: the reasons with which its ring refused it.
         reports: log lines for operators.
         core, state, endpoint, executor, calls: exist after ``live``.
+        member_state: the same ``state``, of a member only.
         watched: the core, whose steps are reported.
     """
 
@@ -116,7 +119,8 @@ class Process:
         self.core = core
         self.state = core.state
         if self.committer is not None:
-            self.committer.change_listener = core.state.trees
+            self.member_state = cast("NodeState", core.state)
+            self.committer.change_listener = self.member_state.trees
         self.endpoint = endpoint
         listener = _Listener(self)
         self.watched = _WatchedCore(self, core)

@@ -15,7 +15,7 @@ from typing import Final
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
-from dynamokv.runtime.executor import Core
+from dynamokv.runtime.interfaces import Core
 from dynamokv.testing.disk_loss import Kill, Loss, PowerCut
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.network import Network

@@ -63,6 +63,7 @@ def test_names_of_a_partition_that_moves_travel_by_themselves() -> None:
 
     class State:
         node_id, owners, shared_owners = NodeId(b"client"), lone.state.owners, None
+        owns_all = False
 
         def locate(self, name: bytes) -> tuple[bytes, tuple[NodeId, ...]]:
             return lone.state.locate(name)[0], joint if name == alike[0] else first

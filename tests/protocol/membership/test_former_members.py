@@ -7,20 +7,22 @@ record without it.
 
 from __future__ import annotations
 
+from random import Random
 from types import SimpleNamespace
-from typing import Any
 
 from dynamokv.protocol.effects import Disconnect
 from dynamokv.protocol.membership.former_members import LINGER_SECONDS, FormerMembers
+from dynamokv.protocol.process_state import ProcessState, Settings
 from tests.ring.rings import node_id
 
 
 def test_the_link_to_a_former_member_is_kept_for_a_while() -> None:
     now = 100.0
-    known: dict[str, Any] = {"seen_up": set(), "greeted_by": set(), "topology": None}
-    state: Any = SimpleNamespace(clock=SimpleNamespace(monotonic=lambda: now), **known)
+    state = ProcessState(Settings(), SimpleNamespace(monotonic=lambda: now), Random(0))
+    state.seen_up.add(node_id(1))
     former = FormerMembers(state)
     former.add([node_id(1)])
     assert former.tick(now + LINGER_SECONDS / 2) == []
     assert former.tick(now + LINGER_SECONDS) == [Disconnect(node_id(1))]
+    assert not state.seen_up
     assert former.tick(now + 2 * LINGER_SECONDS) == []

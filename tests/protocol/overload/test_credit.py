@@ -15,8 +15,8 @@ from dynamokv.limits import (
     MiB,
 )
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.node_state import NotAsked
 from dynamokv.protocol.overload.credit import Credit
+from dynamokv.protocol.process_state import NotAsked
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode

@@ -17,7 +17,7 @@ from dynamokv.causality.vector_clock import Dot
 from dynamokv.ports import Row
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.fast_operations import FastOperation
-from dynamokv.protocol.coordinator.pending import Operation
+from dynamokv.protocol.coordinator.operation import Operation
 from dynamokv.protocol.effects import Effect, Event
 from dynamokv.protocol.node import Node
 from dynamokv.testing.simulation.process import Process
@@ -73,7 +73,7 @@ class Writes:
                 self._showed(process, event.message, effect, after)
             elif type(event) is e.Tick:
                 self._forgotten(process, rows)
-        if isinstance(reader := process.state.reader, Noted):
+        if process.committer and isinstance(reader := process.state.reader, Noted):
             reader.notes.clear()
 
     def _is_touch(self, process: Process, rows: Iterable[Row], id: int) -> bool:

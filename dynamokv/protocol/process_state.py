@@ -1,0 +1,124 @@
+"""Process state: what every process of a ring knows, a client as well as a member.
+
+That is the topology, the links to the members, and the load. It must not know a store, so that a
+client neither imports nor builds what only a member needs (``node_state.py``).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from enum import Enum
+
+from dynamokv import limits
+from dynamokv.classes import NamedTuple
+from dynamokv.ports import Clock, Rng
+from dynamokv.protocol.overload.admission import Refusal
+from dynamokv.protocol.overload.load_control import LoadControl
+from dynamokv.protocol.ownership import Ownership
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import FailedCode
+
+NO_MEMBER = NodeId(b"")
+"""The node id of a process that owns no data."""
+
+
+class Settings(NamedTuple):
+    """The part of the configuration on which protocol decisions depend."""
+
+    cluster: str = "dynamokv"
+    address: str = ""
+    zone: str = ""
+    weight: int = 1
+    durable: bool = True
+    replace: str = ""
+    wait: bool = True
+    seeds: tuple[str, ...] = ()
+    partitions: int = limits.PARTITIONS_DEFAULT
+    n: int = 3
+    expect_members: int | None = None
+    hedge_after: float = 0.03
+    sibling_cap: int = limits.SIBLINGS_MAX
+    in_flight_max: int = limits.IN_FLIGHT_MAX
+    in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
+    credit_messages: int = limits.CREDIT_MESSAGES
+    credit_bytes: int = limits.CREDIT_BYTES
+    background_bytes_per_second: int = limits.BACKGROUND_BYTES_PER_SECOND
+    tree_check_interval: float = limits.TREE_CHECK_SECONDS
+    hint_bytes: int = limits.HINT_BYTES
+    hint_bytes_per_target: int = limits.HINT_BYTES_PER_TARGET
+    scan_page_items: int = limits.SCAN_PAGE_ITEMS
+    tombstone_grace: float = limits.TOMBSTONE_GRACE_SECONDS
+    fast_path: bool = True
+
+
+class NotAsked(Enum):
+    """Why a peer cannot be sent a request now; the value is for error texts."""
+
+    DOWN = "down"
+    NO_CREDIT = "no credit: too many requests to it are unanswered"
+
+
+class ProcessState(Ownership):
+    """The state of a client, and the part of a member's state that requests are routed by.
+
+    Attributes:
+        seeds: the addresses that each seed stands for (``membership/seeds.py``).
+        linked: members with a working connection.
+        connecting: members that a client begins to connect to, and until when it waits for that.
+        up: linked members that requests are sent to.
+        slow: members of ``up`` that are asked last where there is a choice.
+        stopping: members that have said that they stop, and until when they should have.
+        seen_up: members that have been up before.
+        greeted_by: members whose own connection to this process has worked.
+        writable: no disk of this process refuses writes, as far as is known.
+    """
+
+    def __init__(
+        self, settings: Settings, clock: Clock, rng: Rng, node_id: NodeId = NO_MEMBER
+    ) -> None:
+        super().__init__(node_id)
+        self.settings = settings
+        self.clock = clock
+        self.rng = rng
+        self.seeds: dict[str, tuple[str, ...]] = {seed: (seed,) for seed in settings.seeds}
+        self.linked: set[NodeId] = {node_id} if node_id else set()
+        self.connecting: dict[NodeId, float] = {}
+        self.up: set[NodeId] = set(self.linked)
+        self.slow: set[NodeId] = set()
+        self.stopping: dict[NodeId, float] = {}
+        self.seen_up: set[NodeId] = set()
+        self.greeted_by: set[NodeId] = set()
+        self.writable = True
+        self.counters: Counter[str] = Counter()
+        self.load = LoadControl(
+            in_flight_max=settings.in_flight_max,
+            in_flight_bytes_max=settings.in_flight_bytes_max,
+            credit_messages=settings.credit_messages,
+            credit_bytes=settings.credit_bytes,
+            hedge_after=settings.hedge_after,
+            background_bytes_per_second=settings.background_bytes_per_second,
+        )
+
+    def why_not(self, peer: NodeId) -> NotAsked | None:
+        """Why this peer cannot be sent a request now; ``None`` if it can."""
+        if peer not in self.up:
+            return NotAsked.DOWN
+        credit = self.load.credit
+        if peer not in credit.short or credit.has_room(peer, self.clock.monotonic()):
+            return None
+        return NotAsked.NO_CREDIT
+
+    def overloaded(self, refusal: Refusal) -> tuple[FailedCode, str]:
+        """Count a refused request. Returns the code and text of its error."""
+        self.counters["overloaded"] += 1
+        self.counters[refusal.counter] += 1
+        return FailedCode.OVERLOADED, refusal.text
+
+    def read_here(self, name: bytes) -> bytes | None:
+        """The record in the own replica. A process without a store has none."""
+        return None
+
+    def forget_member(self, peer: NodeId) -> None:
+        """Drop what is known of a former member."""
+        self.seen_up.discard(peer)
+        self.greeted_by.discard(peer)

@@ -1,0 +1,61 @@
+"""Conversion of the ``Topology`` in a data directory of the first release to a ring record."""
+
+from __future__ import annotations
+
+from dynamokv.ring.placement import place
+from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record_codec import decode
+from dynamokv.ring.record_parts import RingMember
+from dynamokv.ring.topology import Topology
+from dynamokv.ring.topology import decode as decode_topology
+
+
+def read_stored(fields: object) -> RingRecord:
+    """The record in a data directory, also from the release that stored a ``Topology``.
+
+    Raises:
+        ValueError: the row is damaged.
+        ConversionError: it cannot be converted yet.
+    """
+    if isinstance(fields, list) and fields and type(fields[0]) is bytes:
+        return convert(decode_topology(fields))
+    return decode(fields)
+
+
+class ConversionError(Exception):
+    """A stored topology cannot become a ring record; the text says what to do."""
+
+
+def convert(topology: Topology) -> RingRecord:
+    """The ring record for a topology that an earlier release has stored.
+
+    Owners stay where ``place`` has put them, so no data moves. The first member is the only voter,
+    as it alone decided until now. The ring counts as durable, because the topology was on a disk.
+
+    Raises:
+        ConversionError: a member is still bootstrapping. The ring record could not say which copies
+            are complete.
+    """
+    if topology.change is not None:
+        raise ConversionError(
+            f"member {topology.change.hex()} is still being filled: start the members with the "
+            "earlier release, wait until none is joining or being replaced, and upgrade then"
+        )
+    return RingRecord(
+        cluster_id=topology.cluster_id,
+        cluster=topology.cluster,
+        epoch=topology.epoch,
+        partitions=topology.partitions,
+        n=topology.n,
+        seed=topology.seed,
+        context_key=topology.context_key,
+        durable=True,
+        members=tuple(
+            RingMember(member.node_id, member.address, member.zone, member.weight)
+            for member in topology.members
+        ),
+        voters=(topology.members[0].node_id,),
+        owners=place(topology),
+        versions=(topology.epoch,) * topology.partitions,
+        moves=(None,) * topology.partitions,
+    )

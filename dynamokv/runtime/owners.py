@@ -1,0 +1,28 @@
+"""The owners of all partitions as plain data, ready for JSON: ``ring()`` of members and clients."""
+
+from __future__ import annotations
+
+from typing import Any, Protocol
+
+from dynamokv.protocol.process_state import ProcessState
+
+
+class Process(Protocol):
+    """A running process: the real runtime, or a simulated one."""
+
+    @property
+    def state(self) -> ProcessState:
+        """What it knows of its ring."""
+        ...
+
+
+def ring(process: Process) -> dict[str, Any]:
+    """The owners of each partition, the primary first, and the number of partitions that each
+    member owns."""
+    state = process.state
+    owners = [[owner.hex() for owner in row] for row in state.owners]
+    counts: dict[str, int] = {}
+    for row in owners:
+        for owner in row:
+            counts[owner] = counts.get(owner, 0) + 1
+    return {"epoch": state.epoch, "partitions": len(owners), "owners": owners, "owned": counts}
