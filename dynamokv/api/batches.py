@@ -11,7 +11,6 @@ batch. Keys of parts that were not sent by then fail without any effect.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 from math import ceil
 from typing import Any
 
@@ -105,7 +104,7 @@ def batch_delete(
     """Write many tombstones."""
     result: BatchResult[Receipt] = BatchResult()
     names = _names(options.scope, keys, result)
-    options = replace(options, delete=True, ttl_ms=0)
+    options = options._replace(delete=True, ttl_ms=0)
     parts = (dict.fromkeys(part, b"") for part in _parts(list(names)))
     return (yield from _batch_write(session, options, names, parts, timeout, result))
 
@@ -152,7 +151,7 @@ def _batch_write(
         groups = session.group([names[key] for key in keys], sizes, writes=True)
         replies: list[tuple[list[int], m.Message]] = []
         while groups and (left_ms := _left_ms(scope, deadline)):
-            options = replace(options, budget_ms=left_ms)
+            options = options._replace(budget_ms=left_ms)
             requests = [
                 options.request(
                     [names[keys[at]] for at in group], [values[keys[at]] for at in group], []

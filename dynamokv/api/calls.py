@@ -10,7 +10,6 @@ asyncio API a generator would cost as much as a message.
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Mapping
-from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from dynamokv import errors, limits
@@ -275,8 +274,7 @@ def is_shown(scope: Scope, record: bytes) -> bool:
 # --- writing --------------------------------------------------------------------------------------
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class Writing:
+class Writing(NamedTuple):
     """The checked options of a write. ``expires_ms`` replaces ``ttl_ms``: the expiry time that an
     earlier write has set."""
 
@@ -292,8 +290,9 @@ class Writing:
         self, names: list[bytes], values: list[bytes], contexts: list[bytes]
     ) -> m.PutRequest:
         """The request for these names."""
-        options = (self.budget_ms, self.level, self.sloppy, self.delete, self.ttl_ms)
-        return _new(m.PutRequest, (0, 0, *options, names, values, contexts, self.expires_ms))
+        _, ttl_ms, level, sloppy, budget_ms, delete, until_ms = self
+        fields = (0, 0, budget_ms, level, sloppy, delete, ttl_ms, names, values, contexts, until_ms)
+        return _new(m.PutRequest, fields)
 
 
 def writing(
@@ -309,7 +308,9 @@ def writing(
     budget_ms = scope.budget_ms if timeout is None else scope.budget_of(timeout)
     if sloppy not in (None, True, False):
         raise errors.UsageError(f"sloppy must be True, False or None, not {sloppy!r}")
-    return Writing(scope, ttl_ms, level, sloppy is None or bool(sloppy), budget_ms)
+    return _new(
+        Writing, (scope, ttl_ms, level, sloppy is None or bool(sloppy), budget_ms, False, 0)
+    )
 
 
 def put(options: Writing, key: Key, value: Any, context: bytes | None) -> Call[Receipt]:
@@ -322,14 +323,14 @@ def put(options: Writing, key: Key, value: Any, context: bytes | None) -> Call[R
 
 def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -> m.PutRequest:
     """The request of ``put``."""
-    name = options.scope.name(key)
-    data = encode_value(value, options.scope.serializer)
+    scope = options.scope
+    name, data = scope.name(key), encode_value(value, scope.serializer)
     return options.request([name], [data], [] if context is None else [_checked_context(context)])
 
 
 def delete(options: Writing, key: Key, context: bytes | None) -> Call[Receipt]:
     """Write a tombstone."""
-    options = replace(options, delete=True, ttl_ms=0)
+    options = options._replace(delete=True, ttl_ms=0)
     contexts = [] if context is None else [_checked_context(context)]
     started = options.scope.clock.monotonic()
     reply = yield options.request([options.scope.name(key)], [b""], contexts)

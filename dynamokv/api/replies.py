@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from dynamokv import errors
 from dynamokv.api.receipts import Receipt
 from dynamokv.wire import messages as m
+
+_blank: Final = object.__new__
 
 
 def error_of(failed: m.Failed) -> errors.DynamoKVError:
@@ -50,15 +54,17 @@ def receipt_in(reply: m.PutDone | m.Failed, duration: float) -> Receipt:
 
 def receipt_of(reply: m.PutDone, position: int, duration: float) -> Receipt:
     """The receipt of one name of a write."""
-    return Receipt(
-        context=reply.contexts[position],
-        needed=reply.needed,
-        replicas=hex_of(reply.replicas),
-        sloppy=reply.sloppy,
-        hinted=hex_of(reply.hinted),
-        epoch=reply.epoch,
-        duration=duration,
-    )
+    _, epoch, needed, replicas, sloppy, hinted, contexts, _ = reply
+    # Field by field: a call of the class with keywords takes twice as long, for every put.
+    receipt = _blank(Receipt)
+    receipt.context = contexts[position]
+    receipt.needed = needed
+    receipt.replicas = hex_of(replicas)
+    receipt.sloppy = sloppy
+    receipt.hinted = hex_of(hinted) if hinted else ()
+    receipt.epoch = epoch
+    receipt.duration = duration
+    return receipt
 
 
 def hex_of(ids: list[bytes]) -> tuple[str, ...]:

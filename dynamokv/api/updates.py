@@ -16,7 +16,6 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 from inspect import iscoroutine
 from typing import Any
 
@@ -55,7 +54,7 @@ def update(options: Writing, key: Key, change: Callable[[Any], Any], default: An
     if expires_ms and not options.ttl_ms:
         if scope.clock.wall_ms() >= expires_ms:
             return entry.receipt
-        options = replace(options, expires_ms=expires_ms)
+        options = options._replace(expires_ms=expires_ms)
     return (yield from calls.put(options, key, value, entry.context))
 
 

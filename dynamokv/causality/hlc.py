@@ -45,7 +45,7 @@ class HybridClock:
     def tick(self, wall_ms: int, above: int = 0) -> int:
         """A new time, greater than ``above`` and than all times returned or observed before."""
         after = (self.last if self.last > above else above) + 1
-        time = time_at(wall_ms)
+        time = wall_ms << COUNTER_BITS
         if time < after or time > self.ceiling:
             time = after
         self.last = time

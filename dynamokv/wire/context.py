@@ -20,6 +20,7 @@ clients.
 from __future__ import annotations
 
 from _blake2 import blake2b  # as hashlib has it, which loads OpenSSL as well
+from functools import lru_cache
 
 from dynamokv.causality.vector_clock import Context, Dot
 from dynamokv.types import ACTOR_BYTES, Actor
@@ -32,11 +33,21 @@ DOT_BYTES = ACTOR_BYTES + 8
 
 _HEAD_BYTES = len(READ_TOKEN) + SEAL_BYTES
 
+_RINGS_MAX = 16
+"""Rings of one process whose keys are kept ready."""
+
+
+@lru_cache(_RINGS_MAX)
+def _keyed(context_key: bytes) -> blake2b:
+    """A checksum of nothing yet. A copy of it costs less than a new one."""
+    return blake2b(digest_size=SEAL_BYTES, key=context_key)
+
 
 def seal_of(body: bytes, row_key: bytes, context_key: bytes, kind: bytes = READ_TOKEN) -> bytes:
     """The keyed checksum that binds the body of a token to a key."""
-    data = kind + len(row_key).to_bytes(4) + row_key + body
-    return blake2b(data, digest_size=SEAL_BYTES, key=context_key).digest()
+    checksum = _keyed(context_key).copy()
+    checksum.update(kind + len(row_key).to_bytes(4) + row_key + body)
+    return checksum.digest()
 
 
 def token_of(record: bytes, seal: bytes) -> bytes:

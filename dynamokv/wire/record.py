@@ -41,7 +41,10 @@ _PLAIN = Struct(">BBHH8sQ8sQBQI")
 """The *plain* record, by far the most frequent: one version, and only its actor in the context."""
 
 _ONE = b"\0\1"
-_ONE_AND_ONE = _ONE + _ONE
+_SINGLE = _ONE + b"\0"
+"""Bytes 2 to 4 of a record with one version, whose actors are so few that byte 5 counts them. So
+are nearly all records, also of keys that several members write."""
+
 _SINGLE_START = bytes((RECORD_VERSION, 0)) + _ONE
 _PLAIN_START = _SINGLE_START + _ONE
 
@@ -49,9 +52,14 @@ _ACTOR = slice(_HEAD.size, _HEAD.size + ACTOR_BYTES)
 _TIME = slice(_ACTOR.stop, _HEAD.size + _ENTRY.size)
 """The time in the first entry of the context."""
 
-_FLAGS_AND_EXPIRY = slice(_HEAD.size + 2 * _ENTRY.size, _PLAIN.size - 4)
+_ENDS = [_HEAD.size + _ENTRY.size * actors + _VERSION.size for actors in range(256)]
+_HEADS = [slice(end) for end in _ENDS]
+_VALUES = [slice(end, None) for end in _ENDS]
+_FLAGS_AND_EXPIRY = [slice(end - _VERSION.size + _ENTRY.size, end - 4) for end in _ENDS]
+"""The parts of such a record, by the number of its actors."""
+
 _LASTING = bytes(9)
-"""These fields of a plain record that is no tombstone and does not expire."""
+"""Flags and expiry of a version that is no tombstone and does not expire."""
 
 _CONTEXT = slice(_HEAD.size, _HEAD.size + _ENTRY.size)
 """The only context entry of a plain record."""
@@ -88,10 +96,8 @@ def encode_over(
     ``causality.vector_clock.update``, without decoding the record."""
     flags, length = TOMBSTONE if tombstone else 0, len(value)
     if not held or (held[4:6] == _ONE and held[_ACTOR] == actor):
-        head = _PLAIN.pack(
-            *(RECORD_VERSION, 0, 1, 1, actor, time, actor, time, flags, expires_ms, length)
-        )
-        return head + value
+        fields = (RECORD_VERSION, 0, 1, 1, actor, time, actor, time, flags, expires_ms, length)
+        return _PLAIN.pack(*fields) + value
     context = _covering(context_bytes(held), _ENTRY.pack(actor, time))
     head = _HEAD.pack(RECORD_VERSION, 0, 1, len(context) // _ENTRY.size)
     version = _VERSION.pack(actor, time, flags, expires_ms, length)
@@ -226,9 +232,9 @@ def only_value(record: bytes) -> bytes | None:
 
 
 def lasting_value(record: bytes) -> bytes | None:
-    """The value of a plain record that does not expire; ``None`` for any other record."""
-    if record[2:6] == _ONE_AND_ONE and record[_FLAGS_AND_EXPIRY] == _LASTING:
-        return record[_PLAIN.size :]
+    """The value of a record with one version that does not expire; ``None`` for other records."""
+    if record[2:5] == _SINGLE and record[_FLAGS_AND_EXPIRY[record[5]]] == _LASTING:
+        return record[_VALUES[record[5]]]
     return None
 
 
@@ -242,8 +248,8 @@ def live_values(record: bytes, wall_ms: int) -> list[bytes]:
 
 def is_passing(record: bytes) -> bool:
     """Whether every version is a tombstone or has an expiry."""
-    if record[2:6] == _ONE_AND_ONE:
-        return record[_FLAGS_AND_EXPIRY] != _LASTING
+    if record[2:5] == _SINGLE:
+        return record[_FLAGS_AND_EXPIRY[record[5]]] != _LASTING
     _, _, version_count, actor_count = _HEAD.unpack_from(record)
     at = _HEAD.size + _ENTRY.size * actor_count
     for _ in range(version_count):
@@ -302,8 +308,8 @@ def decode_context(data: bytes) -> Context:
 def head_of(record: bytes) -> bytes:
     """The record without its values. ``digest`` and ``is_passing`` give the same results for
     both."""
-    if record[2:6] == _ONE_AND_ONE:
-        return record[: _PLAIN.size]
+    if record[2:5] == _SINGLE:
+        return record[_HEADS[record[5]]]
     _, _, version_count, actor_count = _HEAD.unpack_from(record)
     return record[: _HEAD.size + _ENTRY.size * actor_count + _VERSION.size * version_count]
 
@@ -311,15 +317,19 @@ def head_of(record: bytes) -> bytes:
 def without_values(record: bytes) -> bytes:
     """A record of the same versions with empty values. It merges with others of its kind as the
     whole record does."""
-    if record[2:6] == _ONE_AND_ONE:
-        return record[: _PLAIN.size - 4] + _NO_LENGTH
+    if record[2:5] == _SINGLE:
+        return record[: _ENDS[record[5]] - len(_NO_LENGTH)] + _NO_LENGTH
     versions, context = decode(record)
     return encode(KeyState(tuple([it._replace(value=b"") for it in versions]), context))
 
 
 def digest(record: bytes | None) -> int:
     """A 64-bit digest, which replicas compare instead of records. Only an absent record has 0."""
-    return xxh3_64_intdigest(head_of(record)) or 1 if record else 0
+    if not record:
+        return 0
+    # ``head_of``, inlined for the usual record: both sides of each read come here.
+    head = record[_HEADS[record[5]]] if record[2:5] == _SINGLE else head_of(record)
+    return xxh3_64_intdigest(head) or 1
 
 
 def fitting(found: list[bytes]) -> list[bytes]:
@@ -344,7 +354,7 @@ def join_records(held: bytes | None, incoming: bytes) -> bytes:
 
 def _is_lasting(record: bytes) -> bool:
     """Whether ``lasting_value`` returns a value, without a copy of it."""
-    return record[2:6] == _ONE_AND_ONE and record[_FLAGS_AND_EXPIRY] == _LASTING
+    return record[2:5] == _SINGLE and not is_passing(record)
 
 
 def _may_differ_in_expiry(held: bytes, incoming: bytes) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from xxhash import xxh3_64_intdigest
 
 from dynamokv import limits
 from dynamokv.causality.vector_clock import EMPTY, Dot, KeyState, Version, join, update
@@ -184,6 +185,25 @@ def test_a_value_that_stays_is_the_latest_one(state: KeyState, wall_ms: int) -> 
 def test_the_usual_record_has_a_value_that_stays() -> None:
     usual = raw_record([(A, 1)], [(A, 1, 0, 0, 5)], b"value")
     assert records.lasting_value(usual) == b"value"
+
+
+@pytest.mark.parametrize("actors", [1, 3, 255, 256, 257])
+@pytest.mark.parametrize(("tombstone", "expires_ms"), [(False, 0), (False, 1), (True, 0)])
+def test_one_version_is_read_alike_whatever_number_of_members_wrote_before(
+    actors: int, tombstone: bool, expires_ms: int
+) -> None:
+    context = {Actor(number.to_bytes(8)): 7 for number in range(actors)}
+    value = b"" if tombstone else b"value"
+    version = Version(Dot(Actor(bytes(8)), 7), value, tombstone, expires_ms)
+    record = records.encode(KeyState((version,), context))
+    lasts = not (tombstone or expires_ms)
+
+    assert records.lasting_value(record) == (value if lasts and actors < 256 else None)
+    assert records.is_passing(record) is not lasts
+    assert records.head_of(record) + value == record
+    assert records.digest(record) == xxh3_64_intdigest(records.head_of(record))
+    bare = KeyState((version._replace(value=b""),), context)
+    assert records.without_values(record) == records.encode(bare)
 
 
 def test_an_older_sibling_does_not_stand_in_for_what_was_deleted_or_has_expired() -> None:

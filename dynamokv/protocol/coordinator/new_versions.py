@@ -15,6 +15,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.causality.vector_clock import (
@@ -40,6 +41,8 @@ from dynamokv.wire.context import (
     token_of,
 )
 from dynamokv.wire.messages import PutError, PutRequest
+
+_new: Final = tuple.__new__
 
 
 class NewVersion(NamedTuple):
@@ -87,7 +90,7 @@ def make_plain(
         record = records.encode_over(
             held, actor, time, kept, tombstone=tombstone, expires_ms=expires_ms
         )
-        made.append(NewVersion(record, sealed_context(record, key, context_key)))
+        made.append(_new(NewVersion, (record, sealed_context(record, key, context_key))))
     return made
 
 

@@ -39,21 +39,20 @@ BEHIND: Final = Refusal("overloaded_queue", "requests wait for too long before t
 
 
 class _Held:
-    """The bytes that a single request holds."""
+    """The bytes that a single request holds.
 
-    __slots__ = ("answers", "began", "reads", "request", "reserved")
+    Attributes:
+        weight: the request, and its answers or what is reserved for them, whichever is more.
+    """
 
-    def __init__(self, began: float, request: int, reserved: int, reads: bool) -> None:
+    __slots__ = ("answers", "began", "reads", "request", "weight")
+
+    def __init__(self, began: float, request: int, weight: int, reads: bool) -> None:
         self.began = began
         self.request = request
-        self.reserved = reserved
+        self.weight = weight
         self.reads = reads
         self.answers = 0
-
-    @property
-    def weight(self) -> int:
-        """In bytes, with what is reserved for answers that are still to come."""
-        return self.request + max(self.reserved, self.answers)
 
 
 class Admission:
@@ -87,10 +86,10 @@ class Admission:
 
     def enter(self, id: int, now: float, weight: int, *, reads: bool) -> None:
         """Register an admitted request."""
-        reserved = int(self._typical_answers) if reads else 0
+        reserved = weight + int(self._typical_answers) if reads else weight
         self._held[id] = _Held(now, weight, reserved, reads)
         self.requests += 1
-        self.bytes += weight + reserved
+        self.bytes += reserved
 
     def rename(self, id: int, new_id: int) -> None:
         """Move a request to its new id."""
@@ -99,9 +98,10 @@ class Admission:
     def grow(self, id: int, weight: int) -> None:
         """Add the weight of an answer to its request."""
         held = self._held[id]
-        before = held.weight
         held.answers += weight
-        self.bytes += held.weight - before
+        beyond = max(0, held.request + held.answers - held.weight)
+        held.weight += beyond
+        self.bytes += beyond
 
     def trail(self, id: int) -> float:
         """Mark a read as answered: the rest is background work. Returns when it began."""
