@@ -19,6 +19,8 @@ Rules:
     - If the engine raises anything, the write has failed, but the node lives.
     - The change listener gets the changes of a batch when it was applied, before any effect is
       released. It never gets the changes of a refused batch.
+    - A row that a write builds on is read once, and kept for the change listener until its batch
+      begins. A second read would also put it into the engine's cache, just before it is replaced.
 """
 
 from __future__ import annotations
@@ -57,6 +59,18 @@ ERROR_TEXT_MAX = 300
 """
 
 
+class _StoredRows(dict[bytes, bytes | None]):
+    """Rows that were read from the engine since the last batch began; others are read on demand."""
+
+    __slots__ = ("_engine",)
+
+    def __init__(self, engine: StorageEngine) -> None:
+        self._engine = engine
+
+    def __missing__(self, key: bytes) -> bytes | None:
+        return self._engine.get(key)
+
+
 class CommitQueue:
     """The write path of one node.
 
@@ -78,6 +92,7 @@ class CommitQueue:
         self.last_error = ""
         # Rows of queued writes. A deleted row maps to the write that deletes it.
         self._newest: dict[bytes, bytes | Write] = {}
+        self._stored = _StoredRows(engine)
         self._queue: list[Write] = []
         self._sync_wanted = self.synced_always
         self._changes: Changes | None = None
@@ -103,7 +118,8 @@ class CommitQueue:
         """The record that writes build on."""
         found = self._newest.get(key)
         if found is None:
-            return self.engine.get(key)
+            stored = self._stored[key] = self.engine.get(key)
+            return stored
         return None if isinstance(found, Write) else found
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -154,12 +170,16 @@ class CommitQueue:
 
     def commit(self) -> None:
         """Write the queued batch, unless a job is running. When that ends, it commits again."""
-        if self._busy or self._closed or not self._queue:
+        if not self._queue:
+            self._stored.clear()
+            return
+        if self._busy or self._closed:
             return
         batch, self._queue = self._queue, []
         rows = batch[0].rows if len(batch) == 1 else [row for write in batch for row in write.rows]
         synced, self._sync_wanted = self._sync_wanted, self.synced_always
         self._note_changes(rows)
+        self._stored.clear()
         if synced or self.engine.congested:
             self._busy = True
             apply = partial(_failure, self.engine.apply, rows, sync=synced)
@@ -214,7 +234,7 @@ class CommitQueue:
         if self.change_listener is None:
             return
         try:
-            self._changes = self.change_listener.about_to_change(batch, self.engine.get)
+            self._changes = self.change_listener.about_to_change(batch, self._stored.__getitem__)
         except Exception:  # some row cannot be read: find out which, one by one
             self._changes = self.change_listener.about_to_change(batch, self._row_before)
 
@@ -231,6 +251,9 @@ class CommitQueue:
         next job."""
         self._busy = False
         self._newest.clear()
+        if not batch:
+            # To lift a quarantine deletes rows.
+            self._stored.clear()
         waiting, self._queue = self._queue, []
         for effect in waiting:
             self.write(effect)

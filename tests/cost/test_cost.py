@@ -10,20 +10,20 @@ from tests.cost.counting import Cost
 from tests.cost.requests import REQUESTS
 
 BOUNDS = {
-    "core: get": Cost(29, 1017),
-    "core: put": Cost(45, 1591),
-    "core: fetch": Cost(11, 207),
+    "core: get": Cost(27, 1004),
+    "core: put": Cost(42, 1573),
+    "core: fetch": Cost(9, 203),
     "core: replicate": Cost(10, 384),
-    "core: get for a client": Cost(34, 1117),
-    "core: put for a client": Cost(50, 1686),
-    "client: get": Cost(40, 1423),
-    "client: put": Cost(40, 1350),
-    "store: write": Cost(31, 1033),
-    "store: write in company": Cost(15, 621),
-    "member: get": Cost(69, 2156),
-    "member: put": Cost(115, 3582),
-    "member: get in company": Cost(25, 763),
-    "member: put in company": Cost(42, 1294),
+    "core: get for a client": Cost(32, 1104),
+    "core: put for a client": Cost(47, 1668),
+    "client: get": Cost(37, 1392),
+    "client: put": Cost(39, 1325),
+    "store: write": Cost(30, 992),
+    "store: write in company": Cost(14, 574),
+    "member: get": Cost(67, 2144),
+    "member: put": Cost(109, 3537),
+    "member: get in company": Cost(23, 726),
+    "member: put in company": Cost(36, 1232),
 }
 
 

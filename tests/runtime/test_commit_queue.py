@@ -17,8 +17,8 @@ KEY = b"\x00\x00\x01k"
 class Queue(CommitQueue):
     """One whose disk works when told to."""
 
-    def __init__(self) -> None:
-        super().__init__(MemoryEngine(), Durability.FSYNC)
+    def __init__(self, engine: MemoryEngine | None = None) -> None:
+        super().__init__(engine or MemoryEngine(), Durability.FSYNC)
         self.jobs: list[Job] = []
 
     def _start(self, job: Job) -> None:
@@ -138,3 +138,69 @@ def test_what_follows_from_a_write_is_written_in_the_same_round() -> None:
     queue.commit()
     assert queue.visible(KEY) == b"last"
     assert queue.idle
+
+
+class Counting(MemoryEngine):
+    """It knows which rows were read, and has a quarantine whose end deletes ``KEY``."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.reads: list[bytes] = []
+
+    def get(self, key: bytes) -> bytes | None:
+        self.reads.append(key)
+        return super().get(key)
+
+    def quarantined(self) -> list[tuple[bytes, bytes]]:
+        return []
+
+    def remains(self, key: bytes) -> bytes | None:
+        return None
+
+    def heal(self, ranges: object) -> None:
+        self.apply([(KEY, None)], sync=True)
+
+
+def with_book() -> tuple[Queue, Counting, Book]:
+    engine = Counting()
+    engine.apply([(KEY, b"1")], sync=True)
+    queue = Queue(engine)
+    queue.change_listener = book = Book()
+    return queue, engine, book
+
+
+def test_the_row_that_a_write_builds_on_is_read_once() -> None:
+    """The second read put it into the row cache, which each flush then had to bring up to date."""
+    queue, engine, book = with_book()
+    assert queue.newest(KEY) == b"1"
+    queue.put(b"2")
+    queue.finish()
+    assert engine.reads == [KEY]
+    assert book.heard == [({KEY: b"1"}, {KEY: b"2"})]
+
+
+def test_a_row_that_was_read_for_one_batch_does_not_count_for_the_next() -> None:
+    queue, _, book = with_book()
+    queue.newest(KEY)
+    queue.put(b"2")
+    queue.put(b"3")
+    queue.finish()
+    queue.finish()
+    assert [before for before, _ in book.heard] == [{KEY: b"1"}, {KEY: b"2"}]
+
+
+def test_a_row_that_was_read_before_a_quarantine_ended_is_read_again() -> None:
+    queue, _, book = with_book()
+    queue.lift_quarantine([(b"", b"\xff")])
+    queue.newest(KEY)
+    queue.put(b"2")
+    queue.finish()
+    queue.finish()
+    assert book.heard == [({KEY: None}, {KEY: b"2"})]
+
+
+def test_rows_that_no_write_follows_are_not_kept() -> None:
+    queue, _, _ = with_book()
+    queue.newest(KEY)
+    queue.commit()
+    assert not queue._stored

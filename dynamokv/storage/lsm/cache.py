@@ -25,6 +25,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Mapping
 from sys import getsizeof
 from threading import Lock
+from time import sleep
 from typing import Final, Generic, TypeAlias, TypeVar
 
 Key = TypeVar("Key", bound=Hashable)
@@ -35,7 +36,7 @@ up to three times as much."""
 
 
 KEYS_AT_ONCE: Final = 256
-"""Keys that are refreshed while other threads wait for the lock: about ten microseconds."""
+"""Keys that are refreshed while other threads wait: a tenth of a millisecond, if few are cached."""
 
 
 LOCK_SECONDS_MAX: Final = 0.05
@@ -178,6 +179,10 @@ class Cache(Generic[Key]):
         generations = self._held
         keys = list(newest)
         for at in range(0, len(keys), KEYS_AT_ONCE):
+            if at:
+                # Release the GIL. Otherwise an event loop would wait 5 ms for it after each of its
+                # system calls, and stand nearly still for the whole memtable.
+                sleep(0)
             # Without the lock, a key that is being promoted to the young generation would be
             # missed.
             if not generations.lock.acquire(timeout=LOCK_SECONDS_MAX):

@@ -9,6 +9,7 @@ from threading import Event
 
 import pytest
 
+from dynamokv.storage.lsm import cache as caches
 from dynamokv.storage.lsm.cache import ENTRY_BYTES, BlockCache, Cache, RowCache, block_id
 
 
@@ -188,3 +189,14 @@ def test_threads_see_no_value_that_was_replaced() -> None:
     assert len(cache) == 0
     cache.clear()
     assert cache.size_bytes == 0
+
+
+def test_a_long_refresh_lets_other_threads_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The event loop stood still for up to 0.6 s at the end of each flush."""
+    cache: RowCache = Cache(10_000)
+    cache.put(b"0", b"old")
+    is_locked: list[bool] = []
+    monkeypatch.setattr(caches, "sleep", lambda _: is_locked.append(cache._held.lock.locked()))
+    cache.refresh({b"%d" % number: b"new" for number in range(3 * caches.KEYS_AT_ONCE)})
+    assert is_locked == [False, False]
+    assert cache.get(b"0") == b"new"
