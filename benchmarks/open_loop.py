@@ -49,8 +49,8 @@ async def offered(
     """Begin so many calls a second, each kind in turn: for each kind its latencies in buckets, and
     under ``failed`` how many calls failed, by their errors."""
     names, count = list(calls), int(rate * seconds)
-    keys = list(workload.keys(count, among))
-    taken: dict[str, list[float]] = {name: [] for name in names}
+    # Nothing is prepared or summed up in one piece: a member that did would hold up the others.
+    taken = {name: Counter[int]() for name in names}
     failed = Counter[str]()
     tasks: set[asyncio.Task[None]] = set()
     clock = time.perf_counter
@@ -58,11 +58,11 @@ async def offered(
     async def one(number: int, due: float) -> None:
         name = names[number % len(names)]
         try:
-            await calls[name](keys[number])
+            await calls[name](workload.any_key(among))
         except Exception as error:
             failed[type(error).__name__] += 1
         else:
-            taken[name].append(clock() - due)
+            taken[name][bucket_of(clock() - due)] += 1
 
     began = clock()
     begun = 0
@@ -75,4 +75,4 @@ async def offered(
         await asyncio.sleep(max(0.0, began + begun / rate - clock()))
     while tasks:
         await asyncio.wait(tasks)
-    return {**{name: Counter(map(bucket_of, taken[name])) for name in names}, "failed": failed}
+    return {**taken, "failed": failed}

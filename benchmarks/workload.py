@@ -51,7 +51,12 @@ def keys(count: int, among: int = len(KEYS), kind: str = "key") -> Iterator[str]
     """So many keys: the usual ones round and round, or any of more."""
     if among <= len(KEYS):
         return itertools.islice(itertools.cycle(names(among, kind)), count)
-    return iter([f"{kind}-{random.randrange(among)}" for _ in range(count)])
+    return iter([any_key(among, kind) for _ in range(count)])
+
+
+def any_key(among: int, kind: str = "key") -> str:
+    """One of so many keys, at random."""
+    return f"{kind}-{random.randrange(among)}"
 
 
 async def latencies(call: Callable[[str], Awaitable[object]], count: int) -> list[float]:
