@@ -72,8 +72,8 @@ class NodeConfig(ByFields):
     0.0.0.0."""
 
     seeds: tuple[str, ...] = ()
-    """Addresses of members to find the ring by, the same on every member, in any order. The least
-    of them, as text, founds the ring. Default: a ring of one."""
+    """Addresses of members to find the ring by, the same on every member, in any order. If
+    there is none, a majority of them founds it. Default: a ring of one."""
 
     data_dir: Path | None = None
     """Directory of identity and data. Default: memory only, so that every start makes a new member,

@@ -28,7 +28,7 @@ from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, Propose
 from dynamokv.wire.atomic_batch import ClaimAll, ProposeAll
-from dynamokv.wire.messages import BEFORE_THE_RING, Message
+from dynamokv.wire.messages import Message
 from dynamokv.wire.weight import chunks
 
 log = get_logger("dynamokv.runtime")
@@ -224,7 +224,7 @@ class Executor:
             untagged = True
         self.counters["frames_received"] += 1
         for message in messages:
-            if untagged and not isinstance(message, BEFORE_THE_RING):
+            if untagged and not m.needs_no_ring(message):
                 # A greeting may be behind others: its answer tells who is at this address.
                 self.counters["frames_before_join"] += 1
                 continue

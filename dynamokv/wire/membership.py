@@ -132,9 +132,9 @@ class ManageRequest(NamedTuple):
 
 
 class JoinReason(IntEnum):
-    """Why a join was refused. Append only. NO_RING, BUSY, ASK and WAITING mean "try again"; BUSY
-    and ASK come from members. A node that has heard of a ring from a member answers WAITING, never
-    NO_RING."""
+    """Why a join was refused. Append only. NO_RING, BUSY, ASK, WAITING and ELECTED mean "try
+    again"; BUSY and ASK come from members. A node that has heard of a ring from a member answers
+    WAITING, never NO_RING. ELECTED names the seed that is to found the ring."""
 
     NO_RING = 1
     BUSY = 2
@@ -145,6 +145,7 @@ class JoinReason(IntEnum):
     REPLACED = 7
     WAITING = 8
     REFUSED = 9
+    ELECTED = 10
 
 
 class Management(IntEnum):

@@ -359,13 +359,15 @@ Message: TypeAlias = (
 )
 
 
-BEFORE_THE_RING = (
-    TopologyRequest,
-    TopologyReply,
-    JoinRequest,
-    JoinAnswer,
-    WrongCluster,
-    Identify,
-    Identified,
+BEFORE_THE_RING: Final = (
+    *(TopologyRequest, TopologyReply, JoinRequest, JoinAnswer),
+    *(WrongCluster, Identify, Identified),
 )
-"""Messages that are allowed without a ring tag, because one side does not know the ring yet."""
+
+
+def needs_no_ring(message: Message) -> bool:
+    """Whether a message is allowed without a ring tag, because one side does not know the ring yet.
+    Votes of epoch 0 elect its founder."""
+    if isinstance(message, VoteRequest | VoteAnswer):
+        return not message.epoch
+    return isinstance(message, BEFORE_THE_RING)

@@ -24,7 +24,9 @@ from dynamokv.ring.record_codec import is_known
 from dynamokv.types import replicas_needed
 from tests.protocol import test_damaged_store, test_replica
 from tests.protocol.membership import (
+    test_founder_election,
     test_founding_anew,
+    test_joining,
     test_late_record,
     test_one_ring,
     test_places,
@@ -270,8 +272,20 @@ TOPOLOGY: Final = (
             ),
         ),
         # Members of campaigns say how many they expect, so they need not ask most of the seeds.
+        trial=shown_by(test_joining.test_unless_nobody_said_how_many_there_are),
+    ),
+    Mutant(
+        "a founder is not elected",
+        "a seed founds the ring only with the votes of most seeds",
+        (Edit(Seeker.tick, "if self.seeds and election.is_held", "if False and election.is_held"),),
+        trial=shown_by(test_founder_election.test_seeds_that_cannot_hear_each_other_found_one_ring),
+    ),
+    Mutant(
+        "a winner is not told",
+        "a seed that has lost the election names the winner",
+        (Edit(Seeker.on_answer, "if message.detail in self.own:", "if False:"),),
         trial=shown_by(
-            test_one_ring.test_a_founder_without_data_waits_until_the_other_seeds_answer
+            test_founder_election.test_a_winner_that_has_restarted_is_told_that_it_has_won
         ),
     ),
     Mutant(

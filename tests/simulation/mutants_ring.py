@@ -51,9 +51,9 @@ CHOICE: Final = (
         (
             Edit(
                 Ballots.on_ballot_stored,
-                "topology.voters)",
+                "topology.voters",
                 "__import__('dynamokv.ring.record_codec', fromlist=['decode'])"
-                ".decode(codec.decode(self._value)).voters)",
+                ".decode(codec.decode(self._value)).voters",
             ),
         ),
     ),

@@ -159,6 +159,7 @@ def test_every_message_has_one_tag() -> None:
                 "REPLACED": 7,
                 "WAITING": 8,
                 "REFUSED": 9,
+                "ELECTED": 10,
             },
         ),
         (

@@ -37,12 +37,14 @@ class Ballots:
     """The votes and the attempts of one node.
 
     Attributes:
+        seeds: the voters while there is no record (``founder_election``).
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
     def __init__(self, state: NodeState, votes: AcceptorState | None) -> None:
         self.state = state
         self.acceptor = Acceptor(votes or AcceptorState(0))
+        self.seeds: tuple[bytes, ...] = ()
         self.due = math.inf
         self._value: bytes | None = None
         self._proposer: Proposer | None = None
@@ -70,9 +72,10 @@ class Ballots:
     def on_ballot_stored(self, event: BallotStored) -> list[Effect]:
         """The ballot of an attempt is durable: ask the voters."""
         topology = self.state.topology
-        if self._value is None or topology is None or event.prepare.epoch != topology.epoch:
+        if self._value is None or event.prepare.epoch != self.state.epoch:
             return []
-        self._proposer = Proposer(event.prepare, self._value, topology.voters)
+        voters = self.seeds if topology is None else topology.voters
+        self._proposer = Proposer(event.prepare, self._value, voters)
         return self._ask()
 
     def tick(self, now: float) -> list[Effect]:

@@ -4,10 +4,11 @@ It asks the seeds, and the members that they name, until a topology has this pro
 answers it.
 
 Rules:
-    - The seed with the smallest address founds, whatever the order of the list (``seeds.py``). It
-      founds only if no other seed knows a ring: each has said so, or was silent for a grace period.
-      The first members are those that still ask for a place then. If the lists name one seed
-      differently, two seeds may want to found.
+    - The seed with the smallest address founds, whatever the order of the list (``seeds.py``), or
+      the next one if it is silent (``founder_election.py``). It founds only if no other seed knows
+      a ring: each has said so, or was silent for a grace period. The first members are those that
+      still ask for a place then. If the lists name one seed differently, two seeds may want to
+      found.
     - A name server may list processes that have ended. So if one name stands for several processes,
       and the first of them are silent, the next one founds. It needs answers of more than half.
     - A process that a member told of a ring waits for that ring as long as it runs. If it was told
@@ -36,6 +37,7 @@ from dynamokv.protocol.effects import (
     answer,
 )
 from dynamokv.protocol.membership import seeds
+from dynamokv.protocol.membership.ballots import Ballots
 from dynamokv.protocol.membership.decisions import (
     disagreement,
     join_request,
@@ -43,6 +45,7 @@ from dynamokv.protocol.membership.decisions import (
     no,
     taken,
 )
+from dynamokv.protocol.membership.founder_election import FounderElection
 from dynamokv.protocol.membership.founding import founding_topology, this_member
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord
@@ -59,14 +62,17 @@ from dynamokv.wire.messages import (
     TopologyRequest,
 )
 
-_KEEP_ASKING = (JoinReason.NO_RING, JoinReason.BUSY, JoinReason.ASK, JoinReason.WAITING)
+_KEEP_ASKING = (
+    *(JoinReason.NO_RING, JoinReason.BUSY, JoinReason.ASK),
+    *(JoinReason.WAITING, JoinReason.ELECTED),
+)
 
 
 class Seeker:
     """The search for a ring, by a process whose store has no topology.
 
     Attributes:
-        founder: this process founds the ring if there is none.
+        founder: this process founds the ring if there is none, and if it wins the election.
         own: its own address, and the seeds that turned out to be this process.
         seeds: the addresses that it asks, which also name their connections.
         silent: seeds that have not answered yet.
@@ -83,8 +89,9 @@ class Seeker:
             ring.
     """
 
-    def __init__(self, state: NodeState, now: float) -> None:
-        settings = state.settings
+    def __init__(self, state: NodeState, ballots: Ballots) -> None:
+        settings, now = state.settings, state.clock.monotonic()
+        self.election = FounderElection(state, ballots)
         self.own = {settings.address}
         self.founder = seeds.founding_addresses(state)[0] in self.own
         self.seeds = dict.fromkeys(seeds.addresses(state))
@@ -106,18 +113,27 @@ class Seeker:
 
     def tick(self, state: NodeState, now: float) -> list[Effect]:
         """Found the ring if that is due, or ask the seeds again."""
-        self.founder |= self._follows_the_silent(state, now)
+        election, effects = self.election, list[Effect]()
+        self.founder |= self._follows_the_silent(state, now) or election.is_turn_of(self.own, now)
         may_found = self.founder and not self.found_a_ring and not self.founding
         is_known = self.explicit or not seeds.shared_seed(state)
         if may_found and is_known and self.asked_enough(now):
             others = self._still_asking(now)
-            if len(others) >= self.expected - 1:
+            if self.seeds and election.is_held and election.winner not in self.own:
+                effects = election.stand(self.seeds)
+            elif len(others) >= self.expected - 1:
                 self.founding = True
                 record = founding_topology(state, (this_member(state), *others))
                 row = (row_keys.TOPOLOGY_ROW, codec.encode(encode(record)))
                 done = TopologyStored(record.epoch, record)
                 return [Write([row], done, TopologyStored(0, record), synced=True)]
-        return [effect for seed in self.seeds for effect in self.ask(state, seed)]
+        return effects + [effect for seed in self.seeds for effect in self.ask(state, seed)]
+
+    def on_elected(self, state: NodeState, winner: str) -> list[Effect]:
+        """The seeds have chosen the one at this address."""
+        self.election.winner = winner
+        self.founder = winner in self.own
+        return self.tick(state, state.clock.monotonic())
 
     def asked_enough(self, now: float) -> bool:
         """Whether enough seeds know of no ring, so that this one may found it."""
@@ -178,12 +194,17 @@ class Seeker:
             self.decider = message.detail
             self._heard(peer, f"{message.detail} decides")
             return self._also_ask(state, message.detail)
+        if message.reason == JoinReason.ELECTED:
+            self._heard(peer, f"{message.detail} is elected")
+            if message.detail in self.own:
+                self.election.winner = message.detail
         return []
 
     def _heard(self, peer: bytes, text: str) -> None:
         self.silent.discard(peer)
         if peer in self.seeds:
             self.said[peer] = text
+            self.election.heard(peer)
 
     def on_topology(self, state: NodeState, topology: RingRecord, peer: bytes) -> list[Effect]:
         """There is a ring without this process: ask its voters for a place, too."""
@@ -210,6 +231,8 @@ class Seeker:
             return no(origin, JoinReason.WAITING, "it waits for a place in the ring itself")
         if self.founding:
             return no(origin, JoinReason.WAITING, "it is founding the ring")
+        if self.election.winner and not self.founder:
+            return no(origin, JoinReason.ELECTED, self.election.winner)
         # Only a founder sends this request. So if this process founds as well, the other must learn
         # of its rival before it counts the answer.
         rival = [answer(origin, join_request(state))] if self.founder else []

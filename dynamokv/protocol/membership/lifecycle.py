@@ -112,7 +112,7 @@ class Lifecycle:
             # It was restarted before it had its first share.
             self._newcomer = not any(self.state.node_id in owners for owners in stored.owners)
             return effects + self._enter(stored)
-        self.seeker = Seeker(self.state, self.state.clock.monotonic())
+        self.seeker = Seeker(self.state, self.ballots)
         return effects + self.seeker.connect()
 
     def tick(self, now: float) -> list[Effect]:
@@ -220,7 +220,7 @@ class Lifecycle:
         if before is not None and self._newcomer and not self.ready:
             links = [member for member in state.member_ids if member != state.node_id]
             state.leave_ring()
-            self.seeker = Seeker(state, state.clock.monotonic())
+            self.seeker = Seeker(state, self.ballots)
             effects: list[Effect] = [e.Disconnect(link) for link in links]
             return effects + self.seeker.connect() + self.seeker.on_topology(state, topology, b"")
         mine = before.member(state.node_id) if before is not None else None
@@ -308,7 +308,11 @@ class Lifecycle:
             # An only voter has handed over with a record of its own (``shutdown``).
             return []
         effects, chosen = self.ballots.on_answer(peer, message)
-        return effects if chosen is None else effects + self.decided(codec.decode(chosen))
+        if chosen is None:
+            return effects
+        if self.seeker is not None:
+            return effects + self.seeker.on_elected(self.state, chosen.decode(errors="replace"))
+        return effects + self.decided(codec.decode(chosen))
 
     def decided(self, topology: list[Any]) -> list[Effect]:
         """This node has the next topology, encoded: adopt and announce it."""

@@ -141,7 +141,7 @@ class RequestGate:
         """The same for requests of votes, which only have to wait."""
 
         def serve(peer: bytes, message: Any) -> list[Effect]:
-            if self.state.topology is None or self._replaced():
+            if (self.state.topology is None and message.epoch) or self._replaced():
                 return []
             if has_to_wait(self.state, message):
                 return park(self.state, self.parked, peer, message)

@@ -1,0 +1,194 @@
+"""Any majority of the seeds founds a ring, and only one.
+
+Two of three seeds waited for ever if the third was the one with the least address.
+"""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from dynamokv.limits import FOUND_GRACE_SECONDS
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.membership.founder_election import SILENT_SECONDS
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages import JoinReason
+from dynamokv.wire.votes import Accept, Accepted, Prepare, Promise, Superseded
+from tests.protocol.cluster import plain_cluster
+from tests.protocol.joining import HERE, LINK, ROUTE, THERE, TICK, answered, decided, seeking
+from tests.protocol.lone import Bench, only, sent
+from tests.ring import rings
+
+SEEDS = ("n1:1", "n2:1", "n3:1")
+NO_RING = m.JoinAnswer(0, JoinReason.NO_RING, "no ring here yet")
+
+
+def assert_one_ring(members, size):
+    assert all(member.ready for member in members)
+    (topology,) = {member.state.topology for member in members}
+    assert len(topology.members) == size
+
+
+def test_the_others_found_the_ring_if_the_least_seed_does_not_come():
+    cluster = plain_cluster()
+    members = [cluster.member(name, seeds=SEEDS) for name in ("n2", "n3")]
+    cluster.run(SILENT_SECONDS - 0.5)
+    assert not any(member.state.topology for member in members), "it may be restarting"
+    cluster.run(3.0)
+    assert_one_ring(members, 2)
+
+    members.append(cluster.member("n1", seeds=SEEDS))
+    cluster.run(5.0)
+    assert_one_ring(members, 3)
+
+
+def test_a_minority_founds_nothing_and_says_what_is_missing():
+    cluster = plain_cluster()
+    alone = cluster.member("n2", seeds=SEEDS)
+    cluster.run(60.0)
+    assert alone.state.topology is None
+    assert "of those that answer" in alone.core.why_not_ready()
+    assert "start n1:1 with expect_members=1" in alone.core.why_not_ready()
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [{"seeds": SEEDS, "expect_members": 2}, {"seeds": ("n1:1", "n4:1", "n5:1")}],
+    ids=["expected members need be no majority", "they are no seeds"],
+)
+def test_no_other_process_stands_in_for_the_least_seed(settings):
+    cluster = plain_cluster()
+    members = [cluster.member(name, **settings) for name in ("n2", "n3")]
+    cluster.run(60.0)
+    assert not any(member.state.topology for member in members)
+
+
+def test_seeds_that_cannot_hear_each_other_found_one_ring():
+    """The third seed tells both of the others that it knows no ring."""
+    cluster = plain_cluster()
+    cluster.network.cut("n1:1", "n2:1")
+    second, third = (cluster.member(name, seeds=SEEDS) for name in ("n2", "n3"))
+    cluster.run(SILENT_SECONDS - FOUND_GRACE_SECONDS)
+    members = [cluster.member("n1", seeds=SEEDS), second, third]
+    cluster.run(10.0)
+    cluster.network.heal()
+    cluster.run(20.0)
+    assert_one_ring(members, 3)
+
+
+def founded_behind_a_cut():
+    """n1 has won with the vote of n3, and has founded the ring. No other seed has heard of that."""
+    cluster = plain_cluster()
+    first, third = (cluster.member(name, seeds=SEEDS) for name in ("n1", "n3"))
+    while not first.core.life.seeker.founding:
+        cluster.run(0.0001)
+    cluster.network.partition(["n1:1"], ["n2:1", "n3:1"])
+    cluster.run(0.5)
+    assert first.ready
+    return cluster, first, third
+
+
+def test_a_vote_outlives_a_restart_so_that_no_second_ring_is_founded():
+    cluster, first, third = founded_behind_a_cut()
+    members = [cluster.start(cluster.power_cut(third)), cluster.member("n2", seeds=SEEDS)]
+    cluster.run(60.0)
+    assert not any(member.state.topology for member in members)
+    assert "elected n1:1" in members[1].core.why_not_ready()
+
+    cluster.network.heal()
+    cluster.run(10.0)
+    assert_one_ring([first, *members], 3)
+
+
+def test_a_winner_that_has_restarted_is_told_that_it_has_won():
+    """The least seed answers now, so the winner would not stand again."""
+    cluster = plain_cluster()
+    second, third = (cluster.member(name, seeds=SEEDS) for name in ("n2", "n3"))
+    while not third.core.life.ballots.acceptor.state.value:
+        cluster.run(0.0001)
+    machine = cluster.kill(second)
+    first = cluster.member("n1", seeds=SEEDS)
+    cluster.run(10.0)
+    assert "elected n2:1" in first.core.why_not_ready()
+
+    members = [first, cluster.start(machine), third]
+    cluster.run(10.0)
+    assert_one_ring(members, 3)
+    assert first.state.topology.members[0].address == "n2:1"
+
+
+def test_only_the_winner_takes_the_news_of_an_election():
+    bench = seeking(founder=False)
+    bench.receive(LINK, m.JoinAnswer(0, JoinReason.ELECTED, "n7:1"))
+    assert decided(bench.after(60.0)) is None
+    assert answered(bench.receive(ROUTE, m.TopologyRequest(9, "test")))[0] == JoinReason.NO_RING
+    assert "n7:1 is elected" in bench.node.why_not_ready()
+
+
+def test_a_seed_stands_once_while_the_votes_are_under_way():
+    bench = Bench(rings.node_id(0), None, address=HERE, seeds=(HERE, THERE))
+    bench.durable()
+    bench.receive(LINK, NO_RING)
+    bench.after(TICK)
+    ballot = sent(Prepare, bench.durable())[LINK].ballot
+    bench.after(TICK)
+    assert bench.durable() == []
+
+    accept = only(Accept, bench.receive(LINK, Promise(0, ballot, b"", b"")))
+    assert accept.value == HERE.encode()
+    assert decided(bench.durable()) is None
+    assert decided(bench.receive(LINK, Accepted(0, ballot)))
+
+
+def test_a_seed_votes_about_nothing_but_the_founder():
+    bench = seeking(founder=False)
+    assert bench.receive(ROUTE, Prepare(1, b"ballot")) == []
+    bench.receive(ROUTE, Prepare(0, b"ballot"))
+    assert bench.durable() == [e.Send(ROUTE, Promise(0, b"ballot", b"", b""))]
+
+
+@pytest.mark.parametrize("epoch", [0, 1])
+def test_only_votes_about_the_founder_travel_without_a_ring_tag(epoch):
+    """Another process at the address of a voter must not vote about a record in its place."""
+    for vote in (Prepare(epoch, b""), Accepted(epoch, b""), Superseded(epoch)):
+        assert m.needs_no_ring(vote) == (epoch == 0)
+
+
+@pytest.mark.unmeasured
+@pytest.mark.parametrize("seed", range(30))
+def test_one_ring_is_founded_whatever_is_cut_or_restarted(seed):
+    random, cluster = Random(seed), plain_cluster(seed)
+    names = [f"n{number}" for number in range(1, random.choice((3, 3, 5)) + 1)]
+    seeds = tuple(f"{name}:1" for name in names)
+    machines = [cluster.machine(name) for name in names]
+    founded = set()
+
+    def run(seconds):
+        cluster.run(seconds)
+        records = [process.state.topology for process in cluster.running.values()]
+        founded.update(record.cluster_id for record in records if record)
+
+    for _ in range(40):
+        if founded and random.random() < 0.1:
+            break
+        cluster.network.heal()
+        for at, one in enumerate(seeds):
+            for other in seeds[at + 1 :]:
+                if random.random() < 0.4:
+                    cluster.network.cut(one, other)
+        for machine in machines:
+            process = cluster.running.get(machine.name)
+            if process is None and random.random() < 0.6:
+                cluster.start(machine, seeds=seeds)
+            elif process is not None and random.random() < 0.1:
+                cluster.power_cut(process)
+        run(random.choice((0.002, 0.1, 1.0, SILENT_SECONDS + 1.0)))
+
+    cluster.network.heal()
+    for machine in machines:
+        if machine.name not in cluster.running:
+            cluster.start(machine, seeds=seeds)
+    run(40.0)
+    assert len(founded) == 1
+    assert_one_ring(cluster.running.values(), len(names))
