@@ -184,3 +184,41 @@ def test_a_stray_that_joined_where_a_clone_had_made_room_is_removed() -> None:
             aftermath=False,
         )
     )
+
+
+def test_a_put_may_be_made_again_by_a_member_that_has_left_its_partition() -> None:
+    """Writes were noted when their coordinator stored them, and a former owner stores nothing."""
+    store = LSMOptions(
+        memtable_bytes=1024,
+        cache_bytes=262144,
+        block_bytes=512,
+        compression=Compression.NONE,
+        bloom_bits=0,
+        compaction=Compaction.SIZE_TIERED,
+        table_bytes=2048,
+        level_bytes=65536,
+        level_ratio=2,
+        merge_tables=2,
+        slow_tables=4,
+        stop_tables=42,
+        scrub_seconds=0.0,
+    )
+    network = (("duplication", 0.3), ("slow links", 3.0), ("slow disk", 3.0), ("power cut", 0.3))
+    replay(
+        Plan(
+            seed=30150,
+            members=4,
+            newcomers=3,
+            clients=3,
+            latency_us=(100, 20000),
+            disk_us=20000,
+            tree_check_interval=1.0,
+            store=store,
+            atomic_users=1,
+            touches=1,
+            values_bytes=64,
+            budget_ms=300,
+            seconds=2.3,
+            families=(*network, ("join", 3.0), ("lost newcomer", 3.0), ("lost member", 0.3)),
+        )
+    )

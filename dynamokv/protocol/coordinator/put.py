@@ -30,6 +30,8 @@ acknowledge this put has the write and shows its context (``Siblings``). The put
 - It first waits for its level, because an owner that shows one write may lack another.
 - It is not reissued while the disk refuses writes. The version would be lost here, and the next one
   of this node would replace it at the others, though no writer has seen it.
+- It is reissued also if this node has left the partition meanwhile, and stores nothing of it. The
+  node makes no further version of the key, unless it takes the partition again under a new actor.
 - It is reissued once at most. After that, only concurrent writes can be siblings.
 - It is not reissued if its quorum depends on fallback replicas: these may lack the earlier write,
   so the guarantee does not hold there.

@@ -35,6 +35,8 @@ from tests.support.garbage import collect_seldom
 CHUNK_SEEDS: Final = 10
 """Played by one process before it reports."""
 
+NAMED_MAX: Final = 5
+
 SHRUNK_MAX: Final = 3
 """Of all failing seeds of a campaign, so many are made small: they mostly have one cause."""
 
@@ -210,7 +212,7 @@ def _head(plan: Plan, findings: list[Finding]) -> list[str]:
 
 
 class _Progress:
-    """A bar on a terminal, a line now and then elsewhere."""
+    """A bar on a terminal, a line now and then elsewhere. It names the last seeds that failed."""
 
     def __init__(self, seeds: int, out: TextIO) -> None:
         self.seeds = seeds
@@ -224,6 +226,8 @@ class _Progress:
         share = summary.seeds / self.seeds
         rate = summary.seeds / (time.perf_counter() - self.began)
         text = f"{summary.seeds:,} of {self.seeds:,} seeds, {len(summary.failed)} failed"
+        if summary.failed:
+            text += f" ({', '.join(map(str, list(summary.failed)[-NAMED_MAX:]))})"
         text += f", {rate:.1f} a second"
         if self.terminal:
             full = round(BAR * share)
