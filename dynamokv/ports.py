@@ -70,6 +70,10 @@ class Reader(Protocol):
         """The same, without the ranges that the store has quarantined."""
         ...
 
+    def is_changing(self, start: bytes, end: bytes) -> bool:
+        """Whether a write of a row with start <= key < end is queued or under way."""
+        ...
+
     def quarantined(self) -> Sequence[Range]:
         """The quarantined ranges (``Quarantines``)."""
         ...

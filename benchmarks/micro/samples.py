@@ -114,6 +114,10 @@ class Rows:
 
     scan_visible = scan_readable = scan
 
+    def is_changing(self, start: bytes, end: bytes) -> bool:
+        """No write is ever under way."""
+        return False
+
     def quarantined(self) -> tuple[tuple[bytes, bytes], ...]:
         return ()
 

@@ -149,6 +149,10 @@ class CommitQueue:
             scans.append(self.engine.scan(start, end))
         return chain.from_iterable(scans)
 
+    def is_changing(self, start: bytes, end: bytes) -> bool:
+        """Whether a write of a row in this range is queued or under way."""
+        return any(start <= key < end for key in self._newest)
+
     def at_rest(self, action: Callable[[], object]) -> None:
         """Run the action while no batch is in progress and all earlier batches are accounted
         for."""

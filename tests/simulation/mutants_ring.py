@@ -216,6 +216,14 @@ MOVES: Final = (
         (Edit(Leftovers.delete_some, "rows += [(key, None) for key in page]", "page = []"),),
     ),
     Mutant(
+        "a copy begins while leftovers are written",
+        "a partition is empty only when no write of it is under way",
+        (Edit(Leftovers.delete_some, "if state.reader.is_changing(", "if False and max("),),
+        trial=shown_by(
+            test_leftovers.test_a_copy_waits_for_a_leftover_that_is_still_on_its_way_to_the_disk
+        ),
+    ),
+    Mutant(
         "one source is enough",
         "enough sources are read: N - W + 1, so that one of them has each acknowledged write",
         (

@@ -12,7 +12,8 @@ deleted. So a member that restarts continues its copies, and no others.
 Rules:
     - Nothing is deleted before the topology that took the partition away is on the disk. After a
       crash, this node could otherwise be an owner without its rows.
-    - A partition is empty when the disk has deleted its rows. It may still refuse that.
+    - A partition is empty when the disk has deleted its rows, and no write of it is under way. The
+      disk may still refuse a deletion, also that of a row which it has not even stored yet.
     - Deletions count against the background rate, because a move leaves as many rows as it copies.
     - The horizon goes first. Without the rows, it would refuse the same rows as deleted when they
       come back.
@@ -83,9 +84,6 @@ class Leftovers:
                 break
             try:
                 page = self._page(partition, left)
-                deleting = not page and any(
-                    True for _ in state.reader.scan_visible(*row_keys.partition_range(partition))
-                )
             except StorageError:
                 # Try again after the others. An unreadable block is deleted with its file.
                 state.counters["damaged_reads"] += 1
@@ -102,7 +100,7 @@ class Leftovers:
                 self._left.add(partition)
                 state.load.background_rate.spend(state.clock.monotonic(), 0, len(page))
                 continue
-            if deleting:
+            if state.reader.is_changing(*row_keys.partition_range(partition)):
                 break
             del self.partitions[partition]
             if partition in began:

@@ -6,6 +6,7 @@ from struct import pack
 
 import pytest
 
+from dynamokv.protocol.effects import Write
 from dynamokv.ring.record import RingRecord
 from dynamokv.wire import keys as row_keys
 from tests.protocol.fakes import Store
@@ -132,6 +133,21 @@ def test_a_refused_deletion_is_repeated_before_the_copy_begins() -> None:
     copying.settle()
     assert copying.state.holds(PARTITION)
     assert left(copying) == []
+
+
+def test_a_copy_waits_for_a_leftover_that_is_still_on_its_way_to_the_disk() -> None:
+    """With the row under way and its deletion queued, the partition looked empty. The new tree then
+    counted the deletion and not the row, and a refused deletion would have left the row."""
+    copying = Copying()
+    copying.store.write(Write([(KEYS[0], OLD)]))
+    copying.store.begin()
+    for _ in range(5):
+        copying.after(0.02)
+        assert not copying.state.holds(PARTITION)
+    copying.store.finish()
+    copying.settle()
+    assert left(copying) == []
+    assert copying.state.trees.tree(PARTITION).rows == 0
 
 
 def test_rows_that_cannot_be_read_are_tried_again() -> None:

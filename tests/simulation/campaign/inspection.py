@@ -39,6 +39,7 @@ class Noted:
         self.scan = reader.scan
         self.scan_visible = reader.scan_visible
         self.scan_readable = reader.scan_readable
+        self.is_changing = reader.is_changing
         self.quarantined = reader.quarantined
         self.at_rest = reader.at_rest
 
