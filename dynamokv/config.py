@@ -72,8 +72,8 @@ class NodeConfig(ByFields):
     0.0.0.0."""
 
     seeds: tuple[str, ...] = ()
-    """Addresses of members to find the ring by, the same on every member, in any order. If
-    there is none, a majority of them founds it. Default: a ring of one."""
+    """Addresses of members to find the ring by, the same on every member, in any order. The least
+    of them, as text, founds the ring. Default: a ring of one."""
 
     data_dir: Path | None = None
     """Directory of identity and data. Default: memory only, so that every start makes a new member,
@@ -140,7 +140,7 @@ class NodeConfig(ByFields):
     expect_members: int | None = None
     """Members to wait for before the ring is founded and serves. Default: one seed founds the ring
     alone, once more than half of the seeds run, and the others join it. With 1, it does so whatever
-    other seeds run."""
+    other seeds run. With most of the seeds, such as 2 of 3, the least one may be missing."""
 
     replace: str | None = None
     """Address or id of a member that is gone for good, whose place this one takes at its first

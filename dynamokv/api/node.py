@@ -260,7 +260,7 @@ def join(
 ) -> Node:
     """Make this process a member of the ring, and return when it can serve.
 
-    If there is no ring yet, a majority of the ``seeds`` elects one that founds it. Every other
+    If there is no ring yet, the process with the least address in ``seeds`` founds it. Every other
     process joins. ``seeds=()`` founds a ring of one.
 
     Args:

@@ -13,8 +13,7 @@ from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
-from dynamokv.wire.votes import NO_BALLOT, Accepted, Prepare, Promise
-from tests.protocol.lone import Bench, of, only, sent
+from tests.protocol.lone import Bench, of, only
 from tests.ring import rings
 
 HERE, THERE = rings.member(0).address, rings.member(1).address
@@ -23,27 +22,12 @@ LINK = THERE.encode()
 TICK = SEEK_SECONDS + 0.001
 
 
-class Seed(Bench):
-    """A process without a ring, for which all other seeds vote as soon as it stands."""
-
-    def step(self, event: e.Event) -> list[Effect]:
-        effects = super().step(event)
-        if not any(type(write.then) is e.BallotStored for write in of(e.Write, effects)):
-            return effects
-        for seed, prepare in sent(Prepare, self.durable()).items():
-            self.receive(seed, Promise(0, prepare.ballot, NO_BALLOT, b""))
-        self.durable()
-        for seed in self.node.life.ballots.seeds[1:]:
-            effects += self.receive(seed, Accepted(0, prepare.ballot))
-        return effects
-
-
 def seeking(number: int = 0, *, founder: bool = True, **settings: Any) -> Bench:
     """A process without a ring, whose identity is durable; the other seed is member 1, and founds
     where this one does not."""
     me = rings.member(number)
     seeds = (HERE, THERE) if founder else (THERE,)
-    bench = Seed(me.node_id, None, **{"address": me.address, "seeds": seeds, **settings})
+    bench = Bench(me.node_id, None, **{"address": me.address, "seeds": seeds, **settings})
     bench.step(e.Tick())
     bench.durable()
     return bench

@@ -26,7 +26,6 @@ from tests.protocol import test_damaged_store, test_replica
 from tests.protocol.membership import (
     test_founder_election,
     test_founding_anew,
-    test_joining,
     test_late_record,
     test_one_ring,
     test_places,
@@ -272,12 +271,14 @@ TOPOLOGY: Final = (
             ),
         ),
         # Members of campaigns say how many they expect, so they need not ask most of the seeds.
-        trial=shown_by(test_joining.test_unless_nobody_said_how_many_there_are),
+        trial=shown_by(
+            test_one_ring.test_a_founder_without_data_waits_until_the_other_seeds_answer
+        ),
     ),
     Mutant(
         "a founder is not elected",
-        "a seed founds the ring only with the votes of most seeds",
-        (Edit(Seeker.tick, "if self.seeds and election.is_held", "if False and election.is_held"),),
+        "where several seeds may found the ring, one needs the votes of most",
+        (Edit(Seeker.tick, "are_enough and election.is_held", "False"),),
         trial=shown_by(test_founder_election.test_seeds_that_cannot_hear_each_other_found_one_ring),
     ),
     Mutant(

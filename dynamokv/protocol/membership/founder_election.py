@@ -1,18 +1,19 @@
 """Founder election: the seeds choose by Paxos which of them founds the ring.
 
-So any majority of the seeds founds a ring, and two of them never found one each. The seeds vote by
-address, in epoch 0 of the register that later chooses the records (``ballots``).
+It is held if ``expect_members`` asks for most of the seeds, but not for all. Then any such majority
+founds a ring, and two of them never found one each. The seeds vote by address, in epoch 0 of the
+register that later chooses the records (``ballots``).
 
 Rules:
-    - The value is the founder's address, not its record. A record that another seed completed could
+    - Without that setting, the least seed is waited for (``joining``). It may be a ring of one that
+      restarts with two new seeds, which cannot know of it.
+    - The processes behind a shared name hold no election, because their addresses change.
+    - The value is the founder's seed, not its record. A record that another seed completed could
       name a process that has ended, and no ring could be changed without that member.
     - The least seed stands at once. Another one stands when all before it have been silent for a
-      while, so that a seed that restarts is waited for.
+      while, if it has a data directory. Without one, it may have forgotten a ring.
     - A seed that learns of another winner says so. The winner may have restarted since it stood,
       and would wait for the lesser seed for ever.
-    - There is no election if the application says how many members it expects, because these need
-      be no majority. Nor is there one among the processes behind a shared name, whose addresses
-      change. Then the least seed founds (``joining``).
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class FounderElection:
     """One seed's part in the election.
 
     Attributes:
-        winner: the address of the elected seed; empty while this process does not know it.
+        winner: the elected seed; empty while this process does not know it.
     """
 
     def __init__(self, state: NodeState, ballots: Ballots) -> None:
@@ -47,7 +48,8 @@ class FounderElection:
         """Whether the founder of these seeds is elected."""
         state = self._state
         is_fixed = all(addresses == (seed,) for seed, addresses in state.seeds.items())
-        return is_fixed and state.settings.expect_members is None
+        expected = state.settings.expect_members or 0
+        return is_fixed and expected < len(state.seeds) < 2 * expected
 
     def heard(self, seed: bytes) -> None:
         """This seed has answered."""
@@ -57,7 +59,7 @@ class FounderElection:
         """Whether the process with these addresses has won, or stands in for silent seeds."""
         if self.winner:
             return self.winner in own
-        if not self.is_held:
+        if not (self.is_held and self._state.settings.durable):
             return False
         for seed in sorted(self._state.seeds):
             if now - self._heard_at.get(seed.encode(), self._began) < SILENT_SECONDS:
@@ -66,10 +68,10 @@ class FounderElection:
                 return True
         return False
 
-    def stand(self, others: Collection[bytes]) -> list[Effect]:
+    def stand(self, own: set[str], others: Collection[bytes]) -> list[Effect]:
         """Ask the other seeds for their votes, unless an attempt is in progress."""
         ballots = self._ballots
         if ballots.is_busy:
             return []
         ballots.seeds = (self._state.node_id, *others)
-        return ballots.propose(self._state.settings.address.encode())
+        return ballots.propose(min(own.intersection(self._state.seeds)).encode())

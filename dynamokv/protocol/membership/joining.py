@@ -4,10 +4,10 @@ It asks the seeds, and the members that they name, until a topology has this pro
 answers it.
 
 Rules:
-    - The seed with the smallest address founds, whatever the order of the list (``seeds.py``), or
-      the next one if it is silent (``founder_election.py``). It founds only if no other seed knows
-      a ring: each has said so, or was silent for a grace period. The first members are those that
-      still ask for a place then. If the lists name one seed differently, two seeds may want to
+    - The seed with the smallest address founds, whatever the order of the list (``seeds.py``),
+      unless the seeds elect another one (``founder_election.py``). It founds only if no other seed
+      knows a ring: each has said so, or was silent for a grace period. The first members are those
+      that still ask for a place then. If the lists name one seed differently, two seeds may want to
       found.
     - A name server may list processes that have ended. So if one name stands for several processes,
       and the first of them are silent, the next one founds. It needs answers of more than half.
@@ -119,9 +119,10 @@ class Seeker:
         is_known = self.explicit or not seeds.shared_seed(state)
         if may_found and is_known and self.asked_enough(now):
             others = self._still_asking(now)
-            if self.seeds and election.is_held and election.winner not in self.own:
-                effects = election.stand(self.seeds)
-            elif len(others) >= self.expected - 1:
+            are_enough = len(others) >= self.expected - 1
+            if are_enough and election.is_held and election.winner not in self.own:
+                effects = election.stand(self.own, self.seeds)
+            elif are_enough:
                 self.founding = True
                 record = founding_topology(state, (this_member(state), *others))
                 row = (row_keys.TOPOLOGY_ROW, codec.encode(encode(record)))
@@ -130,7 +131,7 @@ class Seeker:
         return effects + [effect for seed in self.seeds for effect in self.ask(state, seed)]
 
     def on_elected(self, state: NodeState, winner: str) -> list[Effect]:
-        """The seeds have chosen the one at this address."""
+        """The seeds have chosen this one of them."""
         self.election.winner = winner
         self.founder = winner in self.own
         return self.tick(state, state.clock.monotonic())

@@ -73,26 +73,23 @@ def _to_do(state: NodeState, seeker: Seeker) -> str:
 
 def _founding(state: NodeState, seeker: Seeker, now: float) -> str:
     """What the founding of a new ring waits for."""
-    least, election = seeds.founding_addresses(state)[0], seeker.election
-    if election.winner and not seeker.founder:
+    if seeker.election.winner and not seeker.founder:
         return (
-            f"The seeds have elected {election.winner} to found the ring: start it; or, if it "
-            f"never served, set expect_members=1 at {least}"
+            f"The seeds have elected {seeker.election.winner} to found the ring: start it; or, if "
+            "it is gone for good, start the others again with empty data directories"
         )
     if not seeker.founder:
         return (
-            f"The seed with the least address, {least}, founds the ring: is it running, can it be "
-            "reached from here, and does every list have the same seeds?"
+            f"The seed with the least address, {seeds.founding_addresses(state)[0]}, founds the "
+            "ring: is it running, can it be reached from here, and does every list have the same "
+            "seeds?"
             f"{_which_seed(state, seeker)}"
         )
-    if not seeker.asked_enough(now) or election.is_held:
-        is_least = least in seeker.own
-        alone = "set expect_members=1" if is_least else f"start {least} with expect_members=1"
+    if not seeker.asked_enough(now):
         return (
-            f"This seed has the least address{'' if is_least else ' of those that answer'}, so it "
-            "founds the ring, and only when more than half of the seeds know of none, since it may "
-            f"have lost its data: start the others; or, to found a ring without them, {alone}, but "
-            "only if this ring never had data"
+            "This seed has the least address, so it founds the ring, and only when more than half "
+            "of the seeds know of none, since it may have lost its data: start the others; or, to "
+            "found a ring without them, set expect_members=1, but only if this ring never had data"
         )
     have = 1 + len(seeker.candidates)
     return (

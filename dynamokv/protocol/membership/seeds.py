@@ -5,8 +5,8 @@ orchestrator. Such a seed stands for all of them. The runtime looks names up, ag
 tells the core with ``SeedResolved``.
 
 Rules:
-    - The first choice for the founder is the least address of the least seed. Both are compared as
-      text, and the seed as it was configured, so that lists agree while their names are looked up.
+    - The founder is the least address of the least seed. Both are compared as text, and the seed as
+      it was configured, so that lists agree while their names are looked up.
     - How many processes a shared name will have is unknown. Started at the same time, each may see
       only itself. So they found a ring only with ``expect_members``.
 """

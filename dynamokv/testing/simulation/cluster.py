@@ -106,7 +106,7 @@ class Cluster(Processes):
 
     def start(self, machine: Machine, **settings: Any) -> Process:
         """Start a member from the contents of the machine's disk. Settings
-        (``protocol.node_state.Settings``) are kept for its next start. A new ``address`` moves the
+        (``process_state.Settings``) are kept for its next start. A new ``address`` moves the
         machine.
 
         Raises:

@@ -50,7 +50,7 @@ class Machine:
         disk: a ``SimulatedDisk`` or a ``MemoryDisk``. Set its attributes to make it fail. After a
             process that did not stop cleanly, it is a new object.
         commit_latency: duration of a job of the committer.
-        settings: the last settings of its processes (``protocol.node_state.Settings``).
+        settings: the last settings of its processes (``process_state.Settings``).
         describe: returns the status document that its process sends to clients; by default its
             name.
         fsync_interval_seconds: time between two fsyncs at ``Durability.INTERVAL``.

@@ -1,4 +1,4 @@
-"""Any majority of the seeds founds a ring, and only one.
+"""If ``expect_members`` is most of the seeds, any such majority founds a ring, and only one.
 
 Two of three seeds waited for ever if the third was the one with the least address.
 """
@@ -16,12 +16,21 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
 from dynamokv.wire.votes import Accept, Accepted, Prepare, Promise, Superseded
 from tests.protocol.cluster import plain_cluster
-from tests.protocol.joining import HERE, LINK, ROUTE, THERE, TICK, answered, decided, seeking
-from tests.protocol.lone import Bench, only, sent
-from tests.ring import rings
+from tests.protocol.joining import (
+    HERE,
+    LINK,
+    ROUTE,
+    THERE,
+    TICK,
+    answered,
+    decided,
+    request,
+    seeking,
+)
+from tests.protocol.lone import sent
 
 SEEDS = ("n1:1", "n2:1", "n3:1")
-NO_RING = m.JoinAnswer(0, JoinReason.NO_RING, "no ring here yet")
+MOST = {"seeds": SEEDS, "expect_members": 2}
 
 
 def assert_one_ring(members, size):
@@ -32,30 +41,34 @@ def assert_one_ring(members, size):
 
 def test_the_others_found_the_ring_if_the_least_seed_does_not_come():
     cluster = plain_cluster()
-    members = [cluster.member(name, seeds=SEEDS) for name in ("n2", "n3")]
+    members = [cluster.member(name, **MOST) for name in ("n2", "n3")]
     cluster.run(SILENT_SECONDS - 0.5)
     assert not any(member.state.topology for member in members), "it may be restarting"
     cluster.run(3.0)
     assert_one_ring(members, 2)
 
-    members.append(cluster.member("n1", seeds=SEEDS))
+    members.append(cluster.member("n1", **MOST))
     cluster.run(5.0)
     assert_one_ring(members, 3)
 
 
 def test_a_minority_founds_nothing_and_says_what_is_missing():
     cluster = plain_cluster()
-    alone = cluster.member("n2", seeds=SEEDS)
+    alone = cluster.member("n2", **MOST)
     cluster.run(60.0)
     assert alone.state.topology is None
-    assert "of those that answer" in alone.core.why_not_ready()
-    assert "start n1:1 with expect_members=1" in alone.core.why_not_ready()
+    assert "expect_members=2, and 1 of them are here" in alone.core.why_not_ready()
 
 
 @pytest.mark.parametrize(
     "settings",
-    [{"seeds": SEEDS, "expect_members": 2}, {"seeds": ("n1:1", "n4:1", "n5:1")}],
-    ids=["expected members need be no majority", "they are no seeds"],
+    [
+        {"seeds": SEEDS},
+        {**MOST, "durable": False},
+        {**MOST, "seeds": ("n1:1", "n4:1", "n5:1")},
+        {**MOST, "seeds": (*SEEDS, "n4:1")},
+    ],
+    ids=["it may be a ring of one", "they forget rings", "they are no seeds", "half is too few"],
 )
 def test_no_other_process_stands_in_for_the_least_seed(settings):
     cluster = plain_cluster()
@@ -68,9 +81,9 @@ def test_seeds_that_cannot_hear_each_other_found_one_ring():
     """The third seed tells both of the others that it knows no ring."""
     cluster = plain_cluster()
     cluster.network.cut("n1:1", "n2:1")
-    second, third = (cluster.member(name, seeds=SEEDS) for name in ("n2", "n3"))
+    second, third = (cluster.member(name, **MOST) for name in ("n2", "n3"))
     cluster.run(SILENT_SECONDS - FOUND_GRACE_SECONDS)
-    members = [cluster.member("n1", seeds=SEEDS), second, third]
+    members = [cluster.member("n1", **MOST), second, third]
     cluster.run(10.0)
     cluster.network.heal()
     cluster.run(20.0)
@@ -80,7 +93,7 @@ def test_seeds_that_cannot_hear_each_other_found_one_ring():
 def founded_behind_a_cut():
     """n1 has won with the vote of n3, and has founded the ring. No other seed has heard of that."""
     cluster = plain_cluster()
-    first, third = (cluster.member(name, seeds=SEEDS) for name in ("n1", "n3"))
+    first, third = (cluster.member(name, **MOST) for name in ("n1", "n3"))
     while not first.core.life.seeker.founding:
         cluster.run(0.0001)
     cluster.network.partition(["n1:1"], ["n2:1", "n3:1"])
@@ -91,7 +104,7 @@ def founded_behind_a_cut():
 
 def test_a_vote_outlives_a_restart_so_that_no_second_ring_is_founded():
     cluster, first, third = founded_behind_a_cut()
-    members = [cluster.start(cluster.power_cut(third)), cluster.member("n2", seeds=SEEDS)]
+    members = [cluster.start(cluster.power_cut(third)), cluster.member("n2", **MOST)]
     cluster.run(60.0)
     assert not any(member.state.topology for member in members)
     assert "elected n1:1" in members[1].core.why_not_ready()
@@ -104,11 +117,11 @@ def test_a_vote_outlives_a_restart_so_that_no_second_ring_is_founded():
 def test_a_winner_that_has_restarted_is_told_that_it_has_won():
     """The least seed answers now, so the winner would not stand again."""
     cluster = plain_cluster()
-    second, third = (cluster.member(name, seeds=SEEDS) for name in ("n2", "n3"))
+    second, third = (cluster.member(name, **MOST) for name in ("n2", "n3"))
     while not third.core.life.ballots.acceptor.state.value:
         cluster.run(0.0001)
     machine = cluster.kill(second)
-    first = cluster.member("n1", seeds=SEEDS)
+    first = cluster.member("n1", **MOST)
     cluster.run(10.0)
     assert "elected n2:1" in first.core.why_not_ready()
 
@@ -127,15 +140,15 @@ def test_only_the_winner_takes_the_news_of_an_election():
 
 
 def test_a_seed_stands_once_while_the_votes_are_under_way():
-    bench = Bench(rings.node_id(0), None, address=HERE, seeds=(HERE, THERE))
-    bench.durable()
-    bench.receive(LINK, NO_RING)
+    bench = seeking(seeds=(HERE, THERE, "z:1"), expect_members=2)
+    bench.wait(FOUND_GRACE_SECONDS)
+    bench.receive(ROUTE, request(1))
     bench.after(TICK)
     ballot = sent(Prepare, bench.durable())[LINK].ballot
     bench.after(TICK)
     assert bench.durable() == []
 
-    accept = only(Accept, bench.receive(LINK, Promise(0, ballot, b"", b"")))
+    accept = sent(Accept, bench.receive(LINK, Promise(0, ballot, b"", b"")))[LINK]
     assert accept.value == HERE.encode()
     assert decided(bench.durable()) is None
     assert decided(bench.receive(LINK, Accepted(0, ballot)))
@@ -161,6 +174,7 @@ def test_one_ring_is_founded_whatever_is_cut_or_restarted(seed):
     random, cluster = Random(seed), plain_cluster(seed)
     names = [f"n{number}" for number in range(1, random.choice((3, 3, 5)) + 1)]
     seeds = tuple(f"{name}:1" for name in names)
+    most = {"seeds": seeds, "expect_members": len(seeds) // 2 + 1}
     machines = [cluster.machine(name) for name in names]
     founded = set()
 
@@ -180,7 +194,7 @@ def test_one_ring_is_founded_whatever_is_cut_or_restarted(seed):
         for machine in machines:
             process = cluster.running.get(machine.name)
             if process is None and random.random() < 0.6:
-                cluster.start(machine, seeds=seeds)
+                cluster.start(machine, **most)
             elif process is not None and random.random() < 0.1:
                 cluster.power_cut(process)
         run(random.choice((0.002, 0.1, 1.0, SILENT_SECONDS + 1.0)))
@@ -188,7 +202,7 @@ def test_one_ring_is_founded_whatever_is_cut_or_restarted(seed):
     cluster.network.heal()
     for machine in machines:
         if machine.name not in cluster.running:
-            cluster.start(machine, seeds=seeds)
+            cluster.start(machine, **most)
     run(40.0)
     assert len(founded) == 1
     assert_one_ring(cluster.running.values(), len(names))

@@ -20,7 +20,6 @@ from tests.protocol.joining import (
     ROUTE,
     THERE,
     TICK,
-    Seed,
     answered,
     decided,
     request,
@@ -34,7 +33,7 @@ from tests.ring.records import newcomer, ring_record
 
 
 def test_without_seeds_it_founds_at_once_and_alone() -> None:
-    bench = Seed(rings.node_id(0), None, address=HERE)
+    bench = Bench(rings.node_id(0), None, address=HERE)
     assert decided(bench.last) is None, "not before the identity is durable"
     effects = bench.durable()
     topology = decided(effects)
@@ -46,7 +45,7 @@ def test_without_seeds_it_founds_at_once_and_alone() -> None:
 
 
 def test_nothing_is_asked_for_before_the_identity_is_durable() -> None:
-    bench = Seed(rings.node_id(0), None, address=HERE, seeds=(THERE,))
+    bench = Bench(rings.node_id(0), None, address=HERE, seeds=(THERE,))
     assert of(e.Connect, bench.last) == [e.Connect(LINK, THERE)]
     assert of(e.Send, bench.step(e.Tick())) == []
     assert of(e.Send, bench.durable(failing="DiskFull")) == []
@@ -67,7 +66,7 @@ def test_a_seed_that_comes_up_is_asked_at_once() -> None:
     for bench in (seeking(), seeking(founder=False)):
         effects = bench.step(e.PeerUp(LINK))
         assert {effect.peer for effect in of(e.Send, effects)} == {LINK}
-    bench = Seed(rings.node_id(0), None, address=HERE, seeds=(THERE,))
+    bench = Bench(rings.node_id(0), None, address=HERE, seeds=(THERE,))
     assert bench.step(e.PeerUp(LINK)) == [], "not before the identity is durable"
 
 
@@ -80,7 +79,7 @@ def test_silent_seeds_are_waited_for_and_no_longer() -> None:
 def test_unless_nobody_said_how_many_there_are() -> None:
     """Then they may be its ring, which it has forgotten: more than half have to know of none."""
     others = tuple(rings.member(number).address for number in range(1, 5))
-    bench = Seed(rings.node_id(0), None, address=HERE, seeds=(HERE, *others))
+    bench = Bench(rings.node_id(0), None, address=HERE, seeds=(HERE, *others))
     bench.durable()
     no_ring = m.JoinAnswer(0, JoinReason.NO_RING, "no ring here yet")
     for seed in others[:2]:
@@ -127,7 +126,7 @@ def test_the_founders_decision_is_told_when_it_is_durable() -> None:
 
 
 def test_a_disk_that_refuses_the_founding_is_tried_again() -> None:
-    bench = Seed(rings.node_id(0), None, address=HERE)
+    bench = Bench(rings.node_id(0), None, address=HERE)
     bench.store.begin()
     for after in bench.store.finish():
         assert not isinstance(after, e.Send)

@@ -12,7 +12,6 @@ from tests.protocol.joining import (
     ROUTE,
     THERE,
     TICK,
-    Seed,
     answered,
     decided,
     request,
@@ -26,7 +25,7 @@ NAME = "0-name:1"
 
 
 def named(*others: str) -> Bench:
-    bench = Seed(rings.node_id(0), None, address=HERE, seeds=(NAME, *others))
+    bench = Bench(rings.node_id(0), None, address=HERE, seeds=(NAME, *others))
     bench.durable()
     return bench
 
@@ -56,7 +55,7 @@ def test_it_founds_as_the_least_seed_does() -> None:
 
 
 def test_a_seed_that_does_not_found_is_only_asked_no_more() -> None:
-    bench = Seed(rings.node_id(0), None, address=HERE, seeds=(NAME, "b-name:1"))
+    bench = Bench(rings.node_id(0), None, address=HERE, seeds=(NAME, "b-name:1"))
     bench.durable()
     bench.receive(b"b-name:1", m.Identified(0, rings.node_id(0), 0))
     effects = bench.after(FOUND_GRACE_SECONDS)
