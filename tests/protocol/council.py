@@ -8,7 +8,6 @@ from collections.abc import Collection
 from random import Random
 
 from dynamokv.causality.hlc import HybridClock, time_at
-from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
@@ -225,19 +224,3 @@ class Council:
 
     def count(self, counter: str) -> int:
         return sum(seat.state.counters[counter] for seat in self.seats)
-
-
-def record(*versions: Version, knows: dict[Actor, int] | None = None) -> bytes:
-    """A record of these versions, which has seen more besides."""
-    context = dict(knows or {})
-    for version in versions:
-        context[version.dot.actor] = max(version.dot.time, context.get(version.dot.actor, 0))
-    return records.encode(KeyState(tuple(sorted(versions)), context))
-
-
-def value(actor: Actor, time: int, expires_ms: int = 0) -> Version:
-    return Version(Dot(actor, time), b"v", False, expires_ms)
-
-
-def tombstone(actor: Actor, time: int) -> Version:
-    return Version(Dot(actor, time), b"", True)

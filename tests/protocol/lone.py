@@ -29,6 +29,7 @@ from dynamokv.wire.probes import PROBES
 from tests.protocol.fakes import Store
 from tests.ring import rings
 from tests.ring.records import ring_record, with_all_voters
+from tests.support import records as made
 
 T = TypeVar("T", bound=Effect)
 M = TypeVar("M", bound=Message)
@@ -46,11 +47,8 @@ CLIENT = b"\0cli1"
 
 def record(*dots: tuple[Actor, int, bytes], knows: Context | None = None) -> bytes:
     """A record of these values and their dots; ``knows``: what it has seen besides."""
-    versions = sorted(Version(Dot(actor, time), value) for actor, time, value in dots)
-    context = dict(knows or {})
-    for actor, time, _ in dots:
-        context[actor] = max(time, context.get(actor, 0))
-    return records.encode(KeyState(tuple(versions), context))
+    versions = [Version(Dot(actor, time), value) for actor, time, value in dots]
+    return made.record(*versions, knows=knows)
 
 
 class Bench:

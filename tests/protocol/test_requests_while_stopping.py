@@ -19,7 +19,7 @@ from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import FailedCode, RefusedReason
-from tests.protocol.council import X, tombstone
+from tests.protocol.council import X
 from tests.protocol.council import record as record_of
 from tests.protocol.lone import (
     CLIENT,
@@ -33,6 +33,7 @@ from tests.protocol.lone import (
     record,
 )
 from tests.simulation.campaign.trees import wrong_trees
+from tests.support.records import tombstone
 
 
 @pytest.mark.parametrize("shutdown_written", [False, True])

@@ -8,32 +8,17 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dynamokv.causality.hlc import time_at, wall_ms_of
-from dynamokv.causality.vector_clock import EMPTY, Context, Dot, KeyState, Version, covers, update
+from dynamokv.causality.vector_clock import EMPTY, Dot, KeyState, Version, covers, update
 from dynamokv.types import Actor
 from dynamokv.wire import record as records
 from dynamokv.wire.horizon_rules import admit, collectable_at, unknown_below
+from tests.support.records import record, tombstone, value
 from tests.wire.samples import A, B
 from tests.wire.test_record import states
 
 pytestmark = pytest.mark.unmeasured
 
 HORIZONS = st.integers(0, 8) | st.integers(0, 2**64 - 1)
-
-
-def record(*versions: Version, knows: Context | None = None) -> bytes:
-    """A record of these versions, which has seen more besides."""
-    context = dict(knows or {})
-    for version in versions:
-        context[version.dot.actor] = max(version.dot.time, context.get(version.dot.actor, 0))
-    return records.encode(KeyState(tuple(sorted(versions)), context))
-
-
-def value(actor: Actor, time: int, expires_ms: int = 0) -> Version:
-    return Version(Dot(actor, time), b"v", False, expires_ms)
-
-
-def tombstone(actor: Actor, time: int) -> Version:
-    return Version(Dot(actor, time), b"", True)
 
 
 # --- what comes in --------------------------------------------------------------------------------

@@ -12,7 +12,8 @@ from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire import messages as m
 from dynamokv.wire import rounds
 from dynamokv.wire.rounds import RoundStep
-from tests.protocol.council import GRACE, NAME, NOW, Council, Seat, X, Y, record, tombstone, value
+from tests.protocol.council import GRACE, NAME, NOW, Council, Seat, X, Y
+from tests.support.records import record, tombstone, value
 
 GONE = record(tombstone(X, NOW + 5), knows={Y: NOW + 3})
 BEFORE = record(value(Y, NOW + 3))

@@ -13,7 +13,8 @@ from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import rounds
-from tests.protocol.council import GRACE, NOW, Council, Seat, X, Y, record, tombstone, value
+from tests.protocol.council import GRACE, NOW, Council, Seat, X, Y
+from tests.support.records import record, tombstone, value
 
 HORIZON = NOW - 1000
 GONE = record(tombstone(X, HORIZON - 5), knows={Y: HORIZON - 7})

@@ -9,9 +9,10 @@ from dynamokv.protocol import effects as e
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from tests.protocol.council import NOW, record, tombstone, value
+from tests.protocol.council import NOW
 from tests.protocol.fakes import Store
 from tests.protocol.lone import ACTOR, ELSE, NAME, OTHER, Bench, Lone, of, only, reply, sent
+from tests.support.records import record, tombstone, value
 
 HORIZON = NOW + 1000
 OLD = record(value(ELSE, HORIZON - 10))

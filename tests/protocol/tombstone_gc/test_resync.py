@@ -16,8 +16,9 @@ from dynamokv.wire import record as records
 from dynamokv.wire import rounds
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.rounds import RoundStep
-from tests.protocol.council import GRACE, NAME, NOW, Council, X, Y, record, value
+from tests.protocol.council import GRACE, NAME, NOW, Council, X, Y
 from tests.protocol.lone import Lone, sent
+from tests.support.records import record, value
 
 HORIZON = NOW - 1000
 DELETED = record(value(Y, HORIZON - 7))

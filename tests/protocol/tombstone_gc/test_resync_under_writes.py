@@ -15,8 +15,9 @@ from dynamokv import limits
 from dynamokv.protocol.effects import WriteBarrier
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import name_of
-from tests.protocol.council import NAME, X, record, value
+from tests.protocol.council import NAME, X
 from tests.protocol.tombstone_gc.test_resync import DELETED, HORIZON, Restored
+from tests.support.records import record, value
 
 
 def test_a_row_that_came_in_without_a_fence_is_compared() -> None:
