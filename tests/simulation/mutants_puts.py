@@ -9,7 +9,7 @@ from dynamokv.protocol import replica
 from dynamokv.protocol.coordinator import new_versions
 from dynamokv.protocol.coordinator.put import PutOp
 from tests.protocol import test_replica
-from tests.protocol.coordinator import test_put_again
+from tests.protocol.coordinator import test_put_again, test_put_restarts
 from tests.simulation.mutants_patch import Edit, Mutant
 from tests.simulation.shown import shown_by
 
@@ -98,6 +98,15 @@ PUTS: Final = (
                 "dots):",
                 "if replaced:",
             ),
+        ),
+    ),
+    Mutant(
+        "a former owner makes a write again",
+        "only a member that stores a key makes new versions of it",
+        (Edit(PutOp._make_again, "keys) or not all(", "keys) and not all("),),
+        trial=shown_by(
+            test_put_restarts.test_a_write_that_moved_away_from_its_coordinator_is_not_made_again,
+            False,
         ),
     ),
     Mutant(

@@ -30,8 +30,8 @@ acknowledge this put has the write and shows its context (``Siblings``). The put
 - It first waits for its level, because an owner that shows one write may lack another.
 - It is not reissued while the disk refuses writes. The version would be lost here, and the next one
   of this node would replace it at the others, though no writer has seen it.
-- It is reissued also if this node has left the partition meanwhile, and stores nothing of it. The
-  node makes no further version of the key, unless it takes the partition again under a new actor.
+- Nor is it reissued once this node has left the partition. Without a copy, it does not know its own
+  later writes of the key, which a new dot would cover.
 - It is reissued once at most. After that, only concurrent writes can be siblings.
 - It is not reissued if its quorum depends on fallback replicas: these may lack the earlier write,
   so the guarantee does not hold there.
@@ -48,7 +48,7 @@ from dynamokv.causality.vector_clock import (
 )
 from dynamokv.ports import Row
 from dynamokv.protocol.coordinator.new_versions import NewVersion, make, make_again, make_plain
-from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, lacks_copy, quorum_of
+from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, is_for, lacks_copy, quorum_of
 from dynamokv.protocol.effects import (
     Effect,
     Origin,
@@ -63,7 +63,6 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.protocol.process_state import NotAsked
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records
 from dynamokv.wire.messages import (
     FailedCode,
@@ -157,7 +156,7 @@ class PutOp:
         self.id, self.stored = self._new_id(), False
         self.hinted.clear()
         # This node may have left some of the partitions, and has deleted their rows.
-        rows = [row for row in rows if _is_for(state, state.node_id, row[0])]
+        rows = [row for row in rows if is_for(state, state.node_id, row[0])]
         effects = self._replicate(state, self.keys, state.owner_sets(self.keys), rows)
         return effects + self._settle(state)
 
@@ -203,7 +202,7 @@ class PutOp:
         self.parts = {}
         if len(owner_sets) > 1:
             self.parts = {
-                owner: [at for at, key in enumerate(self.keys) if _is_for(state, owner, key)]
+                owner: [at for at, key in enumerate(self.keys) if is_for(state, owner, key)]
                 for owner in quorum.owners
             }
         effects: list[Effect] = []
@@ -352,6 +351,9 @@ class PutOp:
         """Reissue the versions, so that they replace those that the first ones did not cover."""
         if not state.writable:
             return self._end(FailedCode.INDETERMINATE, "the coordinator's disk refuses writes")
+        keys = [self.keys[at] for at in self.missed]
+        if lacks_copy(state, keys) or not all(is_for(state, state.node_id, key) for key in keys):
+            return self._end(FailedCode.INDETERMINATE, "the key has moved, beside other writes")
         self.made_again = True
         rows: list[Row] = []
         latest = list(self.records)
@@ -392,8 +394,3 @@ class PutOp:
     def _end(self, code: FailedCode, detail: str) -> list[Effect]:
         self.done = True
         return [answer(self.origin, self.quorum.failed_as(self.origin.id, code, detail))]
-
-
-def _is_for(state: NodeState, owner: NodeId, key: bytes) -> bool:
-    """Whether a member takes the writes of this key."""
-    return owner in state.holders(row_keys.partition_of(key))

@@ -191,6 +191,11 @@ class Quorum:
         return FailedCode.UNAVAILABLE, f"{asked} of {len(self.owners)} owners can answer"
 
 
+def is_for(state: NodeState, owner: NodeId, key: bytes) -> bool:
+    """Whether a member takes the writes of this key."""
+    return owner in state.holders(partition_of(key))
+
+
 def lacks_copy(state: NodeState, keys: Iterable[bytes]) -> bool:
     """Whether this node counts for one of these keys, but still has to delete what an earlier copy
     has left. It can neither show nor take a record then."""

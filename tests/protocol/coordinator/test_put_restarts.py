@@ -3,6 +3,8 @@ answers count."""
 
 from __future__ import annotations
 
+import pytest
+
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.protocol import effects as e
@@ -141,6 +143,23 @@ def test_a_write_that_moved_away_from_its_coordinator_goes_on() -> None:
     assert reply(acknowledge(lone, owners[1], id)).replicas == [*owners[:2]]
 
 
+@pytest.mark.parametrize("returns", [False, True], ids=["it has left", "it has no copy yet"])
+def test_a_write_that_moved_away_from_its_coordinator_is_not_made_again(returns: bool) -> None:
+    """The first of two puts of a key got a dot after that of the second, and erased it."""
+    lone = Lone(5)
+    lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
+    id = request_id(lone.put())
+    lone.durable()
+    moved = owned_by(lone.state.topology, *ids(1, 2, 3))
+    if returns:
+        moved = joint_with(moved, *ids(0, 1, 2))
+    id = request_id(lone.refresh(lone.peers[0], id, moved))
+    acknowledge(lone, node_id(1), id)
+    effects = lone.receive(node_id(2), m.Siblings(id, [records.context_bytes(ELSEWHERE)]))
+    assert not sent(m.Replicate, effects)
+    assert failed(effects) == FailedCode.INDETERMINATE
+
+
 def test_a_put_that_waits_for_a_topology_keeps_its_deadline() -> None:
     """A peer that names an epoch and never shows it cannot hold a request."""
     lone = Lone()
@@ -258,10 +277,10 @@ def test_siblings_are_those_of_the_part_that_an_owner_got() -> None:
     parted = Parted()
     lone, (one, two, three, _) = parted.lone, ids(1, 2, 3, 4)
     lone.durable()
-    keys = parted.parts[three].keys
+    keys = parted.parts[two].keys
     contexts = [b""] * (len(keys) - 1) + [records.context_bytes(ELSEWHERE)]
-    lone.receive(three, m.Siblings(parted.id, contexts))
-    acknowledge(lone, two, parted.id)
+    lone.receive(two, m.Siblings(parted.id, contexts))
+    acknowledge(lone, three, parted.id)
     again = acknowledge(lone, one, parted.id)
     assert no_reply(again)
     assert lone.state.counters["puts_made_again"] == 1

@@ -42,7 +42,6 @@ class Put(NamedTuple):
     operation: Operation | FastOperation | None
     request: m.PutRequest
     made: dict[bytes, Minted]
-    records: dict[bytes, bytes]
 
 
 class Writes:
@@ -74,29 +73,8 @@ class Writes:
                 self._showed(process, event.message, effect, after)
             elif type(event) is e.Tick:
                 self._forgotten(process, rows)
-        if self._puts.get(process):
-            self._made_for_others(process, event, effects)
         if process.committer and isinstance(reader := process.state.reader, Noted):
             reader.notes.clear()
-
-    def _made_for_others(
-        self, process: Process, event: Event | None, effects: list[Effect]
-    ) -> None:
-        """A coordinator makes a write again whose partition has moved away from it meanwhile. It
-        sends the record, and stores nothing."""
-        state = process.state
-        for effect in effects:
-            if type(effect) is not e.Send or type(effect.message) not in (m.Replicate, m.Hint):
-                continue
-            rows = [
-                (key, record)
-                for key, record in zip(effect.message.keys, effect.message.records, strict=True)
-                if state.node_id not in state.holders(partition_of(key))
-                and any(key in put.made for put in self._puts[process])
-                and not self.history.of(key).by_dot.keys() >= {*records.dots_of(record)}
-            ]
-            if rows:
-                self._made(process, event, rows, effect.message.id)
 
     def _is_touch(self, process: Process, rows: Iterable[Row], id: int) -> bool:
         """Whether a coordinator extends the expiry of versions, and makes none."""
@@ -120,8 +98,7 @@ class Writes:
             if record is None or not is_data_row(key):
                 continue
             first = put.made.get(key)
-            # A former owner may have deleted its copy.
-            there = held(process, key) or put.records.get(key)
+            there = held(process, key)
             if first is not None and record == there:
                 # A concurrent write covers all, and its record is what the owners are sent.
                 continue
@@ -132,7 +109,7 @@ class Writes:
                 put.request, key, record, there, wall_ms, first=first, shown=shown
             )
             if minted is not None:
-                put.made[key], put.records[key] = minted, record
+                put.made[key] = minted
 
     def _put_of(self, process: Process, event: Event | None, id: int) -> Put:
         core, puts = process.core, self._puts.setdefault(process, [])
@@ -152,7 +129,7 @@ class Writes:
         assert type(request) is m.PutRequest
         under_way = [operation.request for operation in core.pending.operations.values()]
         puts[:] = [put for put in puts if any(put.request is one for one in under_way)]
-        puts.append(Put(id, operation, request, {}, {}))
+        puts.append(Put(id, operation, request, {}))
         return puts[-1]
 
     def _showed(self, process: Process, asked: m.Message, write: e.Write, answer: e.Send) -> None:
