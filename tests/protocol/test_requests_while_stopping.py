@@ -20,7 +20,6 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import FailedCode, RefusedReason
 from tests.protocol.council import X
-from tests.protocol.council import record as record_of
 from tests.protocol.lone import (
     CLIENT,
     ELSE,
@@ -33,6 +32,7 @@ from tests.protocol.lone import (
     record,
 )
 from tests.simulation.campaign.trees import wrong_trees
+from tests.support.records import record as record_of
 from tests.support.records import tombstone
 
 

@@ -164,9 +164,9 @@ class Owners:
     def meet(self) -> None:
         """Each replica sends all others what it holds, until nothing changes."""
         for _ in self.held:
-            for record in [held for held in self.held if held]:
+            for shown in [held for held in self.held if held]:
                 for at in range(len(self.held)):
-                    self._join(at, record)
+                    self._join(at, shown)
 
     def _join(self, at: int, incoming: bytes) -> None:
         held = self.held[at]
