@@ -20,6 +20,9 @@ if TYPE_CHECKING:
     Disk = SimulatedDisk | MemoryDisk
 
 
+FIND_SECONDS: Final = 0.1
+"""Time between two looks whether the new member on a wiped machine has its place."""
+
 FOUND_AGAIN_SHARE: Final = 0.5
 """Of the directories that were wiped."""
 
@@ -288,9 +291,11 @@ class WipedDisk(Family):
             self.world.during_chaos(LOOK_SECONDS, again)
 
     def _find(self, machine: Machine, old: Disk) -> None:
-        """Start what was there before, and then again what has taken its place."""
+        """Start what was there before, and then again what has taken its place, which may still be
+        copying."""
         process = self.world.process_on(machine)
-        if process is None or not process.ready or not self.world.all_whole():
+        if process is None or process.state.topology is None or machine in self.world.lent:
+            self.world.during_chaos(FIND_SECONDS, lambda: self._find(machine, old))
             return
         self.world.kill(process)
         new = machine.snapshot()
