@@ -71,7 +71,8 @@ class Counts:
 
     Attributes:
         keys: that there are.
-        calls: of each member, to find out what it sustains.
+        calls: of each member, to find out what it sustains: so many that flushes and a merge fall
+            into them.
         seconds: of calls at half of that.
         memtable_bytes: so small in a quick run that there are merges.
         members: of the ring.
@@ -84,7 +85,7 @@ class Counts:
     members: int = len(MEMBERS)
 
 
-FULL: Final = Counts(keys=MANY_KEYS, calls=20_000, seconds=120.0, memtable_bytes=32 * MiB)
+FULL: Final = Counts(keys=MANY_KEYS, calls=150_000, seconds=120.0, memtable_bytes=32 * MiB)
 QUICK: Final = Counts(keys=1100, calls=200, seconds=1.0, memtable_bytes=64 * KiB, members=1)
 
 
@@ -98,7 +99,7 @@ async def run(counts: Counts, progress: Progress) -> list[Row]:
             progress(f"putting {counts.keys:,} keys")
             await members[0].ask("fill", among=counts.keys)
             progress("finding out what the ring sustains")
-            for part in (4, 1):
+            for part in (32, 1):
                 count = counts.calls // part
                 rates = await _all(members, "rate", call="mixed", count=count, among=counts.keys)
             offered = SHARE * sum(rates)
