@@ -15,6 +15,8 @@ Rules:
       less often, but as long as before.
     - The rate never falls below a floor. Otherwise a ring that is always busy would never repair
       itself.
+    - While partitions move and no copy is missing, nothing is urgent. The rate then yields sooner
+      and further, and grows more slowly (``PATIENT``).
     - Tasks that must wait are served in the order in which they came. Otherwise the task that asks
       most often would take the whole rate.
     - A read repair is not retried, so it cannot queue. While other tasks queue, read repairs
@@ -30,6 +32,7 @@ from collections.abc import Hashable
 from typing import Final
 
 from dynamokv import limits
+from dynamokv.classes import NamedTuple
 
 DECISION_SECONDS: Final = 0.5
 """Interval between two decisions about the rate."""
@@ -62,17 +65,38 @@ STEP: Final = 1 / 8
 """The additive increase, as a share of the full rate."""
 
 
+class Pace(NamedTuple):
+    """How the rate adapts.
+
+    Attributes:
+        floor: the share of the full rate that is always left.
+        tolerance: the part of the slowdown of ``LATENCY_RATIO`` that requests have to bear.
+        growth: the share grows by this part of itself, and by ``STEP`` at most.
+    """
+
+    floor: float
+    tolerance: float
+    growth: float
+
+
+USUAL: Final = Pace(floor=limits.BACKGROUND_FLOOR, tolerance=1.0, growth=1.0)
+PATIENT: Final = Pace(floor=limits.BACKGROUND_FLOOR / 4, tolerance=0.5, growth=0.25)
+"""Several members copy at once, so their floors add up."""
+
+
 class BackgroundRate:
     """The background rate of one node.
 
     Attributes:
         share: the allowed part of the full rate, now.
+        pace: how the share adapts.
         hindered: number of decisions that lowered the rate.
         hinders_peer: since the last decision, an owner has asked this node to copy more slowly.
     """
 
     def __init__(self, bytes_per_second: int) -> None:
         self.share = 1.0
+        self.pace = USUAL
         self.hindered = 0
         self.hinders_peer = False
         self._full_rate = bytes_per_second
@@ -122,9 +146,10 @@ class BackgroundRate:
         is_hindered = self._is_hindered()
         if is_hindered or self.hinders_peer:
             self.hindered += 1
-            self.share = max(limits.BACKGROUND_FLOOR, self.share / 2)
+            share = self.share / 2
         else:
-            self.share = min(1.0, self.share + STEP)
+            share = self.share + min(STEP, self.share * self.pace.growth)
+        self.share = min(1.0, max(self.pace.floor, share))
         self._before = self.answers()
         self._total, self._count, self._lag = 0.0, 0, 0.0
         self.hinders_peer = False
@@ -146,10 +171,10 @@ class BackgroundRate:
         # itself at the full rate again.
         if mean <= usual:
             self._usual_latency = usual + (mean - usual) / MEMORY_OF_BETTER
-        elif is_unused or self.share == limits.BACKGROUND_FLOOR:
+        elif is_unused or self.share <= self.pace.floor:
             self._usual_latency = usual + (mean - usual) / MEMORY
-        limit = usual * LATENCY_RATIO + LATENCY_SECONDS
-        return late or mean > limit
+        borne = usual * (LATENCY_RATIO - 1) + LATENCY_SECONDS
+        return late or mean > usual + borne * self.pace.tolerance
 
     # --- requests of background tasks -------------------------------------------------------------
 

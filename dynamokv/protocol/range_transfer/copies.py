@@ -28,6 +28,7 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.protocol.effects import CopiesStored, Effect, Received, Requeue, Send, Write
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.rate_limiter import PATIENT, USUAL
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
 from dynamokv.ring.record_parts import MovePhase
 from dynamokv.types import Consistency, NodeId, replicas_needed
@@ -108,6 +109,8 @@ class PartitionCopies:
             else:
                 self.leftovers.partitions[partition] = None
         is_urgent = len(state.member_ids) < len(topology.members)  # one of them is lost
+        can_wait = any(topology.moves) and not is_urgent
+        state.load.background_rate.pace = PATIENT if can_wait else USUAL
         if was_idle and not is_urgent and not all(copy.joint for copy in self.moving.values()):
             state.load.background_rate.slow_start()
 

@@ -14,8 +14,10 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.overload.rate_limiter import (
     DECISION_SECONDS,
     LAG_SECONDS,
+    PATIENT,
     REPAIR_SHARE,
     TURN_SECONDS,
+    USUAL,
     BackgroundRate,
 )
 from dynamokv.wire import messages as m
@@ -90,6 +92,17 @@ def test_it_halves_while_the_loop_is_late() -> None:
     assert pressed.decisions(2, lag=LAG_SECONDS * 2) == [0.5, 0.25]
     assert pressed.decisions(1, latency=0.01, lag=LAG_SECONDS * 2) == [0.125]
     assert pressed.decisions(1, lag=LAG_SECONDS / 2) == [0.25]
+
+
+def test_a_patient_rate_yields_sooner_and_further_and_returns_more_slowly() -> None:
+    pressed = Pressed()
+    pressed.decisions(10, latency=0.010)
+    assert pressed.decisions(1, latency=0.015) == [1.0]
+    pressed.background_rate.pace = PATIENT
+    assert pressed.decisions(6, latency=0.015) == [1 / 2, 1 / 4, 1 / 8, 1 / 16, 1 / 32, 1 / 32]
+    assert pressed.decisions(1, latency=0.010) == [1.25 / 32]
+    pressed.background_rate.pace = USUAL
+    assert pressed.decisions(1, latency=0.050) == [BACKGROUND_FLOOR]
 
 
 def test_it_never_stops() -> None:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from dynamokv import limits
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.anti_entropy.exchange import COMPARED_ROW_BYTES
+from dynamokv.protocol.overload.rate_limiter import PATIENT, USUAL
 from dynamokv.protocol.range_transfer.copies import REPORT_SECONDS
+from dynamokv.ring.record_parts import MemberState
 from dynamokv.wire.messages import Fetch
 from tests.protocol.anti_entropy.pair import Pair, held, row
 from tests.protocol.fakes import Store
@@ -44,13 +46,25 @@ def test_rows_that_are_only_compared_count_against_the_rate() -> None:
     assert pair.sent["CompareKeys"]
 
 
-def test_a_move_begins_at_the_lowest_rate_but_a_later_phase_does_not() -> None:
+def test_a_move_begins_at_a_low_rate_but_a_later_phase_does_not() -> None:
     copying = Copying()
     rate = copying.state.load.background_rate
     assert rate.share == limits.BACKGROUND_FLOOR
     copying.settle(6.0)
     copying.learn(moving_ring(joint=True))
     assert rate.share == 1.0
+
+
+def test_only_a_move_that_no_missing_copy_waits_for_is_patient() -> None:
+    copying = Copying()
+    rate, ring = copying.state.load.background_rate, moving_ring()
+    assert rate.pace == PATIENT
+    copying.learn(ring.aborted([PARTITION]))
+    assert rate.pace == USUAL
+
+    lost = ring.owners[PARTITION][2]
+    short = ring.with_voters(ring.owners[PARTITION][:1]).marked(lost, MemberState.LOST)
+    assert Copying(short).state.load.background_rate.pace == USUAL
 
 
 def leftovers(pages: int, partition: int) -> Store:
