@@ -171,8 +171,8 @@ def test_a_failure_of_atomic_keys_says_how_to_repeat_it(
     monkeypatch.setattr(many, "shrink", lambda plan, *_: plan)
     out = io.StringIO()
     with MUTANTS["a repeated request is applied again"].applied():
-        assert run_campaign(Campaign(first=10, seeds=1, atomic=True, folder=tmp_path), out) == 1
-    assert "python -m tests.simulation.campaign --atomic --seed 10" in out.getvalue()
+        assert run_campaign(Campaign(first=4, seeds=1, atomic=True, folder=tmp_path), out) == 1
+    assert "python -m tests.simulation.campaign --atomic --seed 4" in out.getvalue()
 
 
 def test_the_pace_is_told_for_each_size_of_a_ring() -> None:

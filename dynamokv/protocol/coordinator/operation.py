@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Callable
 from typing import Any, Protocol, TypeVar
 
@@ -75,6 +76,6 @@ class FastOperation:
     deadline: float
     turn: float
 
+    @abstractmethod
     def full(self, state: Any, new_id: Callable[[], int]) -> Operation[Any]:
         """Convert it into the full operation, in its current state."""
-        raise NotImplementedError
