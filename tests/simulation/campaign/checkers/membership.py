@@ -26,7 +26,7 @@ from dynamokv.protocol.effects import Effect, Event
 from dynamokv.protocol.membership.request_versions import partitions_of
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import decode, encode
-from dynamokv.ring.record_parts import MovePhase
+from dynamokv.ring.record_parts import MemberState, MovePhase
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import ClusterId, Consistency, NodeId, replicas_needed
@@ -166,6 +166,9 @@ class MembersAgree(Checker):
         if not changed:
             return
         running = {member.state.node_id: member for member in self._members()}
+        for member in record.members:
+            if member.state is MemberState.LOST:  # no move waits for it, even if it runs again
+                running.pop(member.node_id, None)
         for key, history in self._history.keys.items():
             partition = row_keys.partition_of(key)
             if partition not in changed:
