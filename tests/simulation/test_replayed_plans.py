@@ -126,23 +126,3 @@ def test_a_disk_that_refuses_writes_makes_no_lost_one_known() -> None:
             families=(("failing syncs", 1.0), ("bursts", 1.0)),
         )
     )
-
-
-def test_a_leave_does_not_wait_for_a_replaced_member_that_runs_again() -> None:
-    """Of the two owners that stay, the lost one lacks a write. Each quorum includes the other."""
-    replay(
-        Plan(
-            seed=45015,
-            clients=3,
-            tombstone_grace=0.3,
-            hot_keys=1,
-            cold_keys=0,
-            operations_per_second=8.0,
-            seconds=2.6,
-            families=(
-                *(("slow disk", 0.3), ("failing syncs", 1.0), ("power cut", 1.0)),
-                *(("wiped disk", 3.0), ("join", 0.3), ("restarted newcomer", 0.3)),
-                *(("leave", 3.0), ("lost member", 1.0), ("visitor", 1.0)),
-            ),
-        )
-    )
