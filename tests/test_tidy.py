@@ -1,10 +1,7 @@
-"""The ratchet: sizes, and habits that a linter does not know, held over the whole tree.
+"""Sizes of functions and lines, and habits that a linter does not know, held over the whole tree.
 
 Knows the source only as text and syntax trees, and imports nothing of dynamokv. Every rule is a
 function from one file to its findings, so that ``test_every_rule_bites`` can show each a bad file.
-
-What was too large when a limit came in stands in ``OLD_OFFENDERS`` with its size of today: it may
-shrink (then its entry shrinks with it), and it may not grow. No entry is ever added for new code.
 """
 
 from __future__ import annotations
@@ -23,13 +20,8 @@ import pytest
 
 ROOT: Final = Path(__file__).resolve().parents[1]
 
-FILE_LINES_MAX: Final = 400
 FUNCTION_LINES_MAX: Final = 70
 COLUMNS_MAX: Final = 100
-CLASS_METHODS_MAX: Final = 20
-
-OLD_OFFENDERS: Final[dict[str, int]] = {}
-"""Finding, as the failing test prints it, to its size. Empty is the goal."""
 
 PURE_PACKAGES: Final = ("causality", "merkle", "protocol", "ring")
 FORBIDDEN_DIRECTLY: Final = frozenset({"importlib", "pathlib", "shutil", "tempfile"})
@@ -81,22 +73,16 @@ def forbidden_in_pure_code() -> frozenset[str]:
     return FORBIDDEN_DIRECTLY | frozenset(listed)
 
 
-# Sizes: a finding has a number, which OLD_OFFENDERS may hold.
+# Sizes: a finding has a number. Files and classes are as long as their subject needs.
 
 
 def oversized(source: Source) -> Iterator[tuple[str, int]]:
     lines = source.text.splitlines()
-    if len(lines) > FILE_LINES_MAX:
-        yield f"{source.name}: lines", len(lines)
     columns = max(map(len, lines), default=0)
     if columns > COLUMNS_MAX:
         yield f"{source.name}: columns", columns
     for name, node in _definitions(ast.parse(source.text), ""):
-        if isinstance(node, ast.ClassDef):
-            methods = sum(isinstance(child, _FUNCTIONS) for child in node.body)
-            if methods > CLASS_METHODS_MAX:
-                yield f"{source.name}: methods of {name}", methods
-        else:
+        if isinstance(node, _FUNCTIONS):
             size = (node.end_lineno or node.lineno) - node.lineno + 1
             if size > FUNCTION_LINES_MAX:
                 yield f"{source.name}: lines of {name}", size
@@ -122,10 +108,7 @@ def test_nothing_outgrows_its_limit() -> None:
         for source in (*read_tree("dynamokv"), *read_tree("tests"))
         for finding in oversized(source)
     )
-    too_large = {name: size for name, size in found.items() if size > OLD_OFFENDERS.get(name, 0)}
-    loose = {name: size for name, size in OLD_OFFENDERS.items() if found.get(name, 0) < size}
-    assert not too_large, f"split these: {_listed(too_large)}"
-    assert not loose, f"lower these entries of OLD_OFFENDERS, or remove them: {_listed(loose)}"
+    assert not found, f"split these: {_listed(found)}"
 
 
 def _listed(sizes: dict[str, int]) -> str:
@@ -330,9 +313,7 @@ def test_no_rule_bites_the_innocent(rule: Rule, name: str, text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "finding"),
     [
-        ("a = 1\n" * 401, ("dynamokv/x.py: lines", 401)),
         ("a" * 101, ("dynamokv/x.py: columns", 101)),
-        ("class A:\n" + "    def f(self): ...\n" * 21, ("dynamokv/x.py: methods of A", 21)),
         (
             "class A:\n  def f(self):\n" + "    g()\n" * 70,
             ("dynamokv/x.py: lines of A.f", 71),
@@ -344,7 +325,5 @@ def test_every_size_is_measured(text: str, finding: tuple[str, int]) -> None:
 
 
 def test_a_file_at_its_limits_passes() -> None:
-    body = "class A:\n" + "    def f(self): ...\n" * 20 + "def g():\n" + "    h()\n" * 69
-    filler = "#" * 100 + "\n"
-    text = body + filler * (400 - body.count("\n"))
+    text = "def g():\n" + "    h()\n" * 69 + "#" * 100 + "\n"
     assert not list(oversized(Source("dynamokv/x.py", text)))

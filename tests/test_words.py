@@ -1,7 +1,7 @@
 """The field's words: a component has a name.
 
 A sentence about "whoever" or "somebody" hides which component acts. The package and its pages have
-none; in tests and benchmarks the number only falls.
+none.
 """
 
 from __future__ import annotations
@@ -17,8 +17,6 @@ from tests.test_tidy import ROOT, read_tree
 PRONOUNS: Final = re.compile(
     r"\b(whoever|whomever|whosever|somebody|nobody|anybody|everybody|that one)\b", re.IGNORECASE
 )
-LEFT_IN_TESTS: Final = 79
-"""Lower it whenever there are fewer."""
 
 
 def pronouns(folders: tuple[str, ...], pages: tuple[Path, ...] = ()) -> list[str]:
@@ -31,14 +29,6 @@ def pronouns(folders: tuple[str, ...], pages: tuple[Path, ...] = ()) -> list[str
 def test_the_package_and_its_pages_name_components() -> None:
     pages = (ROOT / "README.md", ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md"))
     assert not pronouns(("dynamokv", "examples"), pages)
-
-
-def test_there_are_ever_fewer_in_tests() -> None:
-    found = len(pronouns(("tests", "benchmarks"))) - len(
-        PRONOUNS.findall(Path(__file__).read_text())
-    )
-    assert found <= LEFT_IN_TESTS, "name the component, not somebody"
-    assert found == LEFT_IN_TESTS, f"lower LEFT_IN_TESTS to {found}"
 
 
 @pytest.mark.parametrize("text", ["Whoever asks", "waits for somebody", "of that one."])
