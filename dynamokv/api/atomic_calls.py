@@ -187,7 +187,7 @@ def ask(
     names, clock = [scope.name(key)], scope.clock
     budget_ms = scope.budget_of(timeout)
     until, again = clock.monotonic() + budget_ms / 1000, False
-    token = NO_TOKEN if action in _HARMLESS else _token_of(request)
+    token = NO_TOKEN if action in _HARMLESS else _token_of(scope, request)
     while True:
         options = (action, content, expected, ttl_ms, keeps_expiry, token, again)
         reply = yield m.AtomicRequest(0, 0, budget_ms, names, *options)
@@ -204,10 +204,10 @@ def ask(
             raise error_of(reply)
 
 
-def _token_of(request: Key | None) -> bytes:
+def _token_of(scope: Scope, request: Key | None) -> bytes:
     """By which the ring recognises a request that it gets again."""
     if request is None:
-        return os.urandom(atomic.TOKEN_BYTES)
+        return atomic.dated_token(scope.clock.wall_ms(), os.urandom(atomic.UNIQUE_BYTES))
     if not isinstance(request, (str, bytes)) or not request:
         raise errors.UsageError(f"request must be a text that names the call, not {request!r}")
     return xxh3_128_digest(request.encode() if isinstance(request, str) else request)

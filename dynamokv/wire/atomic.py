@@ -31,6 +31,10 @@ FORMAT: Final = 1
 TOKEN_BYTES: Final = 16
 NO_TOKEN: Final = bytes(TOKEN_BYTES)
 
+_DATED: Final = b"\xda\x7e\xd0\x01"
+_DATE_BYTES: Final = 6
+UNIQUE_BYTES: Final = TOKEN_BYTES - len(_DATED) - _DATE_BYTES
+
 VALUE: Final = b"\0"
 """Begins the content of a key with an encoded value."""
 
@@ -212,6 +216,19 @@ def decode(value: bytes) -> Register:
     if form != FORMAT or len(value) < end:
         raise ValueError(f"an atomic key of format {form}, this library reads {FORMAT}")
     return Register(term, version, expires_ms, crowded_ms, value[_HEAD.size : end], value[end:])
+
+
+def dated_token(wall_ms: int, unique: bytes) -> bytes:
+    """The token of a request that its caller began at this time. ``unique``: ``UNIQUE_BYTES``
+    random bytes."""
+    return _DATED + wall_ms.to_bytes(_DATE_BYTES) + unique
+
+
+def date_of(token: bytes) -> int | None:
+    """The time in a ``dated_token``; None for the token of a named request, or of an old client."""
+    if not token.startswith(_DATED):
+        return None
+    return int.from_bytes(token[len(_DATED) : len(_DATED) + _DATE_BYTES])
 
 
 def term_of(version: int, counter: int, actor: Actor | bytes) -> bytes:

@@ -69,6 +69,11 @@ _KEYSPACE: Final = KEYSPACE_DATA
 _BUCKET_AT: Final = ROW_PREFIX_BYTES
 _ATOMIC: Final = 128
 _ATOMIC_FROM: Final = bytes((_ATOMIC,))
+
+LEASE_BUCKET: Final = "dynamokv.locks"
+"""The atomic bucket of all locks and elections."""
+
+_LEASES: Final = bytes((_ATOMIC + len(LEASE_BUCKET),)) + LEASE_BUCKET.encode()
 _ROW_BYTES_MIN: Final = _BUCKET_AT + 2
 _ROW_BYTES_MAX: Final = _BUCKET_AT + 1 + _KEY_MAX
 
@@ -146,6 +151,11 @@ def is_name(name: bytes) -> bool:
 def is_atomic_name(name: bytes) -> bool:
     """Whether these bytes are a valid name of an atomic key."""
     return name[:1] >= _ATOMIC_FROM and is_name(bytes((name[0] - _ATOMIC,)) + name[1:])
+
+
+def is_lease_name(name: bytes) -> bool:
+    """Whether this is the name of a lock or an election."""
+    return name.startswith(_LEASES)
 
 
 def is_atomic_row(key: bytes) -> bool:

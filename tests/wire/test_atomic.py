@@ -81,3 +81,10 @@ def test_integers() -> None:
             atomic.integer_in(content)
     with pytest.raises(ValueError, match="two numbers"):
         atomic.increment_in(bytes(15))
+
+
+def test_a_dated_token_carries_the_time_at_which_its_request_began():
+    token = atomic.dated_token(1_800_000_000_000, b"random")
+    assert token.hex() == "da7ed00101a3185c500072616e646f6d"
+    assert atomic.date_of(token) == 1_800_000_000_000
+    assert atomic.date_of(bytes(range(atomic.TOKEN_BYTES))) is None

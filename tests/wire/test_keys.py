@@ -158,3 +158,10 @@ def test_the_hints_for_a_member_are_one_range_outside_of_the_data() -> None:
     assert hints == sorted(hints)
     assert all(keys.HINTS <= hint < keys.END_OF_HINTS < keys.IDENTITY_ROW for hint in hints)
     assert [keys.split_hint_row(hint) for hint in hints] == [(t, row) for t in ids for row in rows]
+
+
+def test_only_names_in_the_atomic_bucket_of_locks_are_leases():
+    bucket = keys.LEASE_BUCKET.encode()
+    assert keys.is_lease_name(keys.atomic_name(bucket, b"job"))
+    assert not keys.is_lease_name(keys.atomic_name(bucket + b"2", b"job"))
+    assert not keys.is_lease_name(bytes((len(bucket),)) + bucket + b"job")
