@@ -40,6 +40,7 @@ leaf says whether the operation may have been applied. Exceptions of the librari
     |   +-- ChangeTimeout (TimeoutError)   it goes on
     +-- HandleError                        this handle can no longer be used
         +-- ClosedError
+        |   +-- ClosedDuringWrite          also an Indeterminate
         +-- ForkedError
 """
 
@@ -242,11 +243,16 @@ class ChangeTimeout(ChangeError, TimeoutError):
 
 
 class HandleError(DynamoKVError):
-    """This handle can no longer be used. Nothing was applied."""
+    """This handle can no longer be used. Nothing was applied, unless the error is also an
+    ``Indeterminate``."""
 
 
 class ClosedError(HandleError):
     """The handle was closed."""
+
+
+class ClosedDuringWrite(ClosedError, Indeterminate):
+    """The handle was closed while a write was in flight. The write may still take effect."""
 
 
 class ForkedError(HandleError):

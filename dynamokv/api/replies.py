@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Sequence
+from typing import Any, Final
 
 from dynamokv import errors
 from dynamokv.api.receipts import Receipt
 from dynamokv.wire import messages as m
+from dynamokv.wire.requests import code_without_answer
 
 _blank: Final = object.__new__
 
@@ -20,13 +22,18 @@ def error_of(failed: m.Failed) -> errors.DynamoKVError:
         return errors.RateLimited(float(failed.detail))
     if failed.code == m.FailedCode.USAGE:
         return errors.UsageError(failed.detail)
-    if failed.code == m.FailedCode.INDETERMINATE:
+    if failed.code in (m.FailedCode.INDETERMINATE, m.FailedCode.REPEAT):
         quorum = errors.Indeterminate
     elif failed.code == m.FailedCode.READ_FAILED:
         quorum = errors.ReadFailed
     else:
         quorum = errors.Unavailable
     return quorum(failed.needed, failed.got, failed.failed, failed.detail)
+
+
+def error_without_answer(requests: Sequence[Any], detail: str) -> errors.DynamoKVError:
+    """The exception for requests that may have been carried out, and were not answered."""
+    return error_of(m.Failed(0, code_without_answer(*requests), 1, 0, [], detail))
 
 
 def put_error(code: int) -> errors.UsageError:

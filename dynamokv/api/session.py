@@ -12,21 +12,18 @@ import asyncio
 import contextlib
 import os
 from collections.abc import Callable, Coroutine
+from itertools import compress
 from typing import Any, TypeVar
 
-from dynamokv.errors import (
-    ClosedError,
-    ForkedError,
-    Indeterminate,
-    ReadFailed,
-    UsageError,
-)
+from dynamokv.api.replies import error_without_answer
+from dynamokv.errors import ClosedDuringWrite, ClosedError, ForkedError, ReadFailed, UsageError
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.owners import Process
 from dynamokv.runtime.thread import CLOSED, LoopThread, ThreadFuture
 from dynamokv.threads import check_may_wait
 from dynamokv.wire import messages as m
+from dynamokv.wire.requests import is_repeated_write, is_write
 
 T = TypeVar("T")
 
@@ -228,7 +225,10 @@ class Session(Access):
         """Run one request. If it is cancelled, its reply is dropped."""
         runtime = self._runtime
         if runtime is None or _pid != self._pid or not runtime.calls.runs_here():
-            runtime = self.here()
+            try:
+                runtime = self.here()
+            except ClosedError as error:
+                raise _closed(error, [message], []) from None
         future: asyncio.Future[m.Message] = runtime.loop.create_future()
         ticket = runtime.calls.submit(message, future)
         try:
@@ -236,10 +236,15 @@ class Session(Access):
         except asyncio.CancelledError:
             runtime.calls.forget(ticket)
             raise
+        except ClosedError as error:
+            raise _closed(error, [message], [ticket]) from None
 
     async def requests(self, messages: list[Any]) -> list[Any]:
         """Run requests concurrently. When all are done, the first error is raised."""
-        runtime = self.here()
+        try:
+            runtime = self.here()
+        except ClosedError as error:
+            raise _closed(error, messages, []) from None
         futures: list[asyncio.Future[m.Message]] = [runtime.loop.create_future() for _ in messages]
         tickets = [runtime.calls.submit(*pair) for pair in zip(messages, futures, strict=True)]
         try:
@@ -249,6 +254,8 @@ class Session(Access):
                 runtime.calls.forget(ticket)
             raise
         for reply in replies:
+            if isinstance(reply, ClosedError):
+                raise _closed(reply, messages, tickets)
             if isinstance(reply, BaseException):
                 raise reply
         return replies
@@ -266,7 +273,10 @@ class Session(Access):
 
     def call_all(self, messages: list[Any]) -> list[Any]:
         """Run requests concurrently, and wait for all of them."""
-        runtime, thread = self.running(), self.thread
+        try:
+            runtime, thread = self.running(), self.thread
+        except ClosedError as error:
+            raise _closed(error, messages, []) from None
         assert thread is not None, "only blocking faces call from other threads"
         check_may_wait()
         thread_futures = [ThreadFuture() for _ in messages]
@@ -280,10 +290,11 @@ class Session(Access):
             # If the session was closed meanwhile, there is nothing to forget.
             with contextlib.suppress(ClosedError):
                 thread.post(_forget_all, runtime, thread_futures)
-            if type(error) is not TimeoutError:
-                raise
-            kind = Indeterminate if isinstance(messages[0], m.PutRequest) else ReadFailed
-            raise kind(1, 0, (), STUCK) from None
+            if isinstance(error, ClosedError):
+                raise _closed(error, messages, [it.ticket for it in thread_futures]) from None
+            if type(error) is TimeoutError:
+                raise error_without_answer(messages, STUCK) from None
+            raise
 
     def view(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function with the runtime on its loop, and wait for the result."""
@@ -293,6 +304,14 @@ class Session(Access):
             return thread.call(function, runtime, *arguments, seconds=VIEW_SECONDS)
         except TimeoutError:
             raise ReadFailed(1, 0, (), STUCK) from None
+
+
+def _closed(error: ClosedError, messages: list[Any], tickets: list[int]) -> ClosedError:
+    """The error for requests whose handle was closed. Only those with a ticket were started."""
+    started = compress(messages, tickets)
+    if any(map(is_write, started)) or any(map(is_repeated_write, messages)):
+        return ClosedDuringWrite(1, 0, (), str(error))
+    return error
 
 
 def _submit_all(runtime: Runtime, messages: list[Any], thread_futures: list[ThreadFuture]) -> None:

@@ -15,14 +15,14 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from dynamokv.api.replies import error_without_answer
 from dynamokv.api.session import ANSWER_GRACE_SECONDS, Access
 from dynamokv.errors import (
+    ClosedDuringWrite,
     ClosedError,
     DynamoKVError,
-    Indeterminate,
     JoinRefused,
     JoinTimeout,
-    ReadFailed,
     UsageError,
 )
 from dynamokv.runtime.latency import Window
@@ -31,6 +31,7 @@ from dynamokv.testing.ring_run import Run
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.wire import messages as m
+from dynamokv.wire.requests import is_write
 
 
 class SimulatedSession(Access):
@@ -187,7 +188,7 @@ class RequestsInFlight:
         run, name = self._session.run, self._session.name
         for message, reply in zip(self._messages, found, strict=True):
             run.note(name, f"{_shown(message)}: {_outcome(reply)}")
-            window = self._session.writes if type(message) is m.PutRequest else self._session.reads
+            window = self._session.writes if is_write(message) else self._session.reads
             window.add(run.seconds - self._began)
         if missing:
             raise self._error()
@@ -201,10 +202,13 @@ class RequestsInFlight:
 
     def _error(self) -> DynamoKVError:
         name = self._session.name
-        if self._is_down:
-            return ClosedError(f"{name} went down while the request was under way")
-        kind = Indeterminate if isinstance(self._messages[0], m.PutRequest) else ReadFailed
-        return kind(1, 0, (), f"{name} did not answer: it was paused meanwhile")
+        if not self._is_down:
+            detail = f"{name} did not answer: it was paused meanwhile"
+            return error_without_answer(self._messages, detail)
+        detail = f"{name} went down while the request was under way"
+        if any(map(is_write, self._messages)):
+            return ClosedDuringWrite(1, 0, (), detail)
+        return ClosedError(detail)
 
 
 def _shown(message: Any) -> str:

@@ -35,7 +35,8 @@ class FailedCode(IntEnum):
     @property
     def if_uncertain(self) -> FailedCode:
         """The code instead of one that means "not applied", if that is not certain."""
-        return FailedCode.REPEAT if self is FailedCode.REGROUP else FailedCode.INDETERMINATE
+        can_repeat = self in (FailedCode.REGROUP, FailedCode.REPEAT)
+        return FailedCode.REPEAT if can_repeat else FailedCode.INDETERMINATE
 
 
 class PutError(IntEnum):
