@@ -42,7 +42,7 @@ export PIP_USER := 0
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 
 .DEFAULT_GOAL := help
-.PHONY: help demo examples test check lowest newest chaos sim mutants fuzz bench scale format clean
+.PHONY: help demo examples test check lowest newest chaos nemesis sim mutants fuzz bench scale format clean
 .NOTPARALLEL:
 
 help: ## this list
@@ -84,6 +84,11 @@ newest: .venv-newest/.ready ## the same slice, on the newest of both
 
 chaos: $(READY_DEV) ## the long tests, in which members are killed for minutes
 	$(PY) -m pytest -q --benchmark-disable -m chaos tests
+
+# SEED chooses the faults; a finding leaves history and logs in nemesis-findings/.
+nemesis: SECONDS ?= 300
+nemesis: $(READY) ## real processes under cuts, kills and wrong clocks, for SECONDS=300; needs root
+	@$(PY) -m tests.nemesis --seconds $(SECONDS) $(if $(SEED),--seed $(SEED))
 
 # SEEDS is how many, SEED plays one again; what fails leaves its trace in sim-findings/.
 sim: SEEDS ?= 1000

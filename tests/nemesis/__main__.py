@@ -1,0 +1,65 @@
+"""``make nemesis``: a run in namespaces of its own. Exits with 1 after a finding, and with 2 if it
+cannot run here."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import random
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.nemesis import faults, machines
+from tests.nemesis.ring import ROOT
+from tests.nemesis.run import Plan, run
+from tests.nemesis.workloads import WORKLOADS
+
+MACHINES = ("m1", "m2", "m3", "m4", "m5", "client")
+FAULTS = {fault.__name__: fault for fault in faults.ALL}
+FINDINGS = ROOT / "nemesis-findings"
+
+
+def parse(arguments):
+    parser = argparse.ArgumentParser(prog="python -m tests.nemesis", description=__doc__)
+    parser.add_argument("--seconds", type=float, default=300, help="of faults")
+    parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
+    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=list(FAULTS))
+    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
+    parser.add_argument("--keep", action="store_true", help="history and logs, without a finding")
+    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
+    options = parser.parse_args(arguments)
+    if not options.seconds > 0:
+        parser.error("--seconds must be more than 0")
+    return options
+
+
+def main(arguments):
+    options = parse(arguments)
+    if not options.inside:
+        if obstacle := machines.obstacle():
+            print(f"nemesis cannot run here: {obstacle}", file=sys.stderr)
+            return 2
+        again = [sys.executable, "-m", "tests.nemesis", "--inside", *arguments]
+        os.execvp(machines.UNSHARE[0], [*machines.UNSHARE, *again])
+    hosts = machines.in_namespaces(MACHINES)
+    chosen = tuple(FAULTS[name] for name in options.faults)
+    members = 3 + options.seed % 2
+    plan = Plan(options.seconds, options.seed, members, chosen, tuple(options.workloads))
+    FINDINGS.mkdir(exist_ok=True)
+    folder = Path(tempfile.mkdtemp(prefix=f"seed-{plan.seed}-", dir=FINDINGS))
+    folder.chmod(0o755)
+    print(f"seed {plan.seed}: {members} members and a client, {plan.seconds:g} s", flush=True)
+    verdict = run(plan, hosts, folder)
+    print(verdict.summary())
+    if verdict.passed and not options.keep:
+        shutil.rmtree(folder)
+    else:
+        (folder / "findings.txt").write_text(f"{verdict.summary()}\n\n{verdict.details()}", "utf-8")
+        print(f"history and logs are in {folder}")
+    return 0 if verdict.passed else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,158 @@
+"""An application: a member or a client that runs the workloads, through the public API.
+
+It reads lines of JSON from its input: first its settings, then commands. It writes lines of JSON to
+its output: its stage, and how it sees the ring. At the end of its input, it closes its handle in
+good order, with calls under way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import sys
+from pathlib import Path
+from random import Random
+
+import dynamokv
+from tests.nemesis.caller import FAILED, Caller
+from tests.nemesis.history import Recorder
+from tests.nemesis.workloads import WORKLOADS
+from tests.waiting import pass_time
+
+REPORT_SECONDS = 0.5
+RETRY_SECONDS = 0.2
+BLOCK_SECONDS = 0.02
+"""The longest that the application blocks its event loop. It does so a tenth of the time."""
+LAST_READS_AT_ONCE = 32
+LINE_BYTES_MAX = 1 << 26
+"""One command lists all keys of the run."""
+
+log = logging.getLogger("nemesis")
+
+
+def say(**facts):
+    sys.stdout.write(json.dumps(facts) + "\n")
+    sys.stdout.flush()
+
+
+class Application:
+    def __init__(self, name, seed, workloads, options, recorder):
+        self._name = name
+        self._random = Random(seed)
+        self._workloads = [WORKLOADS[workload] for workload in workloads]
+        self._options = options
+        self._recorder = recorder
+        self._stopping = asyncio.Event()
+        self._turns = []
+        self._kv = None
+
+    async def run(self, commands):
+        """An error in any task ends the process, and the run reports that."""
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(self._work(group))]
+            async for line in commands:
+                command, arguments = json.loads(line)
+                action = {"leave": self._leave, "finish": self._finish}[command]
+                tasks.append(group.create_task(action(**arguments)))
+            self._stopping.set()
+            for task in tasks:
+                task.cancel()
+            if self._kv is not None:
+                await self._kv.aclose()
+
+    async def _work(self, group):
+        self._kv = await self._open()
+        for workload in self._workloads:
+            caller = self._caller(workload, self._name, self._stopping)
+            for _ in range(workload.tasks):
+                self._turns.append(group.create_task(self._take_turns(workload, caller)))
+        self._turns.append(group.create_task(self._block_the_loop()))
+        say(stage="working")
+        await self._report()
+
+    async def _open(self):
+        """Try until it works, as a supervisor does. The run has the deadline."""
+        kind = dynamokv.AsyncNode if "address" in self._options else dynamokv.DistributedKVStore
+        while True:
+            try:
+                return await kind(**self._options).start()
+            except (dynamokv.JoinError, dynamokv.DiskFull) as error:
+                log.warning("the start failed: %r", error)
+                await asyncio.to_thread(pass_time, RETRY_SECONDS)
+
+    def _caller(self, workload, name, stopping):
+        return Caller(self._kv, workload.name, name, self._recorder, self._random, stopping)
+
+    async def _take_turns(self, workload, caller):
+        while not caller.stopping:
+            await workload.turn(caller)
+            await caller.rest(self._random.uniform(0, 2 * workload.rest_seconds))
+
+    async def _block_the_loop(self):
+        """As applications do. Timers of the store then fall due together, and messages pile up."""
+        while not self._stopping.is_set():
+            pass_time(self._random.uniform(0, BLOCK_SECONDS))
+            await asyncio.to_thread(pass_time, self._random.uniform(0, 9 * BLOCK_SECONDS))
+
+    async def _report(self):
+        while isinstance(self._kv, dynamokv.AsyncNode):
+            status = self._kv.status()
+            say(id=self._kv.node_id, members=sorted(status["members"]), changes=status["changes"])
+            await asyncio.to_thread(pass_time, REPORT_SECONDS)
+
+    async def _leave(self):
+        while True:
+            try:
+                await self._kv.leave()
+            except dynamokv.ChangeError as error:
+                log.warning("leave failed: %r", error)
+                await asyncio.to_thread(pass_time, RETRY_SECONDS)
+            else:
+                return say(stage="left")
+
+    async def _finish(self, keys):
+        """End the workloads, show that the ring serves each again, and read these keys."""
+        self._stopping.set()
+        await asyncio.gather(*self._turns)
+        for workload in self._workloads:
+            caller = self._caller(workload, f"{self._name} at the end", asyncio.Event())
+            while not await workload.probe(caller, f"probe of {self._name}"):
+                await caller.rest(RETRY_SECONDS)
+            left = iter(keys.get(workload.name, ()))
+            readers = (self._read(workload, caller, left) for _ in range(LAST_READS_AT_ONCE))
+            await asyncio.gather(*readers)
+        say(stage="finished")
+
+    async def _read(self, workload, caller, keys):
+        for key in keys:
+            while await workload.read(caller, key) is FAILED:
+                await caller.rest(RETRY_SECONDS)
+
+
+def log_in_the_time_of(recorder):
+    """So that logs can be read beside the history, whatever the wall clock says."""
+
+    def stamp(record):
+        record.moment = recorder.now()
+        return True
+
+    handler = logging.StreamHandler()
+    handler.addFilter(stamp)
+    layout = "%(moment).4f %(levelname)s %(name)s: %(message)s"
+    logging.basicConfig(level=logging.INFO, format=layout, handlers=[handler])
+
+
+async def main():
+    commands = asyncio.StreamReader(LINE_BYTES_MAX)
+    protocol = asyncio.StreamReaderProtocol(commands)
+    await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, sys.stdin)
+    settings = json.loads(await commands.readline())
+    recorder = Recorder(Path(settings.pop("folder")), settings["name"], settings.pop("origin"))
+    log_in_the_time_of(recorder)
+    await Application(**settings, recorder=recorder).run(commands)
+    recorder.close()
+
+
+if __name__ == "__main__":
+    asyncio.run(main())

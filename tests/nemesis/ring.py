@@ -1,0 +1,199 @@
+"""The processes of a run, seen from outside: start them, signal them, wait for them."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+from tests.documents import clean_environment
+from tests.waiting import until
+
+ROOT = Path(__file__).resolve().parents[2]
+
+PATIENCE_SECONDS = 120.0
+"""For anything that a ring without faults has to get done. A member whose clock was far ahead has
+left timestamps that the others only accept when their time has come."""
+
+CLIENT_OPTIONS = {"request_timeout": 2.0}
+MEMBER_OPTIONS = {
+    **CLIENT_OPTIONS,
+    "insecure": True,
+    # Processes are killed, and the machine is not: what the kernel has is durable.
+    "durability": "os",
+    "partitions": 32,
+    # Small, so that tables are written and merged during a run.
+    "memtable_bytes": 1 << 20,
+}
+
+
+class Stuck(Exception):
+    """The run cannot go on: the ring did not get something done, or a process ended by itself."""
+
+
+class Process:
+    """One life of an application on a machine. ``said`` has the latest of all that it reported."""
+
+    def __init__(self, machine, clock_offset, settings):
+        self.name = settings["name"]
+        self.clock_offset = clock_offset
+        self.said = {}
+        command = [*machine.enter, sys.executable, "-m", "tests.nemesis.clock", str(clock_offset)]
+        with Path(settings["folder"], f"{self.name}.log").open("wb") as log:
+            self._child = subprocess.Popen(
+                command,
+                cwd=ROOT,
+                env=clean_environment(),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                text=True,
+                process_group=0,
+            )
+        self._listener = threading.Thread(target=self._listen, daemon=True)
+        self._listener.start()
+        self.tell(settings)
+
+    def _listen(self):
+        with self._child.stdout as lines:
+            for line in lines:
+                if line.endswith("\n"):
+                    self.said.update(json.loads(line))
+
+    @property
+    def exit_code(self):
+        return self._child.poll()
+
+    def tell(self, message):
+        # A process that has ended is reported by the next wait.
+        with contextlib.suppress(BrokenPipeError):
+            self._child.stdin.write(json.dumps(message) + "\n")
+            self._child.stdin.flush()
+
+    def signal(self, number):
+        """Also to the child processes of its store."""
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self._child.pid, number)
+
+    def ask_to_stop(self):
+        with contextlib.suppress(BrokenPipeError):
+            self._child.stdin.close()
+
+    def kill(self):
+        if self.exit_code is None:
+            self.signal(signal.SIGKILL)
+        self._child.wait()
+        self.ask_to_stop()
+        self._listener.join()
+
+
+class Ring:
+    """Members and one client.
+
+    Attributes:
+        members: the machines that belong to the ring, whether their processes run or not.
+        spare: the machines that may join.
+        running: the process of each machine that has one.
+    """
+
+    def __init__(self, machines, size, folder, random, workloads):
+        *servers, self.client = machines
+        self.members, self.spare = servers[:size], servers[size:]
+        self.running = {}
+        self.random = random
+        self._folder = folder
+        self._workloads = workloads
+        self._origin = time.monotonic()
+        self._lives = itertools.count(1)
+
+    @property
+    def machines(self):
+        return [*self.members, self.client]
+
+    def now(self):
+        return time.monotonic() - self._origin
+
+    def note(self, text):
+        with (self._folder / "faults.log").open("a", encoding="utf-8") as log:
+            log.write(f"{self.now():.4f} {text}\n")
+
+    def found(self):
+        seeds = [machine.address for machine in self.members]
+        for machine in self.members:
+            self.start(machine, seeds=seeds, expect_members=len(seeds))
+        self.start(self.client)
+        self.wait_for_stage("working", self.machines)
+
+    def start(self, machine, clock_offset=0.0, **options):
+        """Start a process, and do not wait for it."""
+        others = [member.address for member in self.members if member != machine]
+        if machine == self.client:
+            options = {**CLIENT_OPTIONS, "nodes": others}
+        else:
+            place = {"address": machine.address, "data_dir": str(machine.data_dir)}
+            options = {**MEMBER_OPTIONS, **place, "seeds": others, **options}
+        settings = {
+            "name": f"{machine.name}.{next(self._lives)}",
+            "folder": str(self._folder),
+            "origin": self._origin,
+            "seed": self.random.getrandbits(32),
+            "workloads": self._workloads,
+            "options": options,
+        }
+        self.note(f"start {settings['name']}, clock {clock_offset:+.1f} s")
+        self.running[machine] = Process(machine, clock_offset, settings)
+
+    def kill(self, machine):
+        self._check_processes()
+        process = self.running.pop(machine)
+        self.note(f"kill {process.name}")
+        process.kill()
+
+    def stop(self, machine):
+        """In good order."""
+        self._check_processes()
+        process = self.running.pop(machine)
+        self.note(f"stop {process.name}")
+        process.ask_to_stop()
+        try:
+            self.wait(lambda: process.exit_code is not None, f"{process.name} stops")
+        finally:
+            process.kill()
+        if process.exit_code:
+            raise Stuck(f"{process.name} stopped with exit code {process.exit_code}")
+
+    def close(self):
+        while self.running:
+            self.running.popitem()[1].kill()
+
+    def wait(self, condition, what):
+        try:
+            until(lambda: self._check_processes() or condition(), what, PATIENCE_SECONDS)
+        except AssertionError as error:
+            raise Stuck(str(error)) from None
+
+    def wait_for_stage(self, stage, machines):
+        for process in [self.running[machine] for machine in machines]:
+            self.wait(lambda p=process: p.said.get("stage") == stage, f"{process.name} is {stage}")
+
+    def wait_until_settled(self):
+        """Each member knows exactly the present members, and no partition moves."""
+        reports = [self.running[machine].said for machine in self.members]
+
+        def settled():
+            ids = sorted(said.get("id", "") for said in reports)
+            return all(said.get("members") == ids and not said["changes"] for said in reports)
+
+        self.wait(settled, "the change of members is done")
+
+    def _check_processes(self):
+        for process in self.running.values():
+            if process.exit_code is not None:
+                raise Stuck(f"{process.name} ended by itself, with exit code {process.exit_code}")

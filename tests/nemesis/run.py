@@ -1,0 +1,106 @@
+"""One run: found a ring, disturb it, let it heal, and judge the history."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from random import Random
+
+from tests.nemesis import faults, history
+from tests.nemesis.ring import Ring, Stuck
+from tests.nemesis.verdict import Verdict
+from tests.nemesis.workloads import WORKLOADS
+from tests.waiting import pass_time
+
+OVERLAP_SHARE = 0.35
+"""Of the faults, during which a second one happens."""
+
+
+@dataclass(frozen=True)
+class Plan:
+    """What a run does. The seed fixes the faults, but not the timing of real processes.
+
+    Attributes:
+        seconds: after which no new fault begins.
+        rounds_min: of faults, however long they take.
+        fault_seconds, calm_seconds: the least and the most that a fault lasts, and the time after.
+    """
+
+    seconds: float
+    seed: int
+    members: int = 3
+    faults: tuple = faults.ALL
+    workloads: tuple[str, ...] = tuple(WORKLOADS)
+    rounds_min: int = 1
+    fault_seconds: tuple[float, float] = (1.0, 7.0)
+    calm_seconds: tuple[float, float] = (1.5, 4.0)
+
+
+def run(plan, machines, folder):
+    """The last of the machines runs the client. History and logs are written to the folder."""
+    injected, stuck = Counter(), []
+    ring = Ring(machines, plan.members, folder, Random(plan.seed), plan.workloads)
+    with closing(ring):
+        try:
+            ring.found()
+            _disturb(ring, plan, injected)
+            _finish(ring, folder)
+        except Stuck as error:
+            stuck.append(f"at {ring.now():.1f} s: {error}")
+    verdict = Verdict(injected, stuck)
+    workloads = [WORKLOADS[name] for name in plan.workloads]
+    verdict.judge(history.load(folder), workloads, plan.seconds)
+    return verdict
+
+
+def _disturb(ring, plan, injected):
+    """Faults are drawn like cards, so that each kind comes once before any comes again."""
+    deck, rounds, end = [], 0, ring.now() + plan.seconds
+    pass_time(plan.calm_seconds[0])
+    while ring.now() < end or rounds < plan.rounds_min:
+        if not any(faults.is_possible(fault, ring) for fault in plan.faults):
+            raise Stuck("none of the chosen faults is possible in this ring")
+        deck = deck or ring.random.sample(plan.faults, len(plan.faults))
+        fault = deck.pop()
+        if faults.is_possible(fault, ring):
+            _round(ring, plan, fault, injected)
+            rounds += 1
+
+
+def _round(ring, plan, fault, injected):
+    before = dict(ring.running)
+    with ExitStack() as repairs:
+
+        def inject(fault, machines):
+            repairs.enter_context(fault(ring, machines))
+            injected[fault.__name__.replace("_", " ")] += 1
+            pass_time(ring.random.uniform(*plan.fault_seconds))
+
+        inject(fault, ring.machines)
+        others = [one for one in plan.faults if one in faults.OVERLAPPING and one is not fault]
+        # The second fault leaves alone the processes that the first one has ended or started.
+        machines = [one for one in ring.machines if ring.running.get(one, 0) is before.get(one)]
+        # A paused process could not be stopped in good order.
+        others = [one for one in others if (fault, one) != (faults.pause, faults.restart)]
+        if ring.random.random() < OVERLAP_SHARE and others and len(machines) > 1:
+            inject(ring.random.choice(others), machines)
+        ring.note("repair")
+    ring.wait_for_stage("working", ring.machines)
+    ring.wait_until_settled()
+    ring.note("calm")
+    pass_time(ring.random.uniform(*plan.calm_seconds))
+
+
+def _finish(ring, folder):
+    """Each process has to be served again. The client is the last, and reads all keys."""
+    ring.note("finish")
+    for machine in ring.members:
+        ring.running[machine].tell(["finish", {"keys": {}}])
+    ring.wait_for_stage("finished", ring.members)
+    by_workload = history.grouped(history.load(folder), lambda call: call.workload)
+    keys = {name: sorted({call.key for call in calls}) for name, calls in by_workload.items()}
+    ring.running[ring.client].tell(["finish", {"keys": keys}])
+    ring.wait_for_stage("finished", [ring.client])
+    for machine in reversed(ring.machines):
+        ring.stop(machine)
