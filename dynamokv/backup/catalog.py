@@ -13,12 +13,12 @@ Rules:
       valid, and the next backup takes their values over.
     - What no manifest refers to may be deleted. Manifests go first: a deletion that is interrupted
       leaves files too many, never a backup with a file too few.
-    - A file whose name is not one of these is left alone.
+    - A file is deleted only if it has one of these names, and begins as files of backups do. Other
+      programs name their folders after the time, too.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
@@ -26,7 +26,7 @@ from typing import Any, Final
 from dynamokv.backup import frames, lists
 from dynamokv.backup.frames import Kind
 from dynamokv.backup.lists import Entry
-from dynamokv.backup.targets import Target
+from dynamokv.backup.targets import FILE_NAME, Target
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import BackupDamaged, BackupError
 
@@ -35,7 +35,6 @@ MANIFEST: Final = "manifest"
 CURE: Final = "restore another backup, or delete this file and make a new backup"
 """A new backup copies again what was in a file that is gone."""
 
-_NAME: Final = re.compile(r"(\d{8}T\d{6}Z)/(?:manifest|\d{6,}\.(?:data|list))")
 _TIME: Final = "%Y%m%dT%H%M%SZ"
 _FIELDS: Final = [bytes, str, int, int, int, list, list]
 
@@ -86,7 +85,7 @@ class Catalog:
     def look(self) -> None:
         """Read the names of all files."""
         sizes = self.target.names()
-        self.sizes = {name: size for name, size in sizes.items() if _NAME.fullmatch(name)}
+        self.sizes = {name: size for name, size in sizes.items() if FILE_NAME.fullmatch(name)}
         found = sorted({name.partition("/")[0] for name in self.sizes})
         self.finished = [name for name in found if f"{name}/{MANIFEST}" in self.sizes]
         self.unfinished = [name for name in found if f"{name}/{MANIFEST}" not in self.sizes]
@@ -170,10 +169,15 @@ class Catalog:
             needed.update(self.manifest(backup).sizes)
         manifests = [f"{backup}/{MANIFEST}" for backup in gone]
         others = [name for name in self.sizes if name not in needed and name not in manifests]
-        for name in (*manifests, *others):
+        for name in filter(self._is_own, (*manifests, *others)):
             self.target.delete(name)
         self.look()
-        return gone
+        return [backup for backup in gone if backup not in self.finished]
+
+    def _is_own(self, name: str) -> bool:
+        """Whether a backup has written this file."""
+        size = len(frames.MAGIC)
+        return self.sizes[name] >= size and self.target.read(name, 0, size) == frames.MAGIC
 
 
 def manifest_in(item: Any) -> Manifest:
@@ -189,7 +193,7 @@ def manifest_in(item: Any) -> Manifest:
         for file in column:
             if type(file) is not list or [type(field) for field in file] != types:
                 raise ValueError("a manifest names its files and their sizes")
-            if not _NAME.fullmatch(file[0]):
+            if not FILE_NAME.fullmatch(file[0]):
                 raise ValueError(f"a manifest names {file[0]!r}, which is no file of a backup")
     return manifest
 

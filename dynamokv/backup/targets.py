@@ -5,6 +5,8 @@ Rules:
     - A file is written once, and is there whole or not at all. So an interrupted backup leaves
       nothing that a reader could mistake for more than it is.
     - Names are ``BACKUP/FILE``, with slashes, on every target.
+    - A directory may hold files of other programs. Only folders that are named like backups are
+      opened, and an existing ``LOCK`` file is not written to.
     - Errors of the disk or the network become a ``BackupError`` that names the target.
 """
 
@@ -23,6 +25,13 @@ from dynamokv.storage.files import FULL, DirectoryLock, RealFiles
 from dynamokv.storage.lsm.atomic_files import write_file
 from dynamokv.storage.lsm.file_names import TEMPORARY
 
+BACKUP_NAME: Final = re.compile(r"\d{8}T\d{6}Z", re.ASCII)
+
+FILE_NAME: Final = re.compile(
+    rf"{BACKUP_NAME.pattern}/(?:manifest|\d{{6,}}\.(?:data|list))", re.ASCII
+)
+"""The names of all files that a backup writes."""
+
 _SCHEME: Final = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
 
 
@@ -30,7 +39,7 @@ class Target(Protocol):
     """A place for files that never change."""
 
     def names(self) -> dict[str, int]:
-        """The size in bytes of each file, by name."""
+        """The size in bytes of each file in the folders of backups, by name. There may be more."""
         ...
 
     def read(self, name: str, offset: int = 0, size: int | None = None) -> bytes:
@@ -97,8 +106,9 @@ class DirectoryTarget:
             return {
                 f"{folder.name}/{file.name}": file.stat().st_size
                 for folder in sorted(self._path.iterdir())
-                if folder.is_dir()
+                if BACKUP_NAME.fullmatch(folder.name) and folder.is_dir()
                 for file in sorted(folder.iterdir())
+                if file.is_file()
             }
 
     def read(self, name: str, offset: int = 0, size: int | None = None) -> bytes:
@@ -135,7 +145,7 @@ class DirectoryTarget:
 
     def _locked(self) -> DirectoryLock:
         try:
-            return DirectoryLock(self._path)
+            return DirectoryLock(self._path, labelled=False)
         except DataDirLocked:
             raise BackupError(
                 f"another backup to {self._path} is under way: wait for it, or choose another "
@@ -146,7 +156,7 @@ class DirectoryTarget:
 
     def _remove_unfinished(self) -> None:
         for name in self.names():
-            if name.endswith(TEMPORARY):
+            if name.endswith(TEMPORARY) and FILE_NAME.fullmatch(name.removesuffix(TEMPORARY)):
                 self.delete(name)
 
     @contextmanager

@@ -1,6 +1,7 @@
 """``dynamokv export``: write the keys of a ring to a file that people and other systems can read.
 
-Rule: a file appears under its name once it is complete.
+Rule: a file appears under its name once it is complete. Until then it has a random name, so that no
+other file is overwritten.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from secrets import token_hex
 from typing import BinaryIO
 
 from dynamokv import backup as backups
@@ -66,7 +68,7 @@ def _written(name: str) -> Iterator[BinaryIO]:
         return
     path = Path(name)
     special = path.exists() and not path.is_file()
-    part = path if special else path.with_name(f"{path.name}.part")
+    part = path if special else path.with_name(f"{path.name}.{token_hex(4)}.part")
     try:
         with part.open("wb") as file:
             yield file

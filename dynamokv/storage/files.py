@@ -295,13 +295,16 @@ class DirectoryLock:
     file serves the error message only. A forked child inherits a copy, which ``runtime.forked``
     closes.
 
+    Args:
+        labelled: write the pid. False where the file may belong to another program.
+
     Raises:
         DataDirLocked: another engine, of this process or another, holds the lock.
         StorageError: the directory cannot be written, or its file system has no locks.
         OSError: no space or no descriptor is left.
     """
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *, labelled: bool = True) -> None:
         path = directory / LOCK_NAME
         self._owner = os.getpid()
         locked_directories.add(os.path.realpath(directory))
@@ -317,6 +320,8 @@ class DirectoryLock:
             ) from error
         try:
             self._acquire(directory)
+            if labelled:
+                self._label(directory)
         except BaseException:
             os.close(self._descriptor)
             raise
@@ -338,6 +343,8 @@ class DirectoryLock:
                 f"data directory {directory}: cannot be locked: {error.strerror}; use a file "
                 "system that supports flock, such as that of a local disk"
             ) from error
+
+    def _label(self, directory: Path) -> None:
         try:
             # Of fixed width and written in place, so that only the first write needs disk space.
             label = f"{os.getpid():10d} {boot_id():36s}\n"

@@ -78,6 +78,17 @@ def test_an_interrupted_backup_is_taken_over(filled: Any, tmp_path: Path) -> Non
     assert set(old) == {made.name}
 
 
+def test_a_backup_deletes_the_temporary_files_of_backups_and_no_others(kv, tmp_path) -> None:
+    own, foreign = tmp_path / "20010101T000000Z" / "000001.data.tmp", tmp_path / "db" / "dump.tmp"
+    for path in (own, foreign):
+        path.parent.mkdir()
+        path.write_text("half")
+    (foreign.parent / "latest").symlink_to("nowhere")
+    create(kv, tmp_path)
+    assert not own.parent.exists()
+    assert foreign.read_text() == "half"
+
+
 def test_only_so_many_backups_are_kept(filled: Any, tmp_path: Path) -> None:
     (tmp_path / "notes").mkdir()
     (tmp_path / "notes" / "mine.txt").write_text("stays")

@@ -17,6 +17,8 @@ from dynamokv.testing.ring import Ring
 pytest.importorskip("obstore", reason="the extra s3 is not installed")
 moto_server = pytest.importorskip("moto.server", reason="moto is not installed")
 
+A, B = "20260101T000000Z", "20260102T000000Z"
+
 SECRET: Final = "a-secret-that-is-never-printed"
 
 
@@ -59,16 +61,42 @@ def target(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Target]:
 def test_targets_are_alike(target: Target) -> None:
     assert target.names() == {}
     large = bytes(range(256)) * 50_000
-    target.write("b/large", large)
-    target.write("a/small", b"small")
-    assert target.names() == {"a/small": 5, "b/large": len(large)}
-    assert target.read("b/large") == large
-    assert target.read("b/large", 1000, 300) == large[1000:1300]
-    with pytest.raises(BackupError, match="lacks a/nothing"):
-        target.read("a/nothing")
-    target.delete("a/small")
-    target.delete("a/small")
-    assert target.names() == {"b/large": len(large)}
+    target.write(f"{B}/large", large)
+    target.write(f"{A}/small", b"small")
+    assert target.names() == {f"{A}/small": 5, f"{B}/large": len(large)}
+    assert target.read(f"{B}/large") == large
+    assert target.read(f"{B}/large", 1000, 300) == large[1000:1300]
+    with pytest.raises(BackupError, match=f"lacks {A}/nothing"):
+        target.read(f"{A}/nothing")
+    target.delete(f"{A}/small")
+    target.delete(f"{A}/small")
+    assert target.names() == {f"{B}/large": len(large)}
+
+
+FOREIGN = {
+    "postgres/tonight.dump.tmp": b"another job is writing it",
+    "postgres/000001.data": b"rows",
+    "other-ring/20010101T000000Z/000001.data": b"dynamokv, of another place",
+    "20010101T000000Z/dump.tmp": b"in a folder that is named after the time",
+    "20010101T000000Z/manifest": b"files: 2",
+    "20010101T000000Z/000001.data": b"rows of another program",
+    "20010102T000000Z/000001.list": b"",
+    "LOCK": b"the lock file of another program",
+}
+
+
+@pytest.mark.parametrize("kind", ["directory", "s3"])
+def test_a_backup_leaves_files_of_other_programs_alone(kv: Any, kind: str, tmp_path: Path) -> None:
+    place = str(tmp_path) if kind == "directory" else f"s3://backups/{tmp_path.name}"
+    target = open_target(place)
+    for name, content in FOREIGN.items():
+        target.write(name, content)
+    kv.put("key", 1)
+    first = backup.create(kv, place, share=1, keep=1)
+    second = backup.create(kv, place, share=1, keep=1)
+    assert (first.pruned, second.pruned) == ([], [first.name])
+    assert {name: target.read(name) for name in FOREIGN} == FOREIGN
+    assert backup.verify(place) == (second.name, 1)
 
 
 def test_a_ring_is_backed_up_and_restored(kv: Any, small_files: None) -> None:
