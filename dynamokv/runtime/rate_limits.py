@@ -12,6 +12,9 @@ Rules:
     - The size of an answer is known afterwards, so it is taken then.
     - A client is a connection. With authorized keys it is a key, whose holder gains nothing by
       connecting again.
+    - Renewals and releases of locks are never limited, and take no tokens. Otherwise a job that
+      uses its whole allowance would lose its lock. If their batch is refused because of its other
+      calls, the sender repeats each call alone.
     - Without limits, requests go to the core directly and pay nothing.
 """
 
@@ -26,13 +29,15 @@ from dynamokv.config import NodeConfig
 from dynamokv.errors import UsageError
 from dynamokv.ports import ROUTE_BYTES
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.coordinator.forward import ANSWERS
 from dynamokv.protocol.effects import Effect, Event
 from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.interfaces import Core
 from dynamokv.runtime.loop import Runtime
 from dynamokv.types import RateLimit
 from dynamokv.wire import messages as m
+from dynamokv.wire.atomic_batch import decode_call
+from dynamokv.wire.keys import is_lease_name
+from dynamokv.wire.requests import CALL_ANSWERS, Trait, having, is_of_lease_holder
 from dynamokv.wire.weight import weight_of
 
 CLIENTS_MAX: Final = 10_000
@@ -41,12 +46,10 @@ CLIENTS_MAX: Final = 10_000
 ANSWERS_MAX: Final = 100_000
 """Requests whose answers are awaited, to count their bytes."""
 
-_ENDS: Final = frozenset({*ANSWERS, m.Refused, m.Refresh})
+_ENDS: Final = CALL_ANSWERS | {m.Refused, m.Refresh}
 """What ends a request."""
 
-_LIMITED: Final = frozenset(
-    {m.PutRequest, m.GetRequest, m.Scan, m.Touch, m.AtomicRequest, m.AtomicBatch}
-)
+_LIMITED: Final = having(Trait.RATE_LIMITED)
 
 _UNIT_SECONDS: Final = 1e-6
 """Of the times in answers, which are rounded up."""
@@ -152,8 +155,9 @@ class RateLimits:
 
     def _wait(self, peer: bytes, id: int, message: Any) -> float:
         """Seconds until a call is allowed. If it is now, its tokens are taken."""
-        if type(message) is m.AtomicRequest and message.again:
-            return 0.0  # it was allowed before, and may have been applied
+        message = _limited_part(message)
+        if message is None:
+            return 0.0
         now, names = self._clock.monotonic(), _names_of(message)
         used = len(names), weight_of(message)
         asked = [(it, used) for it in (self._member, self._client(peer, now)) if it is not None]
@@ -207,6 +211,21 @@ class RateLimits:
                     for one in self._under_way.pop((peer, message.id), ()):
                         one.take(0, weight_of(message))
         return effects
+
+
+def _limited_part(message: Any) -> Any:
+    """The request without its calls that are exempt from limits; None if all are."""
+    if type(message) is m.AtomicRequest:
+        # A repeated request was allowed before, and may have been applied.
+        return None if message.again or is_of_lease_holder(message) else message
+    if type(message) is not m.AtomicBatch or not any(map(is_lease_name, message.names)):
+        return message
+    calls = zip(message.names, message.calls, strict=True)
+    limited = [call for call in calls if not is_of_lease_holder(decode_call(*call))]
+    if not limited:
+        return None
+    names, encoded = zip(*limited, strict=True)
+    return message._replace(names=names, calls=encoded)
 
 
 def _names_of(message: Any) -> Sequence[bytes]:

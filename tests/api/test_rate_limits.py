@@ -8,9 +8,30 @@ import pytest
 
 import dynamokv
 from dynamokv import ConfigError, DistributedKVStore, NodeConfig, RateLimit, RateLimited, UsageError
+from dynamokv.wire.keys import LEASE_BUCKET, atomic_name
+from dynamokv.wire.messages import FailedCode
+from tests.protocol.atomic.requests import delete, increment, write
 
 SLOW = "1/s burst 1s"
 """The first call is allowed, and no other within a test."""
+
+
+@pytest.mark.parametrize("caller", ["member", "client", "worker"])
+def test_a_lock_is_renewed_and_released_among_calls_that_are_refused(caller, tmp_path) -> None:
+    name = atomic_name(LEASE_BUCKET.encode(), b"job")
+    shared = {"shared": True, "data_dir": tmp_path} if caller == "worker" else {}
+    with dynamokv.join(**shared) as member, dynamokv.connect([member.address]) as client:
+        session = (client if caller == "client" else member)._session
+        held = session.call(write(names=[name], expected=0))
+        member.limit_rate("0.001/s")
+        member.put("key", "takes the only token")
+        for change in (write, delete):
+            # All but the first call share a batch.
+            calls = [increment(1), increment(1), change(names=[name], expected=held.version)]
+            *refused, held = session.call_all(calls)
+            assert {reply.code for reply in refused} == {FailedCode.RATE_LIMITED}
+            assert held.applied
+        assert session.call(write(names=[name], expected=0)).code == FailedCode.RATE_LIMITED
 
 
 def test_a_limit_is_set_changed_and_lifted_while_the_member_runs() -> None:

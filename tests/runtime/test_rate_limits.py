@@ -11,7 +11,10 @@ from dynamokv.protocol import effects as e
 from dynamokv.runtime.rate_limits import RateLimits
 from dynamokv.types import Consistency, RateLimit
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import atomic_name, name_of
+from dynamokv.wire.atomic import ANY_VERSION
+from dynamokv.wire.atomic_batch import encode_call
+from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, name_of
+from tests.protocol.atomic.requests import delete, write
 from tests.runtime.hands import PEER, ROUTE, Core
 
 OTHER_ROUTE = b"\0\1\2\3\5"
@@ -63,6 +66,41 @@ def test_so_many_calls_a_second() -> None:
         allowed += kv.get() == 0.0
     assert allowed == 100
     assert kv.core.state.counters["rate_limited"] == 900
+
+
+LOCK = [atomic_name(LEASE_BUCKET.encode(), b"job")]
+RENEWAL, RELEASE = write(names=LOCK, expected=7), delete(names=LOCK, expected=7)
+ACQUIRE = write(names=LOCK, expected=0)
+ONE_CALL = RateLimit(calls=1, burst=1)
+
+
+def batch(*calls: m.AtomicRequest) -> m.AtomicBatch:
+    names = [call.names[0] for call in calls]
+    return m.AtomicBatch(7, 1, 1000, names, [encode_call(call) for call in calls], [])
+
+
+@pytest.mark.parametrize(
+    ("limits", "peer"),
+    [
+        ({"member": ONE_CALL}, e.LOCAL),
+        ({"member": ONE_CALL}, ROUTE),
+        ({"client": ONE_CALL}, ROUTE),
+        ({"buckets": {LEASE_BUCKET: ONE_CALL}}, ROUTE),
+    ],
+)
+def test_renewals_and_releases_of_locks_are_exempt_but_acquiring_is_not(limits, peer) -> None:
+    kv = Limited(**limits)
+    exempt = [RENEWAL, RELEASE, batch(RENEWAL, RELEASE)]
+    assert not any(kv.ask(request, peer) for request in [*exempt, ACQUIRE, *exempt])
+    limited = [ACQUIRE, write(names=LOCK, expected=ANY_VERSION), batch(RENEWAL, ACQUIRE)]
+    assert all(kv.ask(request, peer) for request in limited)
+
+
+def test_renewals_in_a_batch_take_no_tokens() -> None:
+    kv = Limited(client=RateLimit(calls=2, burst=1))
+    assert not kv.ask(batch(RENEWAL, RENEWAL, write(expected=7)))
+    assert not kv.get()
+    assert kv.ask(write(expected=7))
 
 
 def test_after_the_time_in_the_answer_the_call_is_allowed_and_not_before() -> None:
