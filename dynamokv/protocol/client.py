@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.coordinator.forward import ANSWERS, ForwardOp
+from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.membership import seeds
@@ -24,13 +24,11 @@ from dynamokv.ring.record_codec import decode
 from dynamokv.ring.record_parts import addresses_of
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
+from dynamokv.wire.requests import CALL_ANSWERS, Trait, having
 
 _new: Final = tuple.__new__
 
-_REQUESTS: Final = (
-    *(m.PutRequest, m.GetRequest, m.StatusRequest),
-    *(m.Scan, m.Touch, m.AtomicRequest, m.AtomicBatch),
-)
+_CALLS: Final = having(Trait.CALL)
 
 LINK_SECONDS: Final = 1.0
 """How long a request waits for the first link to an owner. Later, the owner counts as down."""
@@ -93,7 +91,7 @@ class ClientNode:
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
-        if isinstance(message, ANSWERS):
+        if type(message) in CALL_ANSWERS:
             return self.pending.reply(message.id, peer, message)
         if type(message) is m.Refused:
             return self.pending.fail(message.id, peer, message.detail, untouched=True)
@@ -171,8 +169,9 @@ class ClientNode:
 
     def _on_undelivered(self, event: e.Undelivered) -> list[Effect]:
         self.state.counters["undelivered"] += 1
-        if isinstance(event.message, _REQUESTS):
-            return self.pending.fail(event.message.id, event.peer, "unreachable", untouched=True)
+        message: Any = event.message
+        if type(message) in _CALLS:
+            return self.pending.fail(message.id, event.peer, "unreachable", untouched=True)
         return []
 
     def _on_tick(self, _: e.Tick) -> list[Effect]:

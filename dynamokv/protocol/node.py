@@ -49,20 +49,12 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import rounds
-from dynamokv.wire.atomic import Claimed, Outbid
 from dynamokv.wire.probes import PROBES
+from dynamokv.wire.requests import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
 
-ANSWERED = (
-    *(m.Replicate, m.Hint, m.Fetch, m.PutRequest, m.GetRequest, m.Scan, *get_args(Question)),
-    *(*REQUESTS, *QUESTIONS),
-)
+ANSWERED: Final = having(Trait.ANSWERED_AT_CLOSE)
 """Requests whose senders must be told if they were never sent or served."""
-
-REPLIES = (
-    *(m.Replicated, m.Siblings, m.Fetched, m.Same, m.PutDone, m.GetDone, m.Failed, m.StatusReply),
-    *(m.Scanned, m.AtomicDone, m.AtomicBatchDone, Claimed, Outbid),
-)
 
 _OPERATIONS: Final[dict[type[Any], type[Operation[NodeState]]]] = {
     m.GetRequest: GetOp,
@@ -186,7 +178,7 @@ class Node:
                 report_other_ring(state, peer, message) + self._on_peer_down(e.PeerDown(peer))
             ),
             m.StatusRequest: lambda peer, message: [e.Describe(peer, message.id)],
-            **dict.fromkeys(REPLIES, self._on_reply),
+            **dict.fromkeys(CALL_ANSWERS | REPLICA_ANSWERS, self._on_reply),
             **dict.fromkeys(PROBES, self.reach.on_message),
             **dict.fromkeys(
                 get_args(VoteRequest),
@@ -349,7 +341,7 @@ class Node:
 
     def _on_received(self, peer: bytes, message: Any) -> list[Effect]:
         if self.state.closing:
-            return shutdown.refuse(peer, message) if isinstance(message, ANSWERED) else []
+            return shutdown.refuse(peer, message) if type(message) in ANSWERED else []
         handler = self._messages.get(type(message))
         if handler is None:
             self.state.counters["unexpected_messages"] += 1
@@ -394,7 +386,7 @@ class Node:
         if isinstance(message, PROBES):
             return self.reach.on_undelivered(NodeId(event.peer), message)
         self.state.counters["undelivered"] += 1
-        if isinstance(message, ANSWERED):
+        if type(message) in ANSWERED:
             refused = m.Refused(message.id, m.RefusedReason.NOT_READY, "unreachable")
             return self._on_reply(event.peer, refused)
         return []

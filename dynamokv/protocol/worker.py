@@ -11,6 +11,8 @@ Rules:
       that are not there. It recognises its own by value, expiry and time, since both processes have
       one clock. Another write of the same key, made at the moment of the loss, may then come before
       this one.
+    - A write whose member was lost never fails as "not applied", whatever the next member says. A
+      read that does not show it proves nothing: it may be on one replica only.
     - A member that closes answers what it has begun, and refuses the rest, which waits.
 """
 
@@ -23,15 +25,14 @@ from typing import Any, Final
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Version
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.coordinator.forward import ANSWERS
 from dynamokv.protocol.effects import Effect, Event, Send
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import Action
 from dynamokv.wire.context import token_of
+from dynamokv.wire.requests import CALL_ANSWERS, code_if_applied, code_without_answer, is_write
 
 MEMBER: Final = b"member"
 """The name of the link to the member."""
@@ -41,8 +42,6 @@ PAUSE_SECONDS: Final = 0.1
 
 _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
 
-_READS: Final = (m.GetRequest, m.Scan, m.StatusRequest)
-
 
 class _Call:
     """An unanswered request.
@@ -51,13 +50,14 @@ class _Call:
         sent: the member has it.
         began_ms: the wall-clock time at which it was made.
         lost: a member was lost while it had it, so it may have been applied.
+        is_uncertain: it is a write that was lost at least once.
         checks: the keys of a write are being read, to see whether it was applied.
         shown: by position, the contexts of the names whose write was found.
         regroup: the answer that its names have other owners. It waits for the new topology.
     """
 
     __slots__ = (
-        *("began_ms", "checks", "deadline", "lost", "regroup"),
+        *("began_ms", "checks", "deadline", "is_uncertain", "lost", "regroup"),
         *("request", "sent", "shown", "ticket"),
     )
 
@@ -67,7 +67,7 @@ class _Call:
         self.regroup: m.Failed | None = None
         self.request = request
         self.deadline = deadline
-        self.sent = self.lost = self.checks = False
+        self.sent = self.lost = self.is_uncertain = self.checks = False
         self.shown: dict[int, bytes] = {}
 
 
@@ -132,7 +132,7 @@ class WorkerNode:
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
-        if type(message) in ANSWERS:
+        if type(message) in CALL_ANSWERS:
             return self._on_answer(message)
         if type(message) is m.TopologyReply:
             return self._on_topology(message)
@@ -155,7 +155,7 @@ class WorkerNode:
             failed = m.Failed(0, m.FailedCode.REPEAT, 0, 0, [], "the member was lost")
             return self._reply(id, call, failed)
         if call.lost and type(request) is m.AtomicRequest:
-            request = request._replace(again=request.action != Action.READ)
+            request = request._replace(again=is_write(request))
         elif call.lost and type(request) is m.PutRequest:
             call.checks = True
             level = Consistency.QUORUM
@@ -249,6 +249,7 @@ class WorkerNode:
         self._linked = False
         for call in self._calls.values():
             call.lost = call.lost or call.sent
+            call.is_uncertain |= call.lost and is_write(call.request)
             call.sent = call.checks = False
             call.regroup = None
         self._on_lost()
@@ -266,11 +267,7 @@ class WorkerNode:
         effects: list[Effect] = []
         for id, call in [*self._calls.items()]:
             if call.deadline <= now:
-                code = (
-                    m.FailedCode.READ_FAILED
-                    if type(call.request) in _READS
-                    else (m.FailedCode.INDETERMINATE)
-                )
+                code = code_without_answer(call.request)
                 if not call.sent and not call.lost:
                     code = m.FailedCode.UNAVAILABLE
                 text = "the shared member did not answer in time"
@@ -284,6 +281,8 @@ class WorkerNode:
 
     def _reply(self, id: int, call: _Call, message: Any) -> list[Effect]:
         del self._calls[id]
+        if call.is_uncertain and type(message) is m.Failed:
+            message = message._replace(code=code_if_applied(call.request, message.code))
         return [e.Reply(call.ticket, message._replace(id=call.ticket))]
 
     def _ask_topology(self) -> Effect:

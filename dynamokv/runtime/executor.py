@@ -26,21 +26,15 @@ from dynamokv.protocol.effects import After, Effect, Event
 from dynamokv.runtime.interfaces import Core, Listener, Writes
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import Claim, Propose
-from dynamokv.wire.atomic_batch import ClaimAll, ProposeAll
 from dynamokv.wire.messages import Message
+from dynamokv.wire.requests import Trait, having, is_write
 from dynamokv.wire.weight import chunks
 
 log = get_logger("dynamokv.runtime")
 
 _new: Final = tuple.__new__
 
-_TIMED = frozenset(
-    {
-        *(m.Replicate, m.Hint, m.Fetch, m.PutRequest, m.GetRequest, m.Scan, m.Touch),
-        *(m.AtomicRequest, m.AtomicBatch, Claim, ClaimAll, Propose, ProposeAll),
-    }
-)
+_TIMED: Final = having(Trait.TIMED)
 """Messages with a time budget. Their frame carries its send time
 (``protocol.overload.queue_delay``)."""
 
@@ -48,13 +42,7 @@ _ON_ITS_CONNECTION = frozenset({m.JoinRequest, m.Identify})
 """Messages that are answered on the connection by which they came: two processes may claim one id,
 and the address of a member may have another process."""
 
-
-_OF_CLIENTS = frozenset(
-    {
-        *(m.Stamp, m.TopologyRequest, m.StatusRequest),
-        *(m.PutRequest, m.GetRequest, m.Scan, m.Touch, m.AtomicRequest, m.AtomicBatch),
-    }
-)
+_OF_CLIENTS: Final = having(Trait.OPEN_TO_CLIENTS) | {m.Stamp}
 """What the key of a client may send. Changes of the ring need the key of a member."""
 
 _NEEDS_MEMBER_KEY: Final = "the key of a client may not change the ring: use that of a member"
@@ -133,9 +121,9 @@ class Executor:
             effects = self.core.request(ticket, message)
         except Exception as error:  # as above
             self._failed(error, "a request")
-            # Its effects are lost, so no message left this node.
-            text = "internal error, see the log"
-            failed = m.Failed(ticket, m.FailedCode.UNAVAILABLE, 0, 0, [], text)
+            # Its effects are lost, but the core may have kept the request, and continue it later.
+            code = m.FailedCode.INDETERMINATE if is_write(message) else m.FailedCode.UNAVAILABLE
+            failed = m.Failed(ticket, code, 0, 0, [], "internal error, see the log")
             self.listener.on_reply(ticket, failed)
             return
         if effects:

@@ -25,6 +25,7 @@ from dynamokv.transport.watched import Watched
 from dynamokv.wire import codec
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
+from dynamokv.wire.requests import Trait, having
 from dynamokv.wire.weight import chunks
 
 if TYPE_CHECKING:
@@ -40,12 +41,7 @@ under way to it."""
 LOOKS_MAX: Final = 100
 """It waits for the answers of its workers, but not for ever."""
 
-_SERVED: Final = frozenset(
-    {
-        *(m.PutRequest, m.GetRequest, m.Scan, m.Touch, m.AtomicRequest, m.AtomicBatch),
-        *(m.StatusRequest, m.ManageRequest),
-    }
-)
+_SERVED: Final = having(Trait.CALL)
 """What workers ask for, besides the topology."""
 
 _SNDMORE: Final = int(zmq.SNDMORE)
@@ -71,9 +67,9 @@ class Answer:
         self._send(result._replace(id=self._id))
 
     def set_exception(self, exception: Exception, /) -> None:
-        """The member closes: the worker keeps the request for the next one."""
+        """The member closes. It may have applied the request, so it sends no refusal: the worker
+        sees its link end, and finds out from the next member."""
         self._done = True
-        self._send(m.Refused(self._id, m.RefusedReason.NOT_READY, m.CLOSING))
 
 
 class Workers(Watched):

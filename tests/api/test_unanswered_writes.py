@@ -9,6 +9,8 @@ import pytest
 
 import dynamokv
 from dynamokv.api import session
+from dynamokv.api.replies import error_of
+from dynamokv.runtime.workers import Answer
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 from tests.waiting import until
@@ -108,6 +110,18 @@ def test_a_simulated_member_that_stops_makes_a_write_in_flight_indeterminate(nam
 
     with Ring(3) as ring:
         asyncio.run(application(ring))
+
+
+def test_a_shared_member_that_closes_refuses_no_request_that_it_has_begun():
+    sent = []
+    answer = Answer(sent.append, 7)
+    answer.set_exception(dynamokv.ClosedError())
+    assert answer.done()
+    assert sent == []
+
+
+def test_a_request_that_could_not_be_repeated_is_indeterminate():
+    assert type(error_of(m.Failed(0, m.FailedCode.REPEAT, 0, 0, [], ""))) is dynamokv.Indeterminate
 
 
 def test_the_error_of_a_closed_write_can_be_copied():

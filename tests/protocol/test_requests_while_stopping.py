@@ -55,6 +55,21 @@ def test_no_request_is_coordinated_after_the_stop(shutdown_written: bool) -> Non
     assert not lone.node.pending.operations
 
 
+@pytest.mark.parametrize(
+    "request_",
+    [
+        m.Touch(9, 1, 1000, 0, 1000, b"\0key"),
+        m.StatusRequest(9, 1, 1000),
+        m.ManageRequest(9, 1, 1000, m.Management.PLAN, []),
+    ],
+)
+def test_other_calls_are_refused_after_the_stop_too(request_) -> None:
+    lone = Lone()
+    lone.step(e.Stop())
+    refused = only(m.Refused, lone.receive(CLIENT, request_))
+    assert refused == (9, RefusedReason.NOT_READY, "closing")
+
+
 def test_no_tombstone_is_collected_after_the_stop() -> None:
     lone = Lone()
     partition = row_keys.partition_of(lone.row)

@@ -21,6 +21,7 @@ from dynamokv.wire.atomic import Action
 from dynamokv.wire.context import token_of
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import FailedCode
+from tests.protocol.atomic.requests import increment, read
 from tests.protocol.lone import (
     ACTOR,
     ELSE,
@@ -184,7 +185,7 @@ def test_reads_and_atomic_calls_are_repeated_as_they_are() -> None:
     worker.ask(get_request(A))
     worker.ask(m.AtomicRequest(0, 0, 1000, [A], Action.READ, *options), ticket=8)
     worker.ask(m.AtomicRequest(0, 0, 1000, [A], Action.INCREMENT, *options), ticket=9)
-    worker.ask(m.AtomicBatch(0, 0, 1000, [A], [b""], []), ticket=10)
+    worker.ask(m.AtomicBatch(0, 0, 1000, [A], [bytes([Action.WRITE])], []), ticket=10)
     worker.lose()
     effects = worker.link()
     read, harmless, increment = (effect.message for effect in of(e.Send, effects))
@@ -248,6 +249,42 @@ def test_a_delete_was_applied_if_nothing_is_there() -> None:
 def test_a_write_that_cannot_be_looked_up_stays_uncertain(answer: Any) -> None:
     worker, question = lost_write(put_request(names=[A], values=[b"value"]))
     assert reply(worker.receive(answer._replace(id=question.id))).code == FailedCode.INDETERMINATE
+
+
+TOUCH = m.Touch(0, 0, 5000, 0, 1000, A)
+
+
+@pytest.mark.parametrize(
+    ("request_", "refusal", "code"),
+    [
+        (TOUCH, FailedCode.OVERLOADED, FailedCode.INDETERMINATE),
+        (TOUCH, FailedCode.RATE_LIMITED, FailedCode.INDETERMINATE),
+        (increment(1), FailedCode.OVERLOADED, FailedCode.INDETERMINATE),
+        (increment(1), FailedCode.REPEAT, FailedCode.REPEAT),
+        (read(), FailedCode.OVERLOADED, FailedCode.OVERLOADED),
+    ],
+)
+def test_the_next_member_cannot_deny_a_write_that_the_lost_one_had(request_, refusal, code) -> None:
+    worker = Worker()
+    worker.ask(request_)
+    worker.lose()
+    again = sent(worker.link())
+    assert reply(worker.receive(m.Failed(again.id, refusal, 0, 0, [], ""))).code == code
+
+
+@pytest.mark.parametrize("refusal", [FailedCode.UNAVAILABLE, FailedCode.OVERLOADED])
+def test_a_lost_put_stays_uncertain_though_a_read_did_not_show_it(refusal) -> None:
+    worker, question = lost_write(put_request(names=[A], values=[b"value"]))
+    again = sent(worker.receive(found(question.id, b"")))
+    answer = m.Failed(again.id, refusal, 0, 0, [], "")
+    assert reply(worker.receive(answer)).code == FailedCode.INDETERMINATE
+
+
+def test_a_lost_put_stays_uncertain_if_it_cannot_be_sent_again() -> None:
+    worker, question = lost_write(put_request(names=[A], values=[b"value"]))
+    again = sent(worker.receive(found(question.id, b"")))
+    worker.receive(m.Refused(again.id, m.RefusedReason.NOT_READY, m.CLOSING))
+    assert reply(worker.after(6)).code == FailedCode.INDETERMINATE
 
 
 def test_a_caller_that_has_to_group_its_names_again_gets_the_topology_first() -> None:

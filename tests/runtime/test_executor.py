@@ -10,14 +10,14 @@ import pytest
 from dynamokv import limits
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
-from dynamokv.runtime import executor as executing
 from dynamokv.runtime.committer import Committer
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
 from dynamokv.wire import frame as frames
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from dynamokv.wire.schema import TAG_OF
+from tests.protocol.atomic.requests import increment
+from tests.protocol.lone import put_request
 from tests.runtime.hands import ME, OURS, PEER, ROUTE, TOPOLOGY, Core, Hands
 from tests.waiting import until_async
 
@@ -316,19 +316,28 @@ def test_an_internal_error_may_end_the_process() -> None:
     assert len(hands.core.events) == 1
 
 
-def test_an_internal_error_answers_its_request(caplog: pytest.LogCaptureFixture) -> None:
-    """The caller would wait for ever: the request is in no table, and has no timer."""
+@pytest.mark.parametrize(
+    ("request_", "code"),
+    [
+        (m.StatusRequest(0, 0, 1000), m.FailedCode.UNAVAILABLE),
+        (m.Touch(0, 0, 1000, 0, 1000, b"\0key"), m.FailedCode.INDETERMINATE),
+        (put_request(), m.FailedCode.INDETERMINATE),
+        (increment(1), m.FailedCode.INDETERMINATE),
+    ],
+)
+def test_an_internal_error_answers_its_request(request_, code, caplog) -> None:
+    """The caller would wait for ever: the request may be in no table, and have no timer."""
     hands = Hands()
 
     def broken(event: Event) -> list[Effect]:
         raise IndexError("a bug of ours")
 
     hands.core.answer = broken
-    hands.executor.request(5, m.StatusRequest(0, 0, 1000))
+    hands.executor.request(5, request_)
     ((ticket, reply),) = hands.replies
     assert ticket == 5
     assert isinstance(reply, m.Failed)
-    assert reply.code == m.FailedCode.UNAVAILABLE
+    assert reply.code == code
     assert "IndexError" in caplog.text
 
 
@@ -379,9 +388,3 @@ def test_a_stamp_does_not_make_a_frame_too_long() -> None:
     lengths = [len(frame) for frame in hands.wire.messages(PEER, stamps=True)]
     assert max(lengths) == limits.MESSAGES_PER_FRAME_MAX
     assert sum(lengths) == 5002
-
-
-def test_frames_with_a_time_budget_say_when_they_were_sent() -> None:
-    """A member that once was behind takes requests again when it sees that they are on time."""
-    untimed = {m.StatusRequest, m.ManageRequest}
-    assert {kind for kind in TAG_OF if "budget_ms" in kind._fields} - untimed == executing._TIMED

@@ -26,8 +26,9 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.atomic import Action, AtomicRequest, Claim, Claimed, Outbid, Propose
 from dynamokv.wire.atomic_batch import AtomicBatch, ClaimAll, ProposeAll
 from dynamokv.wire.messages import Siblings
+from dynamokv.wire.requests import Trait, having
 
-REQUESTS: Final = (AtomicRequest, AtomicBatch)
+REQUESTS: Final = having(Trait.ATOMIC)
 """What applications ask for."""
 
 QUESTIONS: Final[dict[type[Any], Handler]] = {

@@ -17,6 +17,8 @@ Rules:
     - A read without an answer is retried at the next owner. A write is retried only if it certainly
       was not applied: it was never sent, or it was refused before any work. Otherwise it ends as
       ``INDETERMINATE``: applied twice, it could undo a write made in between.
+    - A touch is retried and hedged like a read, because it may be applied twice. But once an
+      attempt of any write is without an answer, no later refusal is reported as "not applied".
     - While a client still connects to the owners, the request waits for the first link. Otherwise
       the first call after a change of the ring would fail.
     - Each owner is tried once per topology, and all attempts share one deadline. They carry the
@@ -35,25 +37,27 @@ from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
-from dynamokv.wire.atomic import Action, is_uncertain
 from dynamokv.wire.messages import (
     AtomicBatch,
-    AtomicBatchDone,
-    AtomicDone,
     AtomicRequest,
     Failed,
     FailedCode,
-    GetDone,
     GetRequest,
     ManageRequest,
     Message,
-    PutDone,
     PutRequest,
     Scan,
-    Scanned,
-    StatusReply,
     StatusRequest,
     Touch,
+)
+from dynamokv.wire.requests import (
+    CALL_ANSWERS,
+    Trait,
+    code_if_applied,
+    code_without_answer,
+    having,
+    is_repeated_write,
+    is_write,
 )
 
 Forwarded: TypeAlias = (
@@ -67,20 +71,16 @@ Forwarded: TypeAlias = (
     | AtomicBatch
 )
 
-_FOR_ANY_MEMBER: Final = (Scan, Touch, StatusRequest, ManageRequest)
-
-ANSWERS: Final = (PutDone, GetDone, Failed, StatusReply, Scanned, AtomicDone, AtomicBatchDone)
-"""What an owner returns to the sender of a request."""
-
 _new: Final = tuple.__new__
 
 MILLISECOND: Final = 0.001
 """The unit of budgets on the wire. By rounding, an owner may see a budget as spent up to this much
 early."""
 
-_ATOMIC: Final = frozenset({AtomicRequest, AtomicBatch})
-_TO_FIRST_OWNER: Final = frozenset({PutRequest, *_ATOMIC})
-_NOT_HEDGED: Final = frozenset({PutRequest, ManageRequest, *_ATOMIC})
+_ATOMIC: Final = having(Trait.ATOMIC)
+_FOR_ANY_MEMBER: Final = having(Trait.FOR_ANY_MEMBER)
+_TO_FIRST_OWNER: Final = having(Trait.FOR_FIRST_OWNER)
+_HEDGED: Final = having(Trait.HEDGED)
 
 _NOT_DONE = (
     *(FailedCode.OVERLOADED, FailedCode.UNAVAILABLE),
@@ -95,13 +95,14 @@ class ForwardOp:
         starts: one, and one more for each newer topology.
         refusal: the last answer of an owner that did nothing.
         waits_for_link: it is not sent yet, because a link to an owner is about to come.
+        has_lost_attempt: an owner may have carried it out, and its answer was lost or late.
     """
 
     is_light = False
 
     refusal: Failed | None = None
     starts = 0
-    waits_for_link = False
+    waits_for_link = has_lost_attempt = False
 
     def __init__(self, id: int, origin: Origin, request: Forwarded, deadline: float) -> None:
         self.id = id
@@ -142,7 +143,7 @@ class ForwardOp:
             turn = self.id % len(owners)
         self.untried = [*owners[turn:], *owners[:turn]]
         self.asked = []
-        if kind not in _NOT_HEDGED:
+        if kind in _HEDGED:
             self.turn = state.clock.monotonic() + limits.FORWARD_LATE_SECONDS
             state.load.hedging.budget.earn()
         self.failures = [f"{owner.hex()[:8]} (down)" for owner in owners if owner not in state.up]
@@ -158,7 +159,9 @@ class ForwardOp:
         """
         if peer not in self.asked:
             return []
-        if type(message) is Failed and message.code in _NOT_DONE:
+        if type(message) is Failed:
+            if message.code not in _NOT_DONE:
+                return self._end(FailedCode(message.code), "", message)
             self.refusal = message
             atomic = type(self.request) in _ATOMIC
             if message.code == FailedCode.RATE_LIMITED or (
@@ -168,12 +171,12 @@ class ForwardOp:
                 # Another coordinator of an atomic key would take the term from the busy one.
                 self.untried.clear()
             return self._try_another(state, peer, message.detail)
-        if not isinstance(message, ANSWERS):
+        kind = type(message)
+        if kind not in CALL_ANSWERS:
             return self.on_failure(state, peer, "answered another question", untouched=False)
         self.done = True
-        id = self.origin.id
         # Each of these messages begins with its id.
-        return [answer(self.origin, _new(type(message), (id, *message[1:])))]
+        return [answer(self.origin, _new(kind, (self.origin.id, *message[1:])))]
 
     def on_failure(
         self, state: ProcessState, peer: bytes, reason: str, *, untouched: bool
@@ -181,6 +184,7 @@ class ForwardOp:
         """Try the next owner, unless this one may have applied a write."""
         if peer not in self.asked:
             return []
+        self.has_lost_attempt |= not untouched
         if not untouched and type(self.request) is PutRequest:
             self.failures.append(f"{peer.hex()[:8]} ({reason})")
             return self._end(FailedCode.INDETERMINATE, "the coordinator was lost while it worked")
@@ -201,12 +205,10 @@ class ForwardOp:
             if not self.untried or not state.load.hedging.budget.spend(1):
                 return []
             state.counters["hedged_forwards"] += 1
+            self.has_lost_attempt = True
             return self._next(state)
         self.failures += [f"{owner.hex()[:8]} (no answer in time)" for owner in self.asked]
-        write = type(self.request) in (PutRequest, AtomicBatch) or (
-            type(self.request) is AtomicRequest and self.request.action != Action.READ
-        )
-        return self._end(FailedCode.INDETERMINATE if write else FailedCode.READ_FAILED, "")
+        return self._end(code_without_answer(self.request), "")
 
     def waits_for(self, peer: bytes) -> bool:
         """Whether this owner has the request and has not answered."""
@@ -214,9 +216,9 @@ class ForwardOp:
 
     def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
         """The owners of the keys, or all members if any of them can coordinate the request."""
-        if isinstance(self.request, _FOR_ANY_MEMBER):
+        if type(self.request) in _FOR_ANY_MEMBER:
             return state.member_ids
-        return state.locate_all(self.request.names)[1] or ()
+        return state.locate_all(self.request.names)[1] or ()  # type: ignore[union-attr]
 
     def _try_another(self, state: ProcessState, peer: bytes, reason: str) -> list[Effect]:
         self.asked.remove(NodeId(peer))
@@ -252,7 +254,7 @@ class ForwardOp:
             return []
         if self.refusal is not None:
             return self._end(FailedCode(self.refusal.code), "", self.refusal)
-        if left < MILLISECOND and type(self.request) is not PutRequest:
+        if left < MILLISECOND and not is_write(self.request):
             # The owner refused because the budget was spent. That is a timeout. A write keeps the
             # more specific errors below.
             return self._end(FailedCode.READ_FAILED, "")
@@ -262,8 +264,9 @@ class ForwardOp:
 
     def _end(self, code: FailedCode, detail: str, refusal: Failed | None = None) -> list[Effect]:
         self.done = True
-        if type(self.request) is AtomicRequest and is_uncertain(self.request):
-            code = code.if_uncertain
+        request = self.request
+        if is_repeated_write(request) or (self.has_lost_attempt and is_write(request)):
+            code = code_if_applied(request, code)
         failed = refusal or Failed(0, code, 1, 0, self.failures, detail)
         return [answer(self.origin, failed._replace(id=self.origin.id, code=code))]
 

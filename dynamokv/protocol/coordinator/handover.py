@@ -15,10 +15,11 @@ from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import messages as m
+from dynamokv.wire.requests import Trait, having
 
 Handler: TypeAlias = Callable[[bytes, Any], list[Effect]]
 
-HANDED_OVER: Final = (m.GetRequest, m.PutRequest, m.AtomicRequest, m.AtomicBatch)
+HANDED_OVER: Final = having(Trait.HANDED_OVER)
 
 QUIET_LOOKS: Final = 10
 """Clients have turned to other members when none has asked between so many looks. They are counted,

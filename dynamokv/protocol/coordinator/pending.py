@@ -26,23 +26,13 @@ from dynamokv.protocol.overload.admission import BEHIND
 from dynamokv.protocol.process_state import NotAsked, ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import Claim, Claimed, Propose
-from dynamokv.wire.atomic_batch import ClaimAll, ProposeAll
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import Message
+from dynamokv.wire.requests import HEAVY_ANSWERS, Trait, having
 from dynamokv.wire.weight import weight_of
 
-_QUESTIONS = frozenset(
-    {
-        *(m.Replicate, m.Hint, m.Fetch, m.PutRequest, m.GetRequest),
-        *(m.AtomicRequest, m.AtomicBatch, Claim, Propose, ClaimAll, ProposeAll),
-    }
-)
+_QUESTIONS = having(Trait.TAKES_CREDIT)
 """Messages that hold credit until they are answered."""
-
-_HEAVY = frozenset({m.Fetched, m.GetDone, m.StatusReply, m.AtomicDone, m.AtomicBatchDone, Claimed})
-"""Answers whose size counts against the memory limit of admission control."""
-
 
 State = TypeVar("State", bound=ProcessState)
 
@@ -121,7 +111,7 @@ class PendingRequests(Generic[State]):
         if operation is None:
             self.state.counters["late_replies"] += 1
             return []
-        if type(message) in _HEAVY:
+        if type(message) in HEAVY_ANSWERS:
             load.admission.grow(id, weight_of(message))
         return self._went_on(id, operation, operation.on_reply(self.state, peer, message), now)
 

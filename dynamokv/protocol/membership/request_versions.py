@@ -18,18 +18,15 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final, TypeAlias, get_args
+from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
-from dynamokv.merkle.messages import CompareRoots, Question
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import Claim, Propose
-from dynamokv.wire.atomic_batch import ClaimAll, ProposeAll
 from dynamokv.wire.keys import partition_of
-from dynamokv.wire.votes import VoteRequest
+from dynamokv.wire.requests import Trait, having
 
 Parked: TypeAlias = list[tuple[bytes, Any, float]]
 """For each request: its sender, the message, and when it expires."""
@@ -38,17 +35,17 @@ Handler: TypeAlias = Callable[[NodeState, bytes, Any], list[Effect]]
 
 EXPIRED: Final = "its deadline had passed when it was read"
 
-NEED_DISK: Final = (*get_args(Question), CompareRoots, *get_args(VoteRequest))
+NEED_DISK: Final = having(Trait.NEEDS_STORED_TOPOLOGY)
 
-_BY_KEYS: Final = (m.Replicate, m.Fetch, m.Hint, Claim, Propose, ClaimAll, ProposeAll)
-_BY_NAMES: Final = (m.PutRequest, m.GetRequest, m.AtomicRequest, m.AtomicBatch)
+_BY_KEYS: Final = having(Trait.BY_KEYS)
+_BY_NAMES: Final = having(Trait.BY_NAMES)
 
 
 def partitions_of(state: NodeState, message: Any) -> Iterable[int]:
     """The partitions that a request is about."""
-    if isinstance(message, _BY_KEYS):
+    if type(message) in _BY_KEYS:
         return map(partition_of, message.keys)
-    if isinstance(message, _BY_NAMES):
+    if type(message) in _BY_NAMES:
         return (partition_of(state.locate(name)[0]) for name in message.names)
     if hasattr(message, "partition"):
         return (message.partition,)
@@ -69,7 +66,7 @@ def is_outdated(state: NodeState, message: Any) -> bool:
 
 def has_to_wait(state: NodeState, message: Any) -> bool:
     """Whether this node has to know more, or to have it on the disk, before it can answer."""
-    known = state.stored_epoch if isinstance(message, NEED_DISK) else state.epoch
+    known = state.stored_epoch if type(message) in NEED_DISK else state.epoch
     return known < message.epoch or known < state.epoch
 
 

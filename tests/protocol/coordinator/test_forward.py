@@ -15,6 +15,7 @@ from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import Origin
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
+from tests.protocol.atomic.requests import increment
 from tests.protocol.lone import (
     Lone,
     failed,
@@ -311,6 +312,58 @@ def test_a_read_that_is_late_is_asked_of_the_next_owner_as_well() -> None:
     assert pending.fail(request.id, third, "connection lost", untouched=False) == []
     done = m.GetDone(request.id, 1, 2, [held], [b""], [])
     assert type(reply(pending.reply(request.id, held, done))) is m.GetDone
+
+
+TOUCH = m.Touch(0, 0, 5000, 0, 1000, b"\0key")
+DENIALS = [code for code in FailedCode if code is not FailedCode.REPEAT]
+
+
+def refused_by_all(pending: PendingRequests, effects: list[e.Effect], code: int) -> int:
+    """The caller's error, if every owner that is asked from now on answers with this code."""
+    while no_reply(effects):
+        ((target, request),) = of(e.Send, effects)
+        effects = pending.reply(request.id, target, m.Failed(request.id, code, 0, 0, [], "1"))
+    return failed(effects)
+
+
+@pytest.mark.parametrize("code", DENIALS)
+@pytest.mark.parametrize("write", [TOUCH, increment(1)], ids=["touch", "incr"])
+def test_a_write_whose_first_owner_was_lost_is_not_denied_by_the_next(write, code) -> None:
+    pending, effects = operation(Lone(5), write)
+    ((first, request),) = of(e.Send, effects)
+    effects = pending.fail(request.id, first, "connection lost", untouched=False)
+    assert refused_by_all(pending, effects, code) in (FailedCode.INDETERMINATE, FailedCode.REPEAT)
+
+
+@pytest.mark.parametrize("write", [TOUCH, increment(1)], ids=["touch", "incr"])
+def test_a_write_that_every_owner_refuses_is_not_applied(write) -> None:
+    pending, effects = operation(Lone(5), write)
+    assert refused_by_all(pending, effects, FailedCode.UNAVAILABLE) == FailedCode.UNAVAILABLE
+
+
+def test_a_hedged_touch_is_not_denied_by_the_second_member() -> None:
+    lone = Lone(5)
+    pending, _ = operation(lone, TOUCH)
+    lone.wait(FORWARD_LATE_SECONDS)
+    effects = pending.expire(lone.state.clock.monotonic())
+    assert refused_by_all(pending, effects, FailedCode.USAGE) == FailedCode.INDETERMINATE
+
+
+@pytest.mark.parametrize("write", [TOUCH, increment(1)], ids=["touch", "incr"])
+def test_a_write_without_an_answer_at_its_deadline_is_indeterminate(write) -> None:
+    lone = Lone(5)
+    pending, _ = operation(lone, write)
+    assert failed(pending.expire(lone.state.clock.monotonic() + 5.0)) == FailedCode.INDETERMINATE
+
+
+@pytest.mark.parametrize("write", [TOUCH, increment(1)], ids=["touch", "incr"])
+def test_a_write_that_is_refused_as_late_is_no_failed_read(write) -> None:
+    lone = Lone(5)
+    pending, effects = operation(lone, write)
+    ((target, request),) = of(e.Send, effects)
+    lone.wait(5.0)
+    effects = pending.fail(request.id, target, "its time was over", untouched=True)
+    assert failed(effects) == FailedCode.UNAVAILABLE
 
 
 def test_hedges_of_what_is_passed_on_have_a_budget() -> None:

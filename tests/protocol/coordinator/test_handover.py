@@ -37,7 +37,11 @@ def atomic_read(**fields: Any) -> AtomicRequest:
     return read(names=[atomic_name(b"", b"key")], **fields)
 
 
-@pytest.mark.parametrize("request_of", [get_request, put_request, atomic_read])
+def touch(id: int) -> m.Touch:
+    return m.Touch(id, 1, 1000, 0, 1000, b"\0key")
+
+
+@pytest.mark.parametrize("request_of", [get_request, put_request, atomic_read, touch])
 def test_new_requests_are_refused_until_no_client_asks_any_more(request_of) -> None:
     lone = Lone(3)
     lone.node.handover.begin()
