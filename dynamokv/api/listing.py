@@ -46,9 +46,13 @@ class AsyncListing(ABC):
         """``keys``, each with its value as ``get`` returns it. Raises what ``get`` raises."""
         return self._paged(Pages(self._scope, prefix, after), Pages.items)
 
-    async def buckets(self) -> list[Key]:
-        """The names of all buckets that have keys. It may read many pages, as ``keys`` does."""
-        return await self._run(pages.buckets(self._session, self._scope))
+    async def buckets(self, *, atomic: bool = False) -> list[Key]:
+        """The names of all buckets that have keys. It may read many pages, as ``keys`` does.
+
+        Args:
+            atomic: list the names for ``atomic()`` instead of those for ``bucket()``.
+        """
+        return await self._run(pages.buckets(self._session, self._scope, bool(atomic)))
 
     async def estimated_count(self) -> int:
         """The number of keys: exact up to some thousands, and beyond that within a few percent."""
@@ -95,9 +99,13 @@ class BlockingListing(ABC):
         """``keys``, each with its value as ``get`` returns it. Raises what ``get`` raises."""
         return self._paged(Pages(self._scope, prefix, after), Pages.items)
 
-    def buckets(self) -> list[Key]:
-        """The names of all buckets that have keys. It may read many pages, as ``keys`` does."""
-        return self._run(pages.buckets(self._session, self._scope))
+    def buckets(self, *, atomic: bool = False) -> list[Key]:
+        """The names of all buckets that have keys. It may read many pages, as ``keys`` does.
+
+        Args:
+            atomic: list the names for ``atomic()`` instead of those for ``bucket()``.
+        """
+        return self._run(pages.buckets(self._session, self._scope, bool(atomic)))
 
     def estimated_count(self) -> int:
         """The number of keys: exact up to some thousands, and beyond that within a few percent."""

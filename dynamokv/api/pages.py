@@ -26,6 +26,9 @@ COUNTED: Final = 4096
 
 _GONE: Final = object()
 
+_ATOMIC: Final = row_keys.atomic_name(b"", b"")[0]
+"""Added to the length of the bucket's name in the storage name of an atomic key."""
+
 
 class Pages:
     """One listing, and how far it is.
@@ -95,20 +98,26 @@ class Pages:
         return shown(key) if self._text else key
 
 
-def buckets(session: Access, scope: Scope) -> Call[list[Key]]:
-    """The names of all buckets with keys, sorted by their bytes."""
-    pages, found = Pages(scope._replace(prefix=b"")), {b""}
+def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
+    """The names of all ordinary buckets with keys, or of all atomic ones, sorted by their bytes."""
+    pages = Pages(scope._replace(prefix=b""))
+    found: set[bytes] = set()
     while not pages.over:
         names = yield from pages.names(session)
-        found.update([name[1 : 1 + name[0]] for name in names])
+        found.update(map(_bucket_prefix, names))
         if row_keys.is_data_row(pages.start):
             # The page ended within a bucket of this partition. If it is known, skip the rest.
-            name = pages.start[row_keys.ROW_PREFIX_BYTES :]
-            bucket = name[1 : 1 + name[0]]
-            if bucket in found:
+            prefix = _bucket_prefix(pages.start[row_keys.ROW_PREFIX_BYTES :])
+            if prefix in found:
                 partition = row_keys.partition_of(pages.start)
-                pages.start = row_keys.prefix_range(partition, row_keys.name_of(bucket, b""))[1]
-    return [shown(bucket) for bucket in sorted(found - {b""})]
+                pages.start = row_keys.prefix_range(partition, prefix)[1]
+    wanted = [it for it in found if (it[0] >= _ATOMIC) == atomic and not row_keys.is_lease_name(it)]
+    return [shown(bucket) for bucket in sorted(it[1:] for it in wanted) if bucket]
+
+
+def _bucket_prefix(name: bytes) -> bytes:
+    """The part of a storage name that all keys of its bucket share."""
+    return name[: 1 + name[0] % _ATOMIC]
 
 
 def estimated_count(session: Access, scope: Scope) -> Call[int]:
