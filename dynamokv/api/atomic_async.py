@@ -3,15 +3,17 @@ their signatures."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Any
 
-from dynamokv.api import atomic_calls
+from dynamokv.api import atomic_batches, atomic_calls, atomic_updates, pages
 from dynamokv.api.atomic_calls import AsyncRun, AtomicEntry
-from dynamokv.api.calls import Key, Scope
+from dynamokv.api.calls import Items, Key, Scope
 from dynamokv.api.handle import Handle
 from dynamokv.api.pages import Pages
+from dynamokv.api.receipts import BatchResult
 from dynamokv.api.session import Access
+from dynamokv.api.steps import run_steps_async
 
 
 class AsyncAtomicBucket(Handle):
@@ -31,6 +33,21 @@ class AsyncAtomicBucket(Handle):
         while not found.over:
             for key in await self._run(found.keys(self._session)):
                 yield key
+
+    async def items(
+        self, prefix: Key = "", *, after: Key | None = None
+    ) -> AsyncIterator[tuple[Key, Any]]:
+        """``keys``, each with its value as ``get`` returns it. It is no snapshot: each value is
+        read when its page is."""
+        found = Pages(self._scope, prefix, after)
+        while not found.over:
+            page = atomic_batches.page_of_items(self._session, self._scope, found)
+            for item in await self._run(page):
+                yield item
+
+    async def estimated_count(self) -> int:
+        """The number of keys: exact up to some thousands, and beyond that within a few percent."""
+        return await self._run(pages.estimated_count(self._session, self._scope))
 
     def __aiter__(self) -> AsyncIterator[Key]:
         """``keys()``."""
@@ -71,10 +88,19 @@ class AsyncAtomicBucket(Handle):
         return (await self._run(atomic_calls.write(self._scope, key, value, **options))).version
 
     async def delete(
-        self, key: Key, *, request: Key | None = None, timeout: float | None = None
+        self,
+        key: Key,
+        *,
+        version: int | None = None,
+        request: Key | None = None,
+        timeout: float | None = None,
     ) -> bool:
-        """Delete a key. Returns whether there was a value."""
-        options: Any = {"request": request, "timeout": timeout}
+        """Delete a key. Returns whether a value was deleted.
+
+        Args:
+            version: delete only if the key still has this version, of a ``read`` or a ``put``.
+        """
+        options: Any = {"version": version, "request": request, "timeout": timeout}
         return await self._run(atomic_calls.delete(self._scope, key, **options))
 
     async def add(
@@ -106,8 +132,10 @@ class AsyncAtomicBucket(Handle):
         return (await self._run(atomic_calls.write(self._scope, key, value, **options))).applied
 
     async def pop(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
-        """Delete a key, and return the value that it had, or ``default``."""
-        return await self._run(atomic_calls.pop(self._scope, key, default, timeout))
+        """Delete a key, and return the value that it had, or ``default``. It takes turns and times
+        out as ``update`` does."""
+        steps = atomic_updates.pop(self._session, self._scope, key, default, timeout)
+        return await run_steps_async(steps, self._run, self._session)
 
     async def incr(
         self,
@@ -154,7 +182,45 @@ class AsyncAtomicBucket(Handle):
         ttl: float | None = None,
         timeout: float | None = None,
     ) -> Any:
-        """Replace a value by ``fn(value)``, and return that. ``fn`` gets ``default`` if there is no
-        value, and is called again if another write came in between. The ``ttl`` counts only if
-        there is no value; otherwise the expiry stays."""
-        return await self._run(atomic_calls.update(self._scope, key, fn, default, ttl, timeout))
+        """Replace a value by ``fn(value)``, and return that. The callers of one handle take turns
+        on a key. If another write comes in between, ``fn`` is called again after a backoff.
+
+        Args:
+            fn: gets the value, or a copy of ``default`` if there is none; not a coroutine function.
+                If it raises an exception, nothing is written.
+            ttl: counts only if there is no value; otherwise the expiry stays.
+            timeout: seconds for the whole call, with all waiting and all attempts.
+
+        Raises:
+            Overloaded: not applied, because the time was over before an attempt succeeded.
+            UsageError: not applied, because ``fn`` changed the value in place and returned None.
+            Indeterminate, Unavailable: as for ``put``.
+        """
+        steps = atomic_updates.update(self._session, self._scope, key, fn, default, ttl, timeout)
+        return await run_steps_async(steps, self._run, self._session)
+
+    async def batch_get(
+        self, keys: Iterable[Key], default: Any = None, *, timeout: float | None = None
+    ) -> BatchResult[Any]:
+        """The values of many keys, each read by itself: together they are no snapshot. A key that
+        fails has its error in ``.errors``; the others are not affected."""
+        return await self._run(atomic_batches.batch_get(self._scope, keys, default, timeout))
+
+    async def batch_put(
+        self, items: Items, *, ttl: float | None = None, timeout: float | None = None
+    ) -> BatchResult[int]:
+        """Write many keys, given as a mapping or as pairs, and return their versions. It is no
+        transaction: a key that fails has its error in ``.errors``; the others are not affected."""
+        return await self._run(atomic_batches.batch_put(self._scope, items, ttl, timeout))
+
+    async def batch_delete(
+        self, keys: Iterable[Key], *, timeout: float | None = None
+    ) -> BatchResult[bool]:
+        """Delete many keys, and return for each whether it had a value. It is no transaction: a key
+        that fails has its error in ``.errors``; the others are not affected."""
+        return await self._run(atomic_batches.batch_delete(self._scope, keys, timeout))
+
+    async def clear(self) -> int:
+        """Delete all keys of the bucket, page by page, and return their number. A key that is
+        written meanwhile may stay. After an error, some keys may be deleted: call it again."""
+        return await self._run(atomic_batches.clear(self._session, self._scope))

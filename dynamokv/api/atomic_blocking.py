@@ -3,15 +3,19 @@ their signatures."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from dynamokv.api import atomic_calls
+from dynamokv.api import atomic_batches, atomic_calls, atomic_updates, pages
 from dynamokv.api.atomic_calls import AtomicEntry, Run
-from dynamokv.api.calls import Key, Scope
+from dynamokv.api.calls import Items, Key, Scope
 from dynamokv.api.handle import Handle
 from dynamokv.api.pages import Pages
+from dynamokv.api.receipts import BatchResult
 from dynamokv.api.session import Access
+from dynamokv.api.steps import run_steps
+
+_MISSING = object()
 
 
 class AtomicBucket(Handle):
@@ -30,6 +34,18 @@ class AtomicBucket(Handle):
         found = Pages(self._scope, prefix, after)
         while not found.over:
             yield from self._run(found.keys(self._session))
+
+    def items(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[tuple[Key, Any]]:
+        """``keys``, each with its value as ``get`` returns it. It is no snapshot: each value is
+        read when its page is."""
+        found = Pages(self._scope, prefix, after)
+        while not found.over:
+            page = atomic_batches.page_of_items(self._session, self._scope, found)
+            yield from self._run(page)
+
+    def estimated_count(self) -> int:
+        """The number of keys: exact up to some thousands, and beyond that within a few percent."""
+        return self._run(pages.estimated_count(self._session, self._scope))
 
     def __iter__(self) -> Iterator[Key]:
         """``keys()``."""
@@ -69,9 +85,20 @@ class AtomicBucket(Handle):
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return (self._run(atomic_calls.write(self._scope, key, value, **options))).version
 
-    def delete(self, key: Key, *, request: Key | None = None, timeout: float | None = None) -> bool:
-        """Delete a key. Returns whether there was a value."""
-        options: Any = {"request": request, "timeout": timeout}
+    def delete(
+        self,
+        key: Key,
+        *,
+        version: int | None = None,
+        request: Key | None = None,
+        timeout: float | None = None,
+    ) -> bool:
+        """Delete a key. Returns whether a value was deleted.
+
+        Args:
+            version: delete only if the key still has this version, of a ``read`` or a ``put``.
+        """
+        options: Any = {"version": version, "request": request, "timeout": timeout}
         return self._run(atomic_calls.delete(self._scope, key, **options))
 
     def add(
@@ -103,8 +130,10 @@ class AtomicBucket(Handle):
         return (self._run(atomic_calls.write(self._scope, key, value, **options))).applied
 
     def pop(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
-        """Delete a key, and return the value that it had, or ``default``."""
-        return self._run(atomic_calls.pop(self._scope, key, default, timeout))
+        """Delete a key, and return the value that it had, or ``default``. It takes turns and times
+        out as ``update`` does."""
+        steps = atomic_updates.pop(self._session, self._scope, key, default, timeout)
+        return run_steps(steps, self._run, self._session)
 
     def incr(
         self,
@@ -149,7 +178,65 @@ class AtomicBucket(Handle):
         ttl: float | None = None,
         timeout: float | None = None,
     ) -> Any:
-        """Replace a value by ``fn(value)``, and return that. ``fn`` gets ``default`` if there is no
-        value, and is called again if another write came in between. The ``ttl`` counts only if
-        there is no value; otherwise the expiry stays."""
-        return self._run(atomic_calls.update(self._scope, key, fn, default, ttl, timeout))
+        """Replace a value by ``fn(value)``, and return that. The callers of one handle take turns
+        on a key. If another write comes in between, ``fn`` is called again after a backoff.
+
+        Args:
+            fn: gets the value, or a copy of ``default`` if there is none; not a coroutine function.
+                If it raises an exception, nothing is written.
+            ttl: counts only if there is no value; otherwise the expiry stays.
+            timeout: seconds for the whole call, with all waiting and all attempts.
+
+        Raises:
+            Overloaded: not applied, because the time was over before an attempt succeeded.
+            UsageError: not applied, because ``fn`` changed the value in place and returned None.
+            Indeterminate, Unavailable: as for ``put``.
+        """
+        steps = atomic_updates.update(self._session, self._scope, key, fn, default, ttl, timeout)
+        return run_steps(steps, self._run, self._session)
+
+    def batch_get(
+        self, keys: Iterable[Key], default: Any = None, *, timeout: float | None = None
+    ) -> BatchResult[Any]:
+        """The values of many keys, each read by itself: together they are no snapshot. A key that
+        fails has its error in ``.errors``; the others are not affected."""
+        return self._run(atomic_batches.batch_get(self._scope, keys, default, timeout))
+
+    def batch_put(
+        self, items: Items, *, ttl: float | None = None, timeout: float | None = None
+    ) -> BatchResult[int]:
+        """Write many keys, given as a mapping or as pairs, and return their versions. It is no
+        transaction: a key that fails has its error in ``.errors``; the others are not affected."""
+        return self._run(atomic_batches.batch_put(self._scope, items, ttl, timeout))
+
+    def batch_delete(
+        self, keys: Iterable[Key], *, timeout: float | None = None
+    ) -> BatchResult[bool]:
+        """Delete many keys, and return for each whether it had a value. It is no transaction: a key
+        that fails has its error in ``.errors``; the others are not affected."""
+        return self._run(atomic_batches.batch_delete(self._scope, keys, timeout))
+
+    def clear(self) -> int:
+        """Delete all keys of the bucket, page by page, and return their number. A key that is
+        written meanwhile may stay. After an error, some keys may be deleted: call it again."""
+        return self._run(atomic_batches.clear(self._session, self._scope))
+
+    def __getitem__(self, key: Key) -> Any:
+        """``get``, but raises ``KeyError`` if there is no value."""
+        value = self.get(key, _MISSING)
+        if value is _MISSING:
+            raise KeyError(key)
+        return value
+
+    def __setitem__(self, key: Key, value: Any) -> None:
+        """``put``. ``bucket[key] += 1`` is two calls, and not atomic: use ``incr``."""
+        self.put(key, value)
+
+    def __delitem__(self, key: Key) -> None:
+        """``delete``, but raises ``KeyError`` if there is no value."""
+        if not self.delete(key):
+            raise KeyError(key)
+
+    def __contains__(self, key: Key) -> bool:
+        """Whether there is a value. It costs one read."""
+        return self._run(atomic_calls.exists(self._scope, key))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from typing import Any, Final, Generic, Protocol, TypeVar
 
 from xxhash import xxh3_128_digest
@@ -82,6 +82,11 @@ def get(scope: Scope, key: Key, default: Any, timeout: float | None) -> Call[Any
     return decode(scope, done.content) if done.applied else default
 
 
+def exists(scope: Scope, key: Key) -> Call[bool]:
+    """Whether there is a value. It is not decoded."""
+    return (yield from ask(scope, key, None, Action.READ)).applied
+
+
 def write(
     scope: Scope,
     key: Key,
@@ -115,16 +120,6 @@ def delete(
     return done.applied
 
 
-def pop(scope: Scope, key: Key, default: Any, timeout: float | None) -> Call[Any]:
-    """Take the value away, and return it."""
-    while True:
-        entry = yield from read(scope, key, default, timeout)
-        if not entry.exists:
-            return default
-        if (yield from delete(scope, key, version=entry.version, timeout=timeout)):
-            return entry.value
-
-
 def touch(scope: Scope, key: Key, ttl: float | None, timeout: float | None) -> Call[bool]:
     """Whether there is a value, which ends after ``ttl`` seconds now."""
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
@@ -152,23 +147,21 @@ def increment(
     return atomic.integer_in(done.content)
 
 
-def update(
-    scope: Scope,
-    key: Key,
-    fn: Callable[[Any], Any],
-    default: Any,
-    ttl: float | None,
-    timeout: float | None,
-) -> Call[Any]:
-    """Replace the value by ``fn(value)``. ``fn`` is called again if another write came in
-    between."""
-    while True:
-        entry = yield from read(scope, key, default, timeout)
-        value = fn(entry.value)
-        options: Any = {"version": entry.version, "ttl": ttl, "timeout": timeout}
-        done = yield from write(scope, key, value, **options, keeps_expiry=True)
-        if done.applied:
-            return value
+def increment_existing(scope: Scope, key: Key, delta: int) -> Call[int | None]:
+    """The new value; None if there is no value, and then nothing is written. The expiry stays.
+
+    Raises:
+        UsageError: not applied. The value or the sum is no integer of 64 bits, or there is no value
+            and the coordinator is of an earlier version.
+    """
+    if type(delta) is not int or abs(delta) > INTEGER_MAX:
+        raise errors.UsageError(f"delta must be an integer of 64 bits, not {delta!r}")
+    # An earlier version ignores ANY_VALUE, and counts from the default. It refuses a sum that
+    # overflows, so this default keeps it from creating the key.
+    overflowing = INTEGER_MAX if delta > 0 else -INTEGER_MAX - 1
+    options = (atomic.increment(delta, overflowing), ANY_VERSION, 0, True)
+    done = yield from ask(scope, key, None, Action.INCREMENT, *options)
+    return atomic.integer_in(done.content) if done.applied else None
 
 
 def ask(

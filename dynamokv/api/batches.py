@@ -35,7 +35,7 @@ def batch_get(
     """The values of many keys."""
     level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
     result: BatchResult[Any] = BatchResult()
-    names = _names(scope, keys, result)
+    names = names_of(scope, keys, result)
     deadline = scope.clock.monotonic() + budget_ms / 1000
     for wanted in _parts(list(names)):
         groups = session.group([names[key] for key in wanted], [0] * len(wanted), writes=False)
@@ -60,7 +60,7 @@ def batch_get(
                     groups += [group[at : at + count] for at in range(count, len(group), count)]
             if timeout is None:
                 deadline = scope.clock.monotonic() + budget_ms / 1000
-    _fail_unsent(names, result)
+    fail_unsent(names, result)
     return result
 
 
@@ -92,8 +92,8 @@ def batch_put(
 ) -> Call[BatchResult[Receipt]]:
     """Write many keys. If a key is given twice, its last value is written."""
     result: BatchResult[Receipt] = BatchResult()
-    given = _pairs(items)
-    names = _names(options.scope, given, result)
+    given = pairs_of(items)
+    names = names_of(options.scope, given, result)
     parts = _encoded(options.scope, names, given, result)
     return (yield from _batch_write(session, options, names, parts, timeout, result))
 
@@ -103,7 +103,7 @@ def batch_delete(
 ) -> Call[BatchResult[Receipt]]:
     """Write many tombstones."""
     result: BatchResult[Receipt] = BatchResult()
-    names = _names(options.scope, keys, result)
+    names = names_of(options.scope, keys, result)
     options = options._replace(delete=True, ttl_ms=0)
     parts = (dict.fromkeys(part, b"") for part in _parts(list(names)))
     return (yield from _batch_write(session, options, names, parts, timeout, result))
@@ -176,7 +176,7 @@ def _batch_write(
                     result.errors[keys[at]] = put_error(reply.errors[position])
                 else:
                     result[keys[at]] = receipt_of(reply, position, duration)
-    _fail_unsent(names, result)
+    fail_unsent(names, result)
     return result
 
 
@@ -204,7 +204,7 @@ def _left_ms(scope: Scope, deadline: float) -> int:
     return max(0, ceil((deadline - scope.clock.monotonic()) * 1000))
 
 
-def _fail_unsent(names: Iterable[Key], result: BatchResult[Any]) -> None:
+def fail_unsent(names: Iterable[Key], result: BatchResult[Any]) -> None:
     """The time is over. Put an error into the result for each key whose part was not sent."""
     for key in names:
         if key not in result and key not in result.errors:
@@ -213,7 +213,8 @@ def _fail_unsent(names: Iterable[Key], result: BatchResult[Any]) -> None:
             )
 
 
-def _pairs(items: Items) -> dict[Key, Any]:
+def pairs_of(items: Items) -> dict[Key, Any]:
+    """The items of a ``batch_put`` as a dict. Raises ``UsageError`` if they are no pairs."""
     try:
         return dict(items)  # type: ignore[arg-type]
     except (TypeError, ValueError) as error:
@@ -222,7 +223,7 @@ def _pairs(items: Items) -> dict[Key, Any]:
         ) from error
 
 
-def _names(scope: Scope, keys: Iterable[Key], result: BatchResult[Any]) -> dict[Key, bytes]:
+def names_of(scope: Scope, keys: Iterable[Key], result: BatchResult[Any]) -> dict[Key, bytes]:
     """The storage names of the valid keys. The others go into the result's errors."""
     if isinstance(keys, (str, bytes)) or not isinstance(keys, Iterable):
         raise errors.UsageError(f"a batch takes several keys, not one {type(keys).__name__}")

@@ -34,7 +34,7 @@ def update(options: Writing, key: Key, change: Callable[[Any], Any], default: An
     scope = options.scope._replace(level=options.level, budget_ms=options.budget_ms)
     entry, expires_ms = yield from calls.read_expiring(scope, key, default, None, None)
     found = entry.value
-    before = None if type(found) in PLAIN else _encoded(found, scope.serializer)
+    before = None if type(found) in PLAIN else encoded(found, scope.serializer)
     value = change(found)
     if iscoroutine(value):
         value.close()
@@ -45,12 +45,7 @@ def update(options: Writing, key: Key, change: Callable[[Any], Any], default: An
     if value is None:
         if default is None and not entry.exists:
             return entry.receipt
-        if before is not None and _has_changed(found, before, scope.serializer):
-            raise errors.UsageError(
-                "the function changed the value in place and returned None: nothing was written. "
-                "Return the value that is to be stored, as in "
-                "update(key, lambda items: [*items, item])"
-            )
+        refuse_change_in_place(found, before, scope.serializer)
     if expires_ms and not options.ttl_ms:
         if scope.clock.wall_ms() >= expires_ms:
             return entry.receipt
@@ -70,7 +65,18 @@ def touch(
     return calls.is_shown(scope, reply.records[0])
 
 
-def _encoded(value: object, serializer: Serializer) -> bytes | None:
+def refuse_change_in_place(value: object, before: bytes | None, serializer: Serializer) -> None:
+    """Raise ``UsageError`` if a function that returned ``None`` has changed its argument, whose
+    encoding was ``before``."""
+    if before is not None and _has_changed(value, before, serializer):
+        raise errors.UsageError(
+            "the function changed the value in place and returned None: nothing was written. "
+            "Return the value that is to be stored, as in "
+            "update(key, lambda items: [*items, item])"
+        )
+
+
+def encoded(value: object, serializer: Serializer) -> bytes | None:
     """The encoded value; ``None`` if the serializer fails."""
     try:
         return serializer.dumps(value)
@@ -80,8 +86,8 @@ def _encoded(value: object, serializer: Serializer) -> bytes | None:
 
 def _has_changed(value: object, before: bytes, serializer: Serializer) -> bool:
     """Whether the value differs from its earlier encoding."""
-    if _encoded(value, serializer) == before:
+    if encoded(value, serializer) == before:
         return False
     copy = decode_value(before, serializer)
     # An encrypting serializer never returns the same bytes twice: compare the values themselves.
-    return _encoded(copy, serializer) == before or copy != value
+    return encoded(copy, serializer) == before or copy != value

@@ -25,7 +25,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from functools import partial
+from functools import cached_property, partial
 from hashlib import sha256
 from typing import Any, Final
 
@@ -35,11 +35,13 @@ from django.core.cache.backends.redis import RedisSerializer
 from django.utils.module_loading import import_string
 
 from dynamokv import limits
+from dynamokv.api import atomic_calls
+from dynamokv.api.atomic_blocking import AtomicBucket
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key, milliseconds
 from dynamokv.api.client import CONNECT_SECONDS
+from dynamokv.api.values import CBOR
 from dynamokv.config import ClientConfig
-from dynamokv.contrib.atomic_batches import BatchBucket
 from dynamokv.contrib.process_client import ProcessClient
 from dynamokv.errors import ConfigError, UsageError
 
@@ -69,14 +71,16 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         self._store = _store_of(location, options)
         name = f"{BUCKET}:{self.key_prefix}" if self.key_prefix else BUCKET
         self._name = _fitted(name, limits.BUCKET_NAME_BYTES_MAX)
-        self._opened: tuple[BlockingStore, BatchBucket] | None = None
+        self._opened: tuple[BlockingStore, AtomicBucket] | None = None
 
     @property
-    def _bucket(self) -> BatchBucket:
+    def _bucket(self) -> AtomicBucket:
         """The bucket in the open store, which is another one after a fork."""
         store = self._store()
         if self._opened is None or self._opened[0] is not store:
-            self._opened = store, BatchBucket(store, self._name)
+            # The serializer and the ttl of a handle that the application lends do not count.
+            scope = store._scope.atomic(self._name, None, None)._replace(serializer=CBOR, ttl_ms=0)
+            self._opened = store, AtomicBucket(store._run, scope, store._session)
         return self._opened[1]
 
     def _key(self, key: str, version: int | None) -> str:
@@ -95,7 +99,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         name, data = self._key(key, version), self._encoding.dump(value)
         ttl = self.get_backend_timeout(timeout)
         if ttl == 0:
-            return not self._bucket.read(name).exists
+            return name not in self._bucket
         return self._bucket.add(name, data, ttl=ttl)
 
     def get(self, key: str, default: Any = None, version: int | None = None) -> Any:
@@ -125,25 +129,37 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
     def has_key(self, key: str, version: int | None = None) -> bool:
         """Whether there is a value."""
-        return self._bucket.read(self._key(key, version)).exists
+        return self._key(key, version) in self._bucket
 
     def incr(self, key: str, delta: int = 1, version: int | None = None) -> Any:
         """Add to a value, and return the sum. The expiry stays. Raises ``ValueError`` if there is
         no value."""
+        bucket, name = self._bucket, self._key(key, version)
+        missing = ValueError(f"Key '{key}' not found")
+        if self._encoding.keeps_integers:
+            try:
+                total = bucket._run(atomic_calls.increment_existing(bucket._scope, name, delta))
+            except UsageError:
+                pass  # Nothing was applied. Python can add what the ring cannot, such as floats.
+            else:
+                if total is None:
+                    raise missing
+                return total
 
         def added(data: Any) -> Any:
             if data is _MISSING:
-                raise ValueError(f"Key '{key}' not found")
+                raise missing
             return self._encoding.dump(self._encoding.load(data) + delta)
 
-        data = self._bucket.update(self._key(key, version), added, default=_MISSING)
-        return self._encoding.load(data)
+        return self._encoding.load(bucket.update(name, added, default=_MISSING))
 
     def get_many(self, keys: Iterable[str], version: int | None = None) -> dict[str, Any]:
         """The values of those keys that have one."""
         names: dict[Key, str] = {self._key(key, version): key for key in keys}
-        found = self._bucket.get_many(names)
-        return {names[name]: self._encoding.load(data) for name, data in found.items()}
+        found = self._bucket.batch_get(names, _MISSING)
+        found.raise_for_errors()
+        load = self._encoding.load
+        return {names[name]: load(data) for name, data in found.items() if data is not _MISSING}
 
     def set_many(
         self, data: Mapping[str, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -154,14 +170,14 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         }
         ttl = self.get_backend_timeout(timeout)
         if ttl == 0:
-            self._bucket.delete_many(items)
+            self._bucket.batch_delete(items).raise_for_errors()
         else:
-            self._bucket.put_many(items, ttl=ttl)
+            self._bucket.batch_put(items, ttl=ttl).raise_for_errors()
         return []
 
     def delete_many(self, keys: Iterable[str], version: int | None = None) -> None:
         """Delete many keys."""
-        self._bucket.delete_many([self._key(key, version) for key in keys])
+        self._bucket.batch_delete([self._key(key, version) for key in keys]).raise_for_errors()
 
     def clear(self) -> None:
         """Delete all keys of this cache, whatever their version."""
@@ -200,6 +216,11 @@ class _Encoding:
         found = import_string(serializer) if isinstance(serializer, str) else serializer
         found = RedisSerializer if found is None else found
         self._serializer = found() if callable(found) else found
+
+    @cached_property
+    def keeps_integers(self) -> bool:
+        """Whether integers are stored as they are, so that the ring can add to them."""
+        return type(self.dump(0)) is int
 
     def dump(self, value: Any) -> Any:
         """What is stored."""

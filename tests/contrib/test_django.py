@@ -12,6 +12,8 @@ import pytest
 
 import dynamokv
 from dynamokv.contrib.django import DynamoCache
+from dynamokv.protocol.atomic import operation
+from dynamokv.wire import atomic
 
 node_of_the_application: dynamokv.Node | None = None
 """Named by its dotted path, as in the settings of a project."""
@@ -197,6 +199,54 @@ def test_an_increment_keeps_the_expiry(opened: Open) -> None:
     cache.add("calls", 0, 60)
     cache.incr("calls")
     assert 50 < (ttl_of(cache, "calls") or 0) <= 60
+
+
+def test_the_defaults_of_a_lent_handle_do_not_count(node: dynamokv.Node) -> None:
+    cache = DynamoCache("", {"OPTIONS": {"store": node.bucket("brief", ttl=60)}})
+    cache.set("lasting", 1, None)
+    assert ttl_of(cache, "lasting") is None
+
+
+# --- increments -----------------------------------------------------------------------------------
+
+
+def test_an_integer_is_incremented_by_the_ring(opened, monkeypatch):
+    """With a read and a conditional write, the callers of a busy key made each other try again."""
+    cache = opened()
+    cache.set("hits", 5)
+    monkeypatch.setattr(dynamokv.AtomicBucket, "update", None)
+    assert (cache.incr("hits"), cache.decr("hits", 10), cache.incr("hits", 0)) == (6, -4, -4)
+
+
+@pytest.mark.parametrize("delta", [1, 0, -1, (1 << 63) - 1, 1 - (1 << 63), 0.5])
+@pytest.mark.parametrize("earlier_coordinator", [False, True])
+def test_an_increment_creates_no_key(opened, monkeypatch, delta, earlier_coordinator):
+    if earlier_coordinator:
+        # It ignores the condition of an increment.
+        decide = operation.decide
+
+        def unconditional(found, request, *rest):
+            if request.action == atomic.Action.INCREMENT:
+                request = request._replace(expected=atomic.ANY_VERSION)
+            return decide(found, request, *rest)
+
+        monkeypatch.setattr(operation, "decide", unconditional)
+    cache = opened()
+    with pytest.raises(ValueError, match="Key 'key' not found"):
+        cache.incr("key", delta)
+    assert not cache.has_key("key")
+    cache.set("key", 0)
+    assert cache.incr("key", delta) == cache.get("key") == delta
+
+
+@pytest.mark.parametrize(
+    ("value", "delta"), [(1.5, 1), (1, 0.5), (1 << 80, 1), ((1 << 63) - 1, 1), (True, 1)]
+)
+def test_what_the_ring_cannot_add_is_added_by_python(opened, value, delta):
+    cache = opened()
+    cache.set("key", value, 60)
+    assert cache.incr("key", delta) == cache.get("key") == value + delta
+    assert 50 < ttl_of(cache, "key") <= 60
 
 
 # --- asyncio --------------------------------------------------------------------------------------

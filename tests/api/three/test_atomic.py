@@ -152,7 +152,7 @@ def test_the_two_faces_are_one() -> None:
     for name in names:
         one, other = getattr(AtomicBucket, name), getattr(AsyncAtomicBucket, name)
         assert one.__doc__ == other.__doc__
-        if name == "keys":
+        if name in ("keys", "items"):
             assert inspect.signature(one).parameters == inspect.signature(other).parameters
             assert inspect.isasyncgenfunction(other)
         else:

@@ -1,0 +1,130 @@
+"""Batches of atomic keys: many keys in one call, with a result for each key.
+
+The ring decides each atomic key by itself, so a batch is no transaction. As in ``batches``, every
+key fails or succeeds alone, and a large batch is sent in parts. Without a ``timeout``, each part
+has the default timeout. With one, keys whose part was not sent by then fail without any effect.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Final, TypeVar
+
+from dynamokv import errors, limits
+from dynamokv.api import atomic_calls, batches
+from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
+from dynamokv.api.pages import Pages
+from dynamokv.api.receipts import BatchResult
+from dynamokv.api.session import Access
+from dynamokv.api.together import together
+from dynamokv.wire.atomic import ANY_VERSION, Action
+
+T = TypeVar("T")
+
+_GONE: Final = object()
+
+
+def batch_get(
+    scope: Scope, keys: Iterable[Key], default: Any, timeout: float | None
+) -> Call[BatchResult[Any]]:
+    """The values of many keys."""
+
+    def get(key: Key, _: bytes, seconds: float | None) -> Call[Any]:
+        return atomic_calls.get(scope, key, default, seconds)
+
+    return _batch(scope, keys, get, timeout)
+
+
+def batch_put(
+    scope: Scope, items: Items, ttl: float | None, timeout: float | None
+) -> Call[BatchResult[int]]:
+    """Write many keys; their new versions. If a key is given twice, its last value is written."""
+    ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
+    values = batches.pairs_of(items)
+
+    def put(key: Key, content: bytes, seconds: float | None) -> Call[int]:
+        options = (Action.WRITE, content, ANY_VERSION, ttl_ms)
+        return (yield from atomic_calls.ask(scope, key, seconds, *options)).version
+
+    return _batch(scope, values, put, timeout, lambda key: atomic_calls.encode(scope, values[key]))
+
+
+def batch_delete(
+    scope: Scope, keys: Iterable[Key], timeout: float | None
+) -> Call[BatchResult[bool]]:
+    """Delete many keys; for each, whether it had a value."""
+
+    def delete(key: Key, _: bytes, seconds: float | None) -> Call[bool]:
+        return atomic_calls.delete(scope, key, timeout=seconds)
+
+    return _batch(scope, keys, delete, timeout)
+
+
+def page_of_items(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, Any]]]:
+    """The next page of keys, with their values."""
+    keys = yield from pages.keys(session)
+    found = yield from batch_get(scope, keys, _GONE, None)
+    found.raise_for_errors()
+    return [(key, value) for key in keys if (value := found[key]) is not _GONE]
+
+
+def clear(session: Access, scope: Scope) -> Call[int]:
+    """Delete all keys, page by page. Returns how many had a value."""
+    pages, count = Pages(scope, b""), 0
+    while not pages.over:
+        deleted = yield from batch_delete(scope, (yield from pages.keys(session)), None)
+        deleted.raise_for_errors()
+        count += sum(deleted.values())
+    return count
+
+
+def _batch(
+    scope: Scope,
+    keys: Iterable[Key],
+    call_of: Callable[[Key, bytes, float | None], Call[T]],
+    timeout: float | None,
+    content_of: Callable[[Key], bytes] = lambda _: b"",
+) -> Call[BatchResult[T]]:
+    """Run ``call_of(key, content, timeout)`` for each key."""
+    deadline = scope.clock.monotonic() + scope.budget_of(timeout) / 1000
+    result: BatchResult[T] = BatchResult()
+    names = batches.names_of(scope, keys, result)
+    for part in _parts(names, content_of, result):
+        left = None if timeout is None else deadline - scope.clock.monotonic()
+        if left is not None and left <= 0:
+            break
+        calls = [_noted(key, call_of(key, content, left), result) for key, content in part.items()]
+        yield from together(calls)
+    batches.fail_unsent(names, result)
+    for key in names:
+        if key in result:
+            result[key] = result.pop(key)  # in the caller's order, also after a repeated request
+    return result
+
+
+def _parts(
+    keys: Iterable[Key], content_of: Callable[[Key], bytes], result: BatchResult[Any]
+) -> Iterator[dict[Key, bytes]]:
+    """The keys with what is written to them, as many at a time as a process sends at once. More
+    would only wait, and time out."""
+    part: dict[Key, bytes] = {}
+    size = 0
+    for key in keys:
+        try:
+            part[key] = content = content_of(key)
+        except errors.UsageError as error:
+            result.errors[key] = error
+            continue
+        size += len(content)
+        if len(part) == limits.CALLS_AT_ONCE or size >= limits.CALLS_AT_ONCE_BYTES:
+            yield part
+            part, size = {}, 0
+    yield part
+
+
+def _noted(key: Key, call: Call[T], result: BatchResult[T]) -> Call[None]:
+    """Run the call of one key, and put its outcome into the result."""
+    try:
+        result[key] = yield from call
+    except errors.DynamoKVError as error:
+        result.errors[key] = error

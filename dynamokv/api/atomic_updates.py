@@ -1,0 +1,178 @@
+"""``update`` and ``pop`` of atomic keys: read, then write if the version is still the same.
+
+Each is a generator of ``steps``. Closing it gives up its turn.
+
+Rules:
+    - One deadline covers the wait for a turn, all attempts, and the backoff between them.
+    - No write is begun in the last moment. It would end as ``Indeterminate``, and so would that of
+      each next caller in a long queue.
+    - Callers that start from each other's writes leave no gap in which another process could read
+      and write. So they pause after ``STREAK_MAX`` writes.
+    - Each attempt gets a value of its own, also of the default. The function may change it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from copy import deepcopy
+from inspect import iscoroutine
+from random import Random
+from typing import Any, Final, TypeAlias
+
+from dynamokv import errors
+from dynamokv.api import atomic_calls, updates
+from dynamokv.api.calls import Key, Scope, milliseconds
+from dynamokv.api.steps import Steps, Wait
+from dynamokv.api.turns import PATIENCE_SECONDS, Seen, Turn, next_number
+from dynamokv.api.values import PLAIN
+from dynamokv.wire.atomic import Action
+
+STREAK_MAX: Final = 32
+PAUSE_IN_WRITES: Final = 3
+"""The pause after a streak lasts as long as this many writes. Another process needs two for an
+attempt, and the pauses cost a tenth of the rate."""
+
+BACKOFF_SECONDS_MIN: Final = 0.001
+BACKOFF_SECONDS_MAX: Final = 0.05
+"""The range of the longest random pause after a lost attempt. It starts at the duration of the
+write, and doubles three times. The default timeout leaves room for a hundred attempts and more."""
+
+RESERVE_SECONDS_MAX: Final = 0.25
+"""A request is begun only while a tenth of the timeout is left, or this much."""
+
+
+Change: TypeAlias = Callable[[bytes], tuple[bytes | None, Any]]
+"""From the content of a key: what to write, None for nothing; and the result of the call."""
+
+
+def update(
+    session: object,
+    scope: Scope,
+    key: Key,
+    fn: Callable[[Any], Any],
+    default: Any,
+    ttl: float | None,
+    timeout: float | None,
+) -> Steps:
+    """Replace the value by ``fn(value)``, and return that."""
+    if not callable(fn):
+        raise errors.UsageError(f"update() takes a function of the value, not {fn!r}")
+
+    def value_of(content: bytes) -> Any:
+        return atomic_calls.decode(scope, content) if content else _copy_of(default)
+
+    def change(content: bytes) -> tuple[bytes, Any]:
+        found = value_of(content)
+        value = fn(found)
+        if value is None and type(found) not in PLAIN:
+            before = updates.encoded(value_of(content), scope.serializer)
+            updates.refuse_change_in_place(found, before, scope.serializer)
+        elif type(value) not in PLAIN and iscoroutine(value):
+            value.close()
+            raise errors.UsageError(
+                "update() does not await its function: nothing was written. read() the key, await "
+                "what is needed, and compare_and_set() with the .version of that read"
+            )
+        return atomic_calls.encode(scope, value), value
+
+    ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
+    return _Attempts(session, scope, key, timeout).run(change, ttl_ms)
+
+
+def pop(session: object, scope: Scope, key: Key, default: Any, timeout: float | None) -> Steps:
+    """Delete the value, and return it."""
+
+    def change(content: bytes) -> tuple[bytes | None, Any]:
+        return (b"", atomic_calls.decode(scope, content)) if content else (None, default)
+
+    return _Attempts(session, scope, key, timeout).run(change, 0)
+
+
+class _Attempts:
+    """The attempts of one call."""
+
+    def __init__(self, session: object, scope: Scope, key: Key, timeout: float | None) -> None:
+        self._scope = scope
+        self._key = key
+        self._now = scope.clock.monotonic
+        self._seconds = seconds = scope.budget_of(timeout) / 1000
+        self._deadline = self._now() + seconds
+        self._reserve = min(seconds / 10, RESERVE_SECONDS_MAX)
+        self._lost = 0
+        self._turn = Turn(session, scope.name(key))
+
+    def run(self, change: Change, ttl_ms: int) -> Steps:
+        """Apply the change, and return its result."""
+        scope, key, turn = self._scope, self._key, self._turn
+        try:
+            turn.enter()
+            if turn.ahead is not None:
+                yield from self._wait_for_turn()
+            seen = turn.seen
+            if seen is not None and seen.streak >= STREAK_MAX:
+                yield self._wait(min(PAUSE_IN_WRITES * seen.seconds, PATIENCE_SECONDS / 2))
+                seen = None
+            while True:
+                if seen is None:
+                    number = next_number()
+                    done = yield atomic_calls.ask(scope, key, self._left(), Action.READ)
+                    turn.seen = seen = Seen(number, done.version, done.content, 0.0, 0)
+                content, result = change(seen.content)
+                if content is None:
+                    return result
+                options = (self._left(), Action.WRITE, content, seen.version, ttl_ms, True)
+                turn.seen, number, began = None, next_number(), self._now()
+                done = yield atomic_calls.ask(scope, key, *options)
+                seconds = self._now() - began
+                if done.applied:
+                    version = done.version if content else 0
+                    turn.seen = Seen(number, version, content, seconds, seen.streak + 1)
+                    return result
+                yield self._backoff(seconds)
+                seen = None
+        finally:
+            turn.leave()
+
+    def _wait_for_turn(self) -> Steps:
+        turn = self._turn
+        while (ahead := turn.ahead) is not None:
+            patience = PATIENCE_SECONDS
+            while turn.ahead is ahead and patience > 0:
+                wait = self._wait(patience, turn)
+                yield wait
+                patience -= wait.seconds
+            if turn.ahead is ahead:
+                ahead.leave()
+
+    def _left(self) -> float:
+        """Seconds until the deadline. Raises ``Overloaded`` if they are too few for a request."""
+        left = self._deadline - self._now()
+        if left <= self._reserve:
+            raise errors.Overloaded(
+                f"the timeout of {self._seconds:g} s was over before the key {self._key!r} could "
+                f"be changed ({self._lost} attempts lost to other writers): nothing was written. "
+                "Pass a longer timeout, make the function quicker, or use incr() for a counter"
+            )
+        return left
+
+    def _wait(self, seconds: float, turn: Turn | None = None) -> Wait:
+        """A wait that ends within the reserve at the latest."""
+        return Wait(min(seconds, self._left() - self._reserve / 2), turn)
+
+    def _backoff(self, write_seconds: float) -> Wait:
+        longest = max(write_seconds, BACKOFF_SECONDS_MIN) * 2 ** min(self._lost, 3)
+        self._lost += 1
+        # Seeded by the clock, so that a run in virtual time can be repeated.
+        return self._wait(Random(self._now()).random() * min(longest, BACKOFF_SECONDS_MAX))
+
+
+def _copy_of(default: Any) -> Any:
+    """A copy that the function may change. A marker such as ``object()`` has no state, and is
+    recognised by its identity, so it stays the same object."""
+    kind: Any = type(default)
+    if kind not in PLAIN:
+        with suppress(Exception):  # an object of the application that cannot be copied
+            if kind.__eq__ is not object.__eq__ or default.__getstate__() is not None:
+                return deepcopy(default)
+    return default

@@ -1,0 +1,110 @@
+"""Turn taking: the callers of one handle read and then write an atomic key one at a time.
+
+Of many concurrent attempts only one can win, so the others would be wasted. Turns only save that
+work: each write still names the version that it replaces. So a race in this file costs an attempt
+and never an update, and no lock is needed that a signal handler or a fork could find taken.
+
+Rules:
+    - A caller may start from what the caller before it has read or written, but only if that
+      request was sent after its own call began. Then it is as recent as a read of its own.
+    - A caller that keeps the others waiting for ``PATIENCE_SECONDS`` loses its place, and goes on
+      beside them. Its function may be waiting for one of them, or its event loop may have stopped.
+    - A forked child has no queues, because it has none of their threads.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import count
+from threading import get_ident
+from typing import Final
+
+from dynamokv.classes import NamedTuple
+
+PATIENCE_SECONDS: Final = 0.25
+"""Far longer than a write with a quick function takes, and a small part of the default timeout."""
+
+next_number: Final = count().__next__
+"""Numbers the beginnings of calls and requests in this process, in their order."""
+
+
+class Seen(NamedTuple):
+    """What a key held when a request was decided.
+
+    Attributes:
+        number: of the request, taken before it was sent.
+        version, content: 0 and empty if there was no value.
+        seconds: how long the request took.
+        streak: writes in a row since the key was last read.
+    """
+
+    number: int
+    version: int
+    content: bytes
+    seconds: float
+    streak: int
+
+
+class _Queue(list["Turn"]):
+    """The callers of one key. It is the turn of the first."""
+
+    seen: Seen | None = None
+
+
+_queues: dict[tuple[object, bytes], _Queue] = {}
+os.register_at_fork(after_in_child=_queues.clear)
+
+
+class Turn:
+    """The place of one call in the queue of a key.
+
+    Args:
+        session: of the handle. All its bucket objects share their queues.
+        name: the storage name of the key.
+
+    Attributes:
+        wake: set by a caller that waits; any thread calls it when the turn may have come.
+    """
+
+    __slots__ = ("_key", "_number", "_queue", "thread", "wake")
+
+    def __init__(self, session: object, name: bytes) -> None:
+        self.wake: Callable[[], object] | None = None
+        self.thread = get_ident()
+        self._number = next_number()
+        self._key = session, name
+        self._queue = _queues.setdefault(self._key, _Queue())
+
+    def enter(self) -> None:
+        """Go to the end of the queue."""
+        self._queue.append(self)
+
+    @property
+    def ahead(self) -> Turn | None:
+        """The caller whose turn it is; None if this one need not wait."""
+        first = self._queue[:1]
+        return first[0] if first and first[0] is not self and self in self._queue else None
+
+    @property
+    def seen(self) -> Seen | None:
+        """What this caller may start from instead of a read."""
+        seen = self._queue.seen
+        return seen if seen is not None and seen.number > self._number else None
+
+    @seen.setter
+    def seen(self, seen: Seen | None) -> None:
+        self._queue.seen = seen
+
+    def leave(self) -> None:
+        """Leave the queue, and wake the next caller. It may be called again, by any thread."""
+        queue = self._queue
+        with suppress(ValueError):
+            queue.remove(self)
+        first = queue[:1]
+        if not first:
+            if _queues.get(self._key) is queue:
+                _queues.pop(self._key, None)
+        elif (wake := first[0].wake) is not None:
+            wake()

@@ -1,0 +1,180 @@
+"""Batches, listings and mapping access of atomic buckets, blocking and asyncio."""
+
+import asyncio
+
+import pytest
+
+import dynamokv
+from dynamokv import limits
+from dynamokv.api import atomic_batches
+from dynamokv.api.together import together
+from dynamokv.testing import Ring
+from tests.api.faces import FACES, Face, face_of
+
+MANY = 2 * limits.CALLS_AT_ONCE + 1
+
+
+@pytest.fixture
+def bucket(kv, key):
+    """A bucket that no other test uses."""
+    return kv.atomic(key)
+
+
+@pytest.fixture(params=FACES)
+def face(request):
+    """An atomic bucket of each face of a simulated ring."""
+    with Ring(3) as ring:
+        yield Face(face_of(ring, request.param).store.atomic("stock"))
+
+
+def test_every_face_has_batches_clear_and_conditional_deletes(face):
+    versions = face.batch_put({"a": 1, b"b": [2], "c": None}, ttl=50)
+    assert versions == {key: face.read(key).version for key in ("a", b"b", "c")}
+    assert 49 < face.read("a").ttl <= 50
+    found = face.batch_get(["c", "x", b"b", "a"], "none")
+    assert [*found.items()] == [("c", None), ("x", "none"), (b"b", [2]), ("a", 1)]
+    assert face.incr("a") == 2
+    assert not face.delete("a", version=versions["a"])
+    assert not face.delete("a", version=0)
+    assert face.delete("a", version=face.read("a").version)
+    assert face.batch_delete(["a", "b"]) == {"a": False, "b": True}
+    assert (face.estimated_count(), face.clear(), face.clear()) == (1, 1, 0)
+    assert face.batch_get([]) == {}
+
+
+def test_more_keys_than_are_sent_at_once_all_arrive(bucket):
+    items = {f"{n}": n for n in range(MANY)}
+    assert bucket.batch_put(items).ok
+    assert bucket.batch_get(items) == dict(bucket.items()) == items
+    assert all(bucket.batch_delete([*items][1:]).values())
+    assert list(bucket.items()) == [("0", 0)]
+
+
+def test_large_values_are_sent_in_parts(node, key, monkeypatch):
+    """A hundred of them at once ended in ``Indeterminate``: no answer in time."""
+    parts = []
+
+    def noted(calls):
+        parts.append(len(calls))
+        return together(calls)
+
+    monkeypatch.setattr(atomic_batches, "together", noted)
+    items = {f"{n}": [bytes([n]) * 1_000_000] for n in range(9)}
+    node.atomic(key).batch_put(items).raise_for_errors()
+    assert parts == [5, 4]
+    assert node.atomic(key).batch_get(items) == items
+
+
+def test_a_wrong_key_or_value_fails_alone(bucket):
+    written = bucket.batch_put([("first", 1), ("", 2), ("odd", object()), ("last", 3)])
+    assert {key: type(error) for key, error in written.errors.items()} == {
+        "": dynamokv.InvalidKey,
+        "odd": dynamokv.SerializationError,
+    }
+    assert [*written] == ["first", "last"]
+    assert dict(bucket.items()) == {"first": 1, "last": 3}
+
+
+def test_wrong_arguments_are_refused(bucket):
+    for call in (
+        lambda: bucket.batch_get("key"),
+        lambda: bucket.batch_delete(5),
+        lambda: bucket.batch_put(["key"]),
+        lambda: bucket.batch_put({"key": 1}, ttl=0),
+        lambda: bucket.batch_get(["key"], timeout=-1),
+        lambda: bucket.delete("key", version="1"),
+        lambda: 5 in bucket,
+    ):
+        with pytest.raises(dynamokv.UsageError):
+            call()
+
+
+def test_without_a_majority_each_key_has_its_error():
+    with Ring(3) as ring:
+        bucket = ring[0].atomic()
+        ring.crash("n2")
+        ring.crash("n3")
+        for result in (bucket.batch_put({"a": 1, "b": 2}), bucket.batch_get(["a", "b"])):
+            assert (result, [*result.errors]) == ({}, ["a", "b"])
+            assert all(isinstance(it, dynamokv.QuorumError) for it in result.errors.values())
+        with pytest.raises(dynamokv.QuorumError):
+            bucket.clear()
+
+
+def test_keys_that_were_not_sent_within_the_timeout_are_not_written(monkeypatch):
+    monkeypatch.setattr(limits, "CALLS_AT_ONCE", 1)
+    with Ring(3) as ring:
+        bucket = ring[0].atomic()
+        errors = bucket.batch_put({f"{n}": n for n in range(200)}, timeout=0.01).errors
+        assert isinstance(errors["199"], dynamokv.Overloaded)
+        assert ("0" in bucket, "199" in bucket) == (True, False)
+
+
+def test_clear_deletes_the_keys_of_its_bucket_only(kv, key, bucket):
+    others = [kv.atomic(f"{key}0"), kv.atomic(), kv.bucket(key)]
+    for other in others:
+        other.put("0", "stays")
+    bucket.batch_put({f"{n}": n for n in range(MANY)} | {b"\xff": 1})
+    assert bucket.clear() == MANY + 1
+    assert list(bucket) == []
+    assert [it.get("0") for it in others] == ["stays"] * 3
+
+
+def test_the_blocking_bucket_is_a_mapping(bucket, monkeypatch):
+    """``in`` listed the whole bucket, and did not find a key given as bytes."""
+    monkeypatch.setattr(dynamokv.AtomicBucket, "keys", None)
+    bucket["lamp"] = None
+    assert (b"lamp" in bucket, "lamp" in bucket, "desk" in bucket) == (True, True, False)
+    assert bucket["lamp"] is None
+    del bucket["lamp"]
+    assert "lamp" not in bucket
+    with pytest.raises(KeyError):
+        bucket["lamp"]
+    with pytest.raises(KeyError):
+        del bucket["lamp"]
+
+
+def test_asyncio_items_leave_out_what_has_expired():
+    async def items(bucket):
+        return [item async for item in bucket.items("a")]
+
+    with Ring(3) as ring:
+        ring[0].atomic().batch_put({"a1": 1, "b": 2})
+        ring[0].atomic().put("a2", 3, ttl=1)
+        ring.advance(2)
+        assert asyncio.run(items(ring[1].asynchronous.atomic())) == [("a1", 1)]
+
+
+def test_buckets_lists_buckets_and_no_atomic_keys():
+    """Each atomic key and each lock was shown as a bucket."""
+    with Ring(1, partitions=2) as ring:
+        kv = ring[0]
+        for name in ("carts", "x" * limits.BUCKET_NAME_BYTES_MAX):
+            kv.bucket(name).put("ada", 1)
+        for name in ("", "carts", "stock", "emptied", "dynamokv.locks"):
+            kv.atomic(name).batch_put({"a": 1, "b": 2})
+        kv.atomic("many").batch_put({f"{n}": n for n in range(1200)})
+        kv.atomic("emptied").clear()
+        assert kv.buckets() == ["carts", "x" * limits.BUCKET_NAME_BYTES_MAX]
+        assert kv.buckets(atomic=True) == ["carts", "many", "stock"]
+
+
+def test_calls_of_different_lengths_run_together():
+    def count(rounds):
+        for turn in range(rounds):
+            assert (yield (rounds, turn)) == f"{rounds} {turn}"
+        return rounds
+
+    asked = []
+
+    def run(call):
+        try:
+            requests = next(call)
+            while True:
+                asked.append(requests)
+                requests = call.send([f"{rounds} {turn}" for rounds, turn in requests])
+        except StopIteration as done:
+            return done.value
+
+    assert run(together([count(n) for n in (2, 0, 3, 1)])) == [2, 0, 3, 1]
+    assert asked == [[(2, 0), (3, 0), (1, 0)], [(2, 1), (3, 1)], [(3, 2)]]
