@@ -141,6 +141,12 @@ TARGETS: Final[dict[str, Target]] = {
         at_least=2_000,
         reason="a counter that all requests raise must not be what limits a service",
     ),
+    **{
+        f"atomic.update.{callers}.one_over_many": Target(
+            at_least=0.1, reason="the callers of one process take turns, and waste no attempts"
+        )
+        for callers in ("tasks", "threads")
+    },
     "concurrent.get": Target(
         at_least=20_000,
         reason="callers of one round share a frame, so what is left is 50 us of Python for a read, "
@@ -262,6 +268,12 @@ FIGURES: Final[dict[str, Figure]] = {
     "atomic.incr": Figure(ATOMIC, "incr of 1,000 keys", "ops/s"),
     "atomic.incr.over_put": Figure(ATOMIC, "incr / put at QUORUM", "x"),
     "atomic.incr.one": Figure(ATOMIC, "incr of one key", "ops/s"),
+    "atomic.update.tasks.many": Figure(ATOMIC, "update of 64 keys, tasks", "ops/s"),
+    "atomic.update.tasks.one": Figure(ATOMIC, "update of one key, tasks", "ops/s"),
+    "atomic.update.tasks.one_over_many": Figure(ATOMIC, "one key / 64 keys, tasks", "x"),
+    "atomic.update.threads.many": Figure(ATOMIC, "update of 64 keys, threads", "ops/s"),
+    "atomic.update.threads.one": Figure(ATOMIC, "update of one key, threads", "ops/s"),
+    "atomic.update.threads.one_over_many": Figure(ATOMIC, "one key / 64 keys, threads", "x"),
     "local.asyncio": Figure(LOCAL, "AsyncNode, awaited; best of 5", "us"),
     "local.blocking": Figure(LOCAL, "blocking Node, called; best of 5", "us"),
     **_percentiles("blocking.get", BLOCKING, "get"),

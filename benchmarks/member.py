@@ -58,6 +58,11 @@ def rate(node: Node, count: int) -> float:
     return workload.blocking_rate(node.get, count)
 
 
+def update_rate(node: Node, among: int, each: int) -> float:
+    """Atomic updates a second, from threads that share so many keys."""
+    return workload.blocking_update_rate(node.atomic("threads"), among, each)
+
+
 def keep_no_trees(runtime: Runtime) -> None:
     """There are none to compare any more, and no write looks whether there are. Only a ring that is
     complete can do without them: newcomers are filled by comparing."""
@@ -79,6 +84,7 @@ CALLS: dict[str, Callable[..., Any]] = {
     "local": local,
     "latencies": latencies,
     "rate": rate,
+    "update_rate": update_rate,
     "without_trees": without_trees,
 }
 

@@ -20,6 +20,7 @@ import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -160,6 +161,7 @@ class _Round:
         """Everything once."""
         await self.sequential()
         await self.concurrent()
+        await self.updates()
         await self.batches()
         await self.local()
         await self.blocking()
@@ -217,6 +219,22 @@ class _Round:
         self.samples.add("atomic.incr", rate)
         self.samples.add("atomic.incr.over_put", rate / plain)
         self.samples.add("atomic.incr.one", await workload.rate(lambda _: keys.incr("one"), count))
+
+    async def updates(self) -> None:
+        """Atomic updates by callers that have a key each, and by callers that share one."""
+        each = max(1, self.counts.concurrent // (5 * workload.CALLERS))
+        rates: dict[str, Callable[..., Awaitable[float]]] = {
+            "tasks": partial(workload.update_rate, self.ring.a.atomic("tasks")),
+            "threads": partial(self.ring.b.ask, "update_rate"),
+        }
+        for callers, rate in rates.items():
+            many, one = (
+                await rate(among=workload.CALLERS, each=each),
+                await rate(among=1, each=each),
+            )
+            self.samples.add(f"atomic.update.{callers}.many", many)
+            self.samples.add(f"atomic.update.{callers}.one", one)
+            self.samples.add(f"atomic.update.{callers}.one_over_many", one / many)
 
     async def batches(self) -> None:
         """All keys in one call."""

@@ -11,10 +11,13 @@ import random
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from dynamokv.limits import VALUE_BYTES_MAX
 from dynamokv.runtime.latency import percentile
+
+if TYPE_CHECKING:
+    from dynamokv import AsyncAtomicBucket, AtomicBucket
 
 VALUE_BYTES: Final = 1000
 VALUE: Final = random.Random(0).randbytes(VALUE_BYTES)
@@ -112,6 +115,31 @@ def blocking_rate(call: Callable[[str], object], count: int) -> float:
     for done in callers:
         done.result()
     return part * THREADS / took
+
+
+async def update_rate(bucket: AsyncAtomicBucket, among: int, each: int) -> float:
+    """Atomic updates a second while ``CALLERS`` tasks share so many keys."""
+
+    async def caller(number: int) -> None:
+        for _ in range(each):
+            await bucket.update(f"key-{number % among}", lambda count: count + 1, default=0)
+
+    started = time.perf_counter()
+    await asyncio.gather(*map(caller, range(CALLERS)))
+    return CALLERS * each / (time.perf_counter() - started)
+
+
+def blocking_update_rate(bucket: AtomicBucket, among: int, each: int) -> float:
+    """The same for as many threads."""
+
+    def caller(number: int) -> None:
+        for _ in range(each):
+            bucket.update(f"key-{number % among}", lambda count: count + 1, default=0)
+
+    started = time.perf_counter()
+    with ThreadPoolExecutor(CALLERS) as pool:
+        list(pool.map(caller, range(CALLERS)))
+    return CALLERS * each / (time.perf_counter() - started)
 
 
 def p50_p99(durations: Iterable[float]) -> tuple[float, float]:
