@@ -382,7 +382,7 @@ class Node:
         return effects + self.pending.peer_down(peer)
 
     def _on_undelivered(self, event: e.Undelivered) -> list[Effect]:
-        message = event.message
+        message: Any = event.message
         if isinstance(message, PROBES):
             return self.reach.on_undelivered(NodeId(event.peer), message)
         self.state.counters["undelivered"] += 1

@@ -225,7 +225,7 @@ def _limited_part(message: Any) -> Any:
     if not limited:
         return None
     names, encoded = zip(*limited, strict=True)
-    return message._replace(names=names, calls=encoded)
+    return message._replace(names=list(names), calls=list(encoded))
 
 
 def _names_of(message: Any) -> Sequence[bytes]:

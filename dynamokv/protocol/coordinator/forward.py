@@ -218,7 +218,7 @@ class ForwardOp:
         """The owners of the keys, or all members if any of them can coordinate the request."""
         if type(self.request) in _FOR_ANY_MEMBER:
             return state.member_ids
-        return state.locate_all(self.request.names)[1] or ()  # type: ignore[union-attr]
+        return state.locate_all(self.request.names)[1] or ()  # type: ignore[union-attr, arg-type]
 
     def _try_another(self, state: ProcessState, peer: bytes, reason: str) -> list[Effect]:
         self.asked.remove(NodeId(peer))
