@@ -32,7 +32,13 @@ from dynamokv.types import ACTOR_BYTES, Actor, ClusterId, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import ANY_VERSION, Action
-from dynamokv.wire.keys import ROW_PREFIX_BYTES, atomic_name, is_atomic_name, partition_of
+from dynamokv.wire.keys import (
+    ROW_PREFIX_BYTES,
+    atomic_name,
+    is_atomic_name,
+    is_lease_name,
+    partition_of,
+)
 
 T = TypeVar("T")
 
@@ -68,10 +74,11 @@ class RingRows:
 
     def pages(self) -> Iterator[list[tuple[bytes, bytes]]]:
         """All row keys in order, page by page, with their records, which are without values. Keys
-        without a living value are left out."""
+        without a living value are left out, and so are locks and elections."""
         pages = Pages(self.scope)
         while not pages.over:
-            yield self._pace.run(lambda: pages.rows(self._session), rests=False)
+            rows = self._pace.run(lambda: pages.rows(self._session), rests=False)
+            yield [row for row in rows if not is_lease_name(row[0][ROW_PREFIX_BYTES:])]
             self.done = min(1.0, partition_of(pages.start) / max(1, pages.partitions))
 
     def records(self, rows: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:

@@ -9,6 +9,8 @@ Rules:
       restore is simply repeated. Only a key with a part of its siblings is written again.
     - An expiry stays at its moment. What has expired meanwhile is left out. If it is the newest of
       several siblings, a tombstone takes its place, because it hides the older ones.
+    - Locks and elections, which files of earlier releases contain, are never written. An old lease
+      would take a lock from its holder, or bring back one that was released.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Action
 from dynamokv.wire.context import token_of
-from dynamokv.wire.keys import is_atomic_name
+from dynamokv.wire.keys import is_atomic_name, is_lease_name
 
 WRITE_AT_ONCE: Final = 256
 WRITE_BYTES_AT_ONCE: Final = 1 << 20
@@ -61,6 +63,8 @@ class RingWrites:
 
     def add(self, name: bytes, record: bytes) -> None:
         """Write this record under this storage name, now or with later ones."""
+        if is_lease_name(name):
+            return
         if name in self._rows:
             self.flush()
         self._rows[name] = record
