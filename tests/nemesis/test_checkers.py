@@ -1,0 +1,220 @@
+"""Each checker passes a history that keeps the promises, and finds each way to break them."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from random import Random
+
+import pytest
+
+import dynamokv
+from tests.nemesis import history
+from tests.nemesis.caller import outcome_of
+from tests.nemesis.history import Call, Outcome, Recorder
+from tests.nemesis.verdict import Verdict
+from tests.nemesis.workloads import WORKLOADS
+
+REFUSED, UNKNOWN = Outcome.REFUSED, Outcome.UNKNOWN
+
+
+def call(begin, end, action, argument=None, result=None, process="m1"):
+    """``result`` may be the outcome of a call that failed."""
+    outcome, result = (result, "error") if isinstance(result, Outcome) else (Outcome.OK, result)
+    return Call(process, "counters", "key", action, argument, begin, end, outcome, result)
+
+
+def found(workload, calls):
+    calls = sorted(calls, key=lambda one: one.begin)
+    return {finding.text for finding in WORKLOADS[workload].check(calls, Counter())}
+
+
+def assert_found(workload, calls, expected):
+    texts = found(workload, calls)
+    assert any(expected in text for text in texts) if expected else not texts, texts
+
+
+def incr(begin, end, result):
+    return call(begin, end, "incr", None, result)
+
+
+def get(begin, end, result):
+    return call(begin, end, "get", None, result)
+
+
+COUNTERS = {
+    "concurrent calls in any order": ([incr(0, 3, 2), incr(1, 2, 1), get(1, 4, 0)], None),
+    "unknown call applied late": ([incr(0, 1, UNKNOWN), get(2, 3, 0), incr(4, 5, 2)], None),
+    "unknown call never applied": ([incr(0, math.inf, UNKNOWN), incr(2, 3, 1)], None),
+    "one number twice": ([incr(0, 2, 1), incr(0, 2, 1)], "2 increments returned 1"),
+    "read misses an increment": ([incr(0, 1, 1), get(2, 3, 0)], "lost"),
+    "numbers against real time": ([incr(0, 1, 2), incr(2, 3, 1)], "lost"),
+    "read goes back": ([incr(0, 1, UNKNOWN), get(2, 3, 1), get(4, 5, 0)], "lost"),
+    "refused call applied": ([incr(0, 1, REFUSED), get(2, 3, 1)], "too high"),
+    "applied twice": ([incr(0, 1, UNKNOWN), incr(2, 3, 3)], "too high"),
+    "applied before it began": ([get(0, 1, 1), incr(2, 3, UNKNOWN)], "too high"),
+}
+
+
+@pytest.mark.parametrize(("calls", "expected"), COUNTERS.values(), ids=COUNTERS)
+def test_counter_history_is_judged(calls, expected):
+    assert_found("counters", calls, expected)
+
+
+def test_counter_that_applies_each_call_at_some_moment_passes():
+    for seed in range(200):
+        random, calls, value = Random(seed), [], 0
+        for moment in range(30):
+            begin, end = moment - random.uniform(0, 5), moment + random.uniform(0, 5)
+            kind = random.choice(("incr", "get", "refused", "applied", "dropped"))
+            value += kind in ("incr", "applied")
+            result = {"incr": value, "get": value, "refused": REFUSED}.get(kind, UNKNOWN)
+            calls.append((get if kind == "get" else incr)(begin, end, result))
+        assert not found("counters", calls), seed
+
+
+def put(begin, end, value, result=1):
+    return call(begin, end, "put", value, result)
+
+
+def read(begin, end, value):
+    return call(begin, end, "read", None, [value, 1])
+
+
+def swap(begin, end, old, new, result):
+    return call(begin, end, "swap", [old, new], result)
+
+
+A = put(0, 1, "a")
+REGISTERS = {
+    "one swap wins": ([A, swap(2, 4, "a", "b", False), swap(2, 4, "a", "c", True)], None),
+    "unknown put read late": ([A, put(2, 3, "b", UNKNOWN), read(4, 5, "a"), read(6, 7, "b")], None),
+    "unknown put beats a swap": ([A, put(2, 3, "b", UNKNOWN), swap(4, 5, "a", "c", False)], None),
+    "deleted": ([A, call(2, 3, "delete", None, True), swap(4, 5, None, "b", True)], None),
+    "two swaps win": ([A, swap(2, 4, "a", "b", True), swap(2, 4, "a", "c", True)], "same version"),
+    "stale read": ([A, put(2, 3, "b"), read(4, 5, "a")], "no order"),
+    "read goes back": ([A, put(2, 9, "b"), read(3, 4, "b"), read(5, 6, "a")], "no order"),
+    "swap loses without cause": ([A, swap(2, 3, "a", "b", False)], "no order"),
+    "deleted value is back": ([A, call(2, 3, "delete", None, True), read(4, 5, "a")], "no order"),
+    "refused put read": ([put(0, 1, "a", REFUSED), read(2, 3, "a")], "not to be applied"),
+    "lost swap read": ([A, swap(2, 3, "a", "b", False), read(4, 5, "b")], "not to be applied"),
+    "invented value": ([A, read(2, 3, "z")], "no call wrote"),
+}
+
+
+@pytest.mark.parametrize(("calls", "expected"), REGISTERS.values(), ids=REGISTERS)
+def test_register_history_is_judged(calls, expected):
+    assert_found("registers", calls, expected)
+
+
+def write(begin, end, value, result=None):
+    return call(begin, end, "write", value, result)
+
+
+def shows(begin, end, *values):
+    return call(begin, end, "read", None, list(values))
+
+
+W = write(0, 1, "a")
+QUORUM_KEYS = {
+    "siblings": ([W, write(0.5, 2, "b"), shows(3, 4, "a", "b"), shows(5, 6, "a")], None),
+    "back during a write": ([W, write(2, 9, "b"), shows(3, 4, "b"), shows(5, 6, "a")], None),
+    "unknown write late": ([write(0, 1, "a", UNKNOWN), write(2, 3, "b"), shows(4, 5, "a")], None),
+    "nothing left": ([W, shows(2, 3)], "lost"),
+    "stale read": ([W, write(2, 3, "b"), shows(4, 5, "a")], "lost"),
+    "replaced value": ([W, write(2, 3, "b"), shows(4, 5, "a", "b")], "is back"),
+    "refused write read": ([write(0, 1, "a", REFUSED), shows(2, 3, "a")], "not to be applied"),
+    "invented value": ([W, shows(2, 3, "a", "z")], "no call had written"),
+    "value of the future": ([shows(0, 1, "a"), write(2, 3, "a")], "no call had written"),
+}
+QUORUM_SETS = {
+    "all there": ([W, write(2, 3, "b"), write(2, 3, "c", UNKNOWN), shows(4, 5, "a", "b")], None),
+    "concurrent write missing": ([W, write(0, 1, "b"), shows(2, 3, "b")], "lost"),
+}
+
+
+@pytest.mark.parametrize(("calls", "expected"), QUORUM_KEYS.values(), ids=QUORUM_KEYS)
+def test_quorum_key_history_is_judged(calls, expected):
+    assert_found("quorum keys", calls, expected)
+
+
+@pytest.mark.parametrize(("calls", "expected"), QUORUM_SETS.values(), ids=QUORUM_SETS)
+def test_quorum_set_history_is_judged(calls, expected):
+    assert_found("quorum sets", calls, expected)
+
+
+def holder(name, got, token, held=(), not_held=(), on_lost=None, asked=None):
+    """The calls of a holder, from the moments of its looks."""
+    calls = [call(got - 0.1 if asked is None else asked, got, "acquire", name, token, name)]
+    calls += [call(moment, moment, "held", name, True, name) for moment in held]
+    calls += [call(moment, moment, "held", name, False, name) for moment in not_held]
+    return calls + ([call(on_lost, on_lost, "on_lost", name, None, name)] if on_lost else [])
+
+
+NEXT = holder("b", 5, 20, held=[5.1, 6])
+LOCKS = {
+    "one after the other": (holder("a", 1, 10, held=[2, 4]), None),
+    "told in time": (holder("a", 1, 10, held=[2], not_held=[4.5], on_lost=4.4), None),
+    "paused": (holder("a", 1, 10, held=[2], not_held=[9], on_lost=9.1), None),
+    "paused in acquire": (holder("a", 9, 10, not_held=[9.1], asked=1), None),
+    "not acquired": (holder("a", 5.5, None), None),
+    "two holders": (holder("a", 1, 10, held=[2, 5.5]), "two holders"),
+    "token falls": (holder("a", 1, 30, held=[2]), "did not grow"),
+    "token repeats": (holder("a", 1, 20, held=[2]), "did not grow"),
+    "token falls for a waiter": (holder("a", 7, 10, held=[7.1], asked=4), "did not grow"),
+    "token falls unseen": (holder("a", 7, 10), "did not grow"),
+    "told late": (holder("a", 1, 10, held=[2], not_held=[6, 7, 8], on_lost=9), "on_lost was not"),
+    "never told": (holder("a", 1, 10, held=[2], not_held=[6, 7, 8]), "on_lost was not"),
+    "held after on_lost": (holder("a", 1, 10, held=[2, 4], on_lost=3), "True after on_lost"),
+}
+
+
+@pytest.mark.parametrize(("calls", "expected"), LOCKS.values(), ids=LOCKS)
+def test_lock_history_is_judged(calls, expected):
+    assert_found("locks", calls + NEXT, expected)
+
+
+def verdict_on(calls, seconds):
+    verdict = Verdict(Counter(kill=1), [])
+    verdict.judge(calls, [WORKLOADS["counters"]], seconds)
+    return verdict
+
+
+def test_run_in_which_too_little_happened_fails():
+    calls = [incr(0, 1, 1), get(2, 3, 1)]
+    assert verdict_on(calls, seconds=0.05).passed
+    verdict = verdict_on(calls, seconds=60)
+    assert not verdict.passed
+    assert "too little happened: counters counted 1 increments" in verdict.summary()
+
+
+def test_finding_fails_the_run_and_is_shown_with_its_calls():
+    verdict = verdict_on([incr(0, 1, 1), get(2, 3, 0), incr(4, 5, REFUSED)], seconds=0.05)
+    assert not verdict.passed
+    assert "counters, key key: an increment is lost\n    0.0000 to 1.0000 m1" in verdict.summary()
+    assert "4.0000 to 5.0000 m1: incr() refused" in verdict.details()
+
+
+def test_error_that_no_correct_call_raises_is_a_finding():
+    calls = [incr(0, 1, 1), get(2, 3, 1), incr(4, 5, outcome_of(KeyError()))]
+    assert "must not raise" in verdict_on(calls, seconds=0.05).summary()
+
+
+def test_errors_mean_what_the_documentation_says():
+    assert outcome_of(dynamokv.Unavailable(2, 1)) is REFUSED
+    assert outcome_of(dynamokv.DiskFull()) is REFUSED
+    assert outcome_of(dynamokv.Indeterminate(2, 1)) is UNKNOWN
+    assert outcome_of(dynamokv.ClosedError()) is UNKNOWN
+
+
+def test_call_of_a_killed_process_has_an_unknown_outcome(tmp_path):
+    recorder = Recorder(tmp_path, "m1.1", origin=0.0)
+    answered, under_way = (recorder.begin("counters", "key", "incr", None) for _ in range(2))
+    recorder.end(answered, Outcome.OK, 1)
+    recorder.close()
+    with (tmp_path / "m1.1.history").open("a") as file:
+        file.write(f'["end", {under_way}, 12.')
+
+    first, second = history.load(tmp_path)
+    assert (first.process, first.outcome, first.result) == ("m1.1", Outcome.OK, 1)
+    assert (second.outcome, second.end) == (UNKNOWN, math.inf)
