@@ -227,20 +227,25 @@ class AsyncStore(Handle, AsyncListing):
 
         Args:
             ttl: seconds after which a holder that is gone has lost it.
-            on_lost: called if the lock is lost while it is held.
+            on_lost: called if the lock is lost while it is held, before another holder can get it.
+                It runs on the event loop; it may be a coroutine function.
+
+        Raises:
+            InvalidKey: the name is not 1 to 1,024 bytes of ``str`` or ``bytes``.
         """
         from dynamokv.api.locks_async import AsyncLock
 
-        return AsyncLock(self._run, self._scope, name, ttl, on_lost)
+        return AsyncLock(self, name, ttl, on_lost)
 
     def elect(
         self, name: Key, *, ttl: float = 10.0, on_lost: Callable[[], object] | None = None
     ) -> AsyncElection:
         """Stand for an election with one winner in the whole ring at a time: ``async with
-        kv.elect("scheduler") as election: ...``, where ``election.held`` says who."""
+        kv.elect("scheduler") as election: ...``, where ``election.held`` says whether
+        this candidate has won. Arguments and errors are those of ``lock``."""
         from dynamokv.api.locks_async import AsyncElection
 
-        return AsyncElection(self._run, self._scope, name, ttl, on_lost)
+        return AsyncElection(self, name, ttl, on_lost)
 
     async def _run(self, call: Call[T]) -> T:
         session = self._session

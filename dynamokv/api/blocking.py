@@ -218,20 +218,25 @@ class BlockingStore(Handle, BlockingListing):
 
         Args:
             ttl: seconds after which a holder that is gone has lost it.
-            on_lost: called if the lock is lost while it is held.
+            on_lost: called if the lock is lost while it is held, before another holder can get it.
+                It runs on a thread of its own.
+
+        Raises:
+            InvalidKey: the name is not 1 to 1,024 bytes of ``str`` or ``bytes``.
         """
         from dynamokv.api.locks import Lock
 
-        return Lock(self._run, self._scope, name, ttl, on_lost)
+        return Lock(self, name, ttl, on_lost)
 
     def elect(
         self, name: Key, *, ttl: float = 10.0, on_lost: Callable[[], object] | None = None
     ) -> Election:
         """Stand for an election with one winner in the whole ring at a time: ``with
-        kv.elect("scheduler") as election: ...``, where ``election.held`` says who."""
+        kv.elect("scheduler") as election: ...``, where ``election.held`` says whether
+        this candidate has won. Arguments and errors are those of ``lock``."""
         from dynamokv.api.locks import Election
 
-        return Election(self._run, self._scope, name, ttl, on_lost)
+        return Election(self, name, ttl, on_lost)
 
     def __getitem__(self, key: Key) -> Any:
         """``get``, but raises ``KeyError`` if there is no value."""

@@ -74,6 +74,7 @@ class ThreadHandle(Closing):
 @atexit.register
 def _close_open_handles() -> None:
     for handle in list(_open_handles):
+        handle._session.note_exit()
         # A handle that fails to close must not keep the others open.
         with contextlib.suppress(DynamoKVError):
             handle.close()

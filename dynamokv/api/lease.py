@@ -1,111 +1,467 @@
-"""A lease: what one holder at a time has, for a limited time. Locks and elections are leases that
-are renewed.
+"""Leases (Gray and Cheriton, 1989): the holder's side of locks and elections.
+
+A lease is an atomic key that expires. It is taken by a write that expects no value, and is renewed
+and deleted by writes that expect the holder's version. So no holder can free the lease of another.
 
 Rules:
-    - The lease is a value of an atomic key that expires. Only its holder renews or deletes it,
-      because it knows the version.
-    - The holder counts the time from *before* it asked. So it stops in time, though the answer took
-      long, as long as the clocks of both machines run equally fast.
-    - A call whose outcome is unknown is repeated under its name until it is known.
+    - The holder counts ``ttl`` from before it first sent a write, and stops a margin early. So it
+      stops before the ring lets the lease expire, however long the reply took.
+    - A timer of its own ends the lease. A renewal that hangs does not delay ``on_lost``.
+    - A lease that has ended stays ended, even if a late renewal succeeds.
+    - A renewal with an unknown outcome is repeated under its request token, also before a release.
+      Otherwise the holder would not know the version that it has to renew or delete.
+    - An attempt with an unknown outcome is withdrawn. Otherwise it could leave a lock without a
+      holder for a whole ``ttl``.
+    - A lease belongs to the process that took it. A forked child holds and releases nothing.
 """
 
 from __future__ import annotations
 
+import contextlib
 import math
 import os
-import random
-import time
-from typing import Final
+from collections import deque
+from collections.abc import Callable, Iterator
+from typing import Any, Final, Protocol, TypeVar
 
 from dynamokv.api import atomic_calls
 from dynamokv.api.calls import Call, Key, Scope, milliseconds
-from dynamokv.errors import Indeterminate, UsageError
+from dynamokv.api.scheduler import Scheduler, Task, Timer, log
+from dynamokv.classes import NamedTuple
+from dynamokv.errors import ClosedError, DynamoKVError, Indeterminate, UsageError
+from dynamokv.runtime.thread import CLOSED
+from dynamokv.wire import atomic
+from dynamokv.wire.keys import LEASE_BUCKET
 
-BUCKET: Final = "dynamokv.locks"
-"""The atomic bucket of all locks and elections."""
+T = TypeVar("T")
 
-RENEWALS: Final = 3
-"""In the time that a lease lasts."""
+RENEW_AFTER: Final = 0.1
+"""Share of ``ttl`` between two renewals. An outage of four fifths of ``ttl`` that begins just
+before a renewal still leaves time for it."""
 
-RETRY_SECONDS: Final = 0.05
-"""Time between two attempts to get a lease that another one has; it doubles with each."""
+MARGIN: Final = 0.03
+"""Share of ``ttl`` by which the holder stops early: for ``on_lost``, and for clock rate drift."""
 
-RETRY_SECONDS_MAX: Final = 0.4
+RENEWAL_BACKOFF: Final = (0.001, 0.02)
+"""Shares of ``ttl``: the first and the longest pause before a failed renewal is repeated."""
+
+BACKOFF_SECONDS: Final = (0.05, 0.4)
+"""The first and the longest pause between attempts to take a lease, or to give it back."""
+
+REPLY_SECONDS: Final = 1.0
+"""The ring always gets this long for a reply, or ``acquire(timeout=0)`` could never succeed."""
+
+REQUEST_TIMEOUT: Final = 0.25
+"""Share of ``ttl`` after which an unanswered request fails, so that there is time to repeat it."""
+
+WARNING_SECONDS: Final = 30.0
+"""Time between two warnings of a caller that waits for an unreachable ring."""
+
+_NO_SUCH_VERSION: Final = 1
+"""Versions are timestamps, so a write that expects this one is always refused."""
+
+
+class Future(Protocol):
+    """What a thread or a task waits for. Its result is a value, or an error to raise."""
+
+    def done(self) -> bool:
+        """Whether it has a result already, or was cancelled."""
+        ...
+
+    def set_result(self, result: Any, /) -> None:
+        """Wake the caller."""
+        ...
+
+
+class Terms(NamedTuple):
+    """The checked arguments of a lock or an election. ``ttl`` is in seconds."""
+
+    scope: Scope
+    name: Key
+    ttl: float
+
+
+def terms_of(scope: Scope, name: Key, ttl: float) -> Terms:
+    """Check the arguments of a lock. Raises ``InvalidKey`` or ``UsageError``."""
+    ttl = milliseconds("ttl", ttl) / 1000
+    timeout = min(scope.budget_ms / 1000, max(REPLY_SECONDS, ttl * REQUEST_TIMEOUT))
+    scope = scope.atomic(LEASE_BUCKET, ttl, timeout)
+    scope.name(name)
+    return Terms(scope, name, ttl)
+
+
+class _Write(NamedTuple):
+    """A write that takes or renews a lease: its request token, and when it was first sent."""
+
+    token: bytes
+    expected: int
+    sent: float
 
 
 class Lease:
-    """One lease, on behalf of one holder.
+    """One acquisition of a lock, from ``acquire`` to ``release``. Any thread may use the public
+    methods; all others run on the scheduler.
+
+    Args:
+        queue: the leases of one lock object. Only the first one asks the ring.
+        on_lost: called on the scheduler when the lease is lost.
 
     Attributes:
-        ttl: seconds that it lasts without a renewal.
-        token: the version of the key when the lease was taken. It only grows from holder to holder.
+        token: the fencing token: the version of the key when the lease was taken.
+        wanted: False once the lease was released, or its caller has stopped waiting.
+        owner: the thread or task that acquired it.
     """
 
-    def __init__(self, scope: Scope, name: Key, ttl: float) -> None:
-        milliseconds("ttl", ttl)
-        self.ttl = ttl
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        terms: Terms,
+        queue: deque[Lease],
+        on_lost: Callable[[Lease], None],
+    ) -> None:
+        self.scheduler = scheduler
         self.token = 0
-        self._scope = scope.atomic(BUCKET, ttl, None)
-        self._name = name
+        self.wanted = True
+        self.owner: object = None
+        self._scope, self._name, self._ttl = terms
+        self._now = terms.scope.clock.monotonic
+        self._queue = queue
+        self._on_lost = on_lost
+        self._pid = os.getpid()
+        self._task = Task(scheduler, self._run())
+        self._backoff_seconds = BACKOFF_SECONDS
+        self._acquiring: Future | None = None
+        self._releasing: list[Future] = []
+        self._timer: Timer | None = None
+        self._deadline = self._asked = math.inf
+        self._next_warning = -math.inf
+        self._error: DynamoKVError | None = None
+        # While the lease is held: the last write that the ring confirmed, and the version it made.
+        self._confirmed: _Write | None = None
         self._version = 0
-        self._until = 0.0
+        self._uncertain: _Write | None = None
+        self._lost = False
+
+    # --- from any thread --------------------------------------------------------------------------
 
     @property
-    def renewal_seconds(self) -> float:
-        """Time between two renewals."""
-        return self.ttl / RENEWALS
+    def inherited(self) -> bool:
+        """Whether this is a forked child's copy of its parent's lease."""
+        return self._pid != os.getpid()
 
     @property
     def held(self) -> bool:
-        """Whether the lease is certainly still this holder's."""
-        return self._scope.clock.monotonic() < self._until
+        """Whether no other holder can have the lease."""
+        return self.wanted and self._now() < self._end and not self.inherited
 
-    def take(self) -> Call[bool]:
-        """Take the lease, if no other holder has it."""
-        taken = yield from self._write(0)
-        if taken:
-            self.token = self._version
-        return taken
+    @property
+    def lost(self) -> bool:
+        """Whether the lease has ended without a release."""
+        return -math.inf < self._end <= self._now() or self._lost
 
-    def renew(self) -> Call[bool]:
-        """Make it last longer. False if another holder may have it by now."""
-        return (yield from self._write(self._version))
+    def acquire(self, timeout: float | None, future: Future) -> None:
+        """Take the lease, and renew it until ``release``. The future gets True, False if another
+        holder had it until the timeout, or an error."""
+        self._deadline = math.inf if timeout is None else self._now() + timeout
+        self._acquiring = future
+        self.scheduler.on_close[self._on_close] = None
+        self.scheduler.post(self._start)
 
-    def give_back(self) -> Call[bool]:
-        """Let others take the lease."""
-        self._until = 0.0
-        return (yield from atomic_calls.delete(self._scope, self._name, version=self._version))
+    def release(self, future: Future | None = None) -> None:
+        """Stop waiting for the lease, or give it back. The future is set when the ring has
+        confirmed that, or has failed to. In that case the attempts continue in the background."""
+        self.wanted = False
+        with contextlib.suppress(ClosedError):
+            self.scheduler.post(lambda: self._stop(future))
 
-    def _write(self, expected: int) -> Call[bool]:
-        clock, request = self._scope.clock, os.urandom(16)
-        began = clock.monotonic()
+    def loss_handled(self) -> None:
+        """The application's ``on_lost`` has returned."""
+
+    # --- the life of a lease ----------------------------------------------------------------------
+
+    @property
+    def _end(self) -> float:
+        confirmed = self._confirmed
+        return -math.inf if confirmed is None else confirmed.sent + self._ttl * (1 - MARGIN)
+
+    @property
+    def _active(self) -> bool:
+        return self.wanted and not self.scheduler.closed
+
+    def _start(self) -> None:
+        if self.scheduler.closed:
+            self._on_close()
+            return
+        self._queue.append(self)
+        if self._deadline < math.inf:
+            self._set_timer(max(self._deadline - self._now(), REPLY_SECONDS), self._time_out)
+        self._task.start()
+
+    def _run(self) -> Call[None]:
+        yield from self._hold()
+        while self._active:
+            # The lease is lost, but the application may still be at work until it releases.
+            yield math.inf
+        if not self.wanted:
+            self._end_term()
+            yield from self._give_back(self._version, self._uncertain, self._leave)
+        self._leave()
+        self.scheduler.on_close.pop(self._on_close, None)
+
+    def _hold(self) -> Call[None]:
+        """Take the lease, and renew it until it is released or lost."""
+        pauses = self._backoff(*self._backoff_seconds)
+        while self._active:
+            first = self._queue[0] is self
+            if first and (yield from self._take()):
+                yield from self._renew()
+                return
+            left = self._deadline - self._now()
+            if self._active and left > 0:
+                yield min(left, next(pauses)) if first else left
+            if self._now() >= self._deadline:
+                self._time_out()
+
+    def _take(self) -> Call[bool]:
+        """One attempt. Returns whether the lease is held now."""
+        write = self._new_write(0)
+        self._asked = write.sent
+        try:
+            version = yield from self._send(write)
+        except DynamoKVError as error:
+            if isinstance(error, TimeoutError):
+                self._in_background(self._withdraw(write))
+            self._attempt_failed(error)
+            return False
+        finally:
+            self._asked = math.inf
+        if version and self._active and self._now() < write.sent + self._ttl * (1 - MARGIN):
+            self.token, self._lost, self._error = version, False, None
+            self._confirm(write, version)
+            self._answer(True)
+            return True
+        if version:
+            self._in_background(self._give_back(version, None))
+            self._attempt_failed(Indeterminate(1, 0, (), "the reply took longer than ttl"))
+        else:
+            self._attempt_failed(None)
+        return False
+
+    def _attempt_failed(self, error: DynamoKVError | None) -> None:
+        """``error`` is None if another holder has the lease."""
+        self._error = error
+        if isinstance(error, UsageError) and self._acquiring is not None:
+            self._give_up(error)
+        elif error and self._active and self._next_warning <= self._now() < self._deadline:
+            self._next_warning = self._now() + WARNING_SECONDS
+            log.warning("cannot take the lock %r, and will try again: %s", self._name, error)
+
+    def _time_out(self) -> None:
+        """The caller's timeout is over. False is the answer only if the ring was reachable."""
+        if self._active:
+            first = self._queue[0]
+            silent = self._now() - first._asked >= REPLY_SECONDS / 2
+            no_reply = Indeterminate(1, 0, (), f"no reply about the lock {self._name!r} in time")
+            error = None if first.token else first._error
+            self._give_up(error or (no_reply if silent else False))
+
+    def _give_up(self, result: DynamoKVError | bool) -> None:
+        self.wanted = False
+        self._answer(result)
+        self._stop(None)
+
+    def _renew(self) -> Call[None]:
+        pauses = None
+        while (confirmed := self._confirmed) and self._active:
+            yield next(pauses) if pauses else confirmed.sent + self._ttl * RENEW_AFTER - self._now()
+            if not self.held:
+                return
+            write = self._uncertain or self._new_write(self._version)
+            try:
+                version = yield from self._send(write)
+            except DynamoKVError as error:
+                self._error = error
+                if isinstance(error, TimeoutError):
+                    self._uncertain = write
+                pauses = pauses or self._backoff(*(self._ttl * part for part in RENEWAL_BACKOFF))
+                continue
+            self._version, self._uncertain, self._error, pauses = version, None, None, None
+            if not version:
+                self._lose("it has expired in the ring, or was overwritten")
+            elif self.held:
+                self._confirm(write, version)
+
+    def _confirm(self, write: _Write, version: int) -> None:
+        self._confirmed, self._version = write, version
+        self._set_timer(self._end - self._now(), self._expire)
+
+    def _expire(self) -> None:
+        self._lose(f"it was not renewed in time ({self._error or 'no reply, or a pause'})")
+
+    def _lose(self, reason: str) -> None:
+        if self._confirmed is not None:
+            self._lost, self._confirmed = True, None
+            self._on_lost(self)
+            log.warning("the lock %r is lost: %s", self._name, reason)
+            self._task.wake()
+
+    def _end_term(self) -> None:
+        """Stop the timer. A lease that has expired unnoticed, during a pause, is reported first."""
+        if self.lost:
+            self._expire()
+        self._confirmed = None
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _stop(self, future: Future | None) -> None:
+        self._end_term()
+        self._answer(False)
+        if future is not None:
+            self._releasing.append(future)
+        if self._lost or not self._version or self.scheduler.closed or self._task.done():
+            self._leave()
+        self._task.wake()
+
+    def _on_close(self) -> None:
+        """A lock that is held is not given back, because the application may still be at work."""
+        if self.wanted:
+            self._lose("its handle was closed")
+        self._answer(ClosedError(CLOSED))
+        self._stop(None)
+
+    def _leave(self) -> None:
+        """Let ``release`` return, and the next user of the lock object take its turn."""
+        if self in self._queue:
+            was_first = self._queue[0] is self
+            self._queue.remove(self)
+            if was_first and self._queue:
+                self._queue[0]._task.wake()
+        while self._releasing:
+            _set(self._releasing.pop(), None)
+
+    def _answer(self, result: DynamoKVError | bool) -> None:
+        future, self._acquiring = self._acquiring, None
+        if future is not None:
+            _set(future, result)
+
+    # --- leaving nothing behind -------------------------------------------------------------------
+
+    def _withdraw(self, attempt: _Write) -> Call[None]:
+        """Undo an attempt whose outcome is unknown. It is repeated in a form that cannot succeed.
+        The ring then reports what the attempt did, or notes that it must never be applied."""
+        void = attempt._replace(expected=_NO_SUCH_VERSION)
+        version = yield from self._persist(lambda: self._send(void, again=True))
+        yield from self._give_back(version or 0, None)
+
+    def _give_back(
+        self, version: int, renewal: _Write | None, on_failure: Callable[[], None] = lambda: None
+    ) -> Call[None]:
+        """Delete the lease if it has this version, or the one that an uncertain renewal made."""
+        if renewal is not None:
+            version = (yield from self._persist(lambda: self._send(renewal), on_failure)) or 0
+
+        def delete() -> Call[bool]:
+            call = atomic_calls.delete(self._scope, self._name, version=version)
+            return _with_token(call, self._new_write(version).token, again=False)
+
+        if version:
+            yield from self._persist(delete, on_failure)
+
+    def _persist(
+        self, call: Callable[[], Call[T]], on_failure: Callable[[], None] = lambda: None
+    ) -> Call[T | None]:
+        """Repeat a call until it succeeds. After ``ttl`` the lease expires without it."""
+        until, pauses = self._now() + self._ttl, self._backoff(*BACKOFF_SECONDS)
         while True:
             try:
-                done = yield from atomic_calls.write(
-                    self._scope, self._name, 1, version=expected, request=request
-                )
-            except Indeterminate:
-                if clock.monotonic() >= began + self.ttl:
-                    raise
-                continue
-            if done.applied:
-                self._version, self._until = done.version, began + self.ttl
-            return done.applied
+                return (yield from call())
+            except DynamoKVError as error:
+                if self._releasing:
+                    log.warning("cannot release the lock %r yet: %s", self._name, error)
+                on_failure()
+            if self._now() >= until or self.scheduler.closed:
+                return None
+            yield next(pauses)
+
+    # --- requests and timers ----------------------------------------------------------------------
+
+    def _new_write(self, expected: int) -> _Write:
+        unique = self.scheduler.rng.randbytes(atomic.UNIQUE_BYTES)
+        token = atomic.dated_token(self._scope.clock.wall_ms(), unique)
+        return _Write(token, expected, self._now())
+
+    def _send(self, write: _Write, *, again: bool = False) -> Call[int]:
+        """The version that a write made; 0 if it was refused."""
+        call = atomic_calls.write(self._scope, self._name, 1, version=write.expected)
+        done = yield from _with_token(call, write.token, again=again)
+        return done.version if done.applied else 0
+
+    def _backoff(self, pause: float, longest: float) -> Iterator[float]:
+        """Exponential backoff with jitter."""
+        while True:
+            yield min(pause, longest) * (1 + self.scheduler.rng.random()) / 2
+            pause = min(2 * pause, longest)
+
+    def _set_timer(self, seconds: float, action: Callable[[], None]) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self.scheduler.call_later(seconds, action)
+
+    def _in_background(self, steps: Call[None]) -> None:
+        Task(self.scheduler, steps).start()
 
 
-class Retries:
-    """Pauses between attempts to get a lease that another holder has."""
+class Candidacy(Lease):
+    """The lease of a candidate. It is taken again after each loss, once ``on_lost`` has returned.
+    ``acquire`` is answered after the first attempt, and no timeout ends the attempts."""
 
-    def __init__(self, timeout: float | None) -> None:
-        if timeout is not None and (isinstance(timeout, bool) or timeout < 0):
-            raise UsageError(f"timeout must be a number of seconds, 0 or more, not {timeout!r}")
-        self._until = math.inf if timeout is None else time.monotonic() + timeout
-        self._pause = RETRY_SECONDS
+    _in_on_lost = False
 
-    def next_pause(self) -> float | None:
-        """Seconds until the next attempt; None when the time is over."""
-        left = self._until - time.monotonic()
-        if left <= 0:
-            return None
-        pause, self._pause = self._pause, min(2 * self._pause, RETRY_SECONDS_MAX)
-        return min(left, pause * random.uniform(0.5, 1))
+    def loss_handled(self) -> None:
+        """Stand again."""
+        with contextlib.suppress(ClosedError):
+            self.scheduler.post(self._stand_again)
+
+    def _start(self) -> None:
+        self._backoff_seconds = (BACKOFF_SECONDS[0], self._ttl * RENEW_AFTER)
+        self._set_timer(REPLY_SECONDS, lambda: self._answer(False))
+        super()._start()
+
+    def _hold(self) -> Call[None]:
+        while True:
+            yield from super()._hold()
+            if not self._active:
+                return
+            self._end_term()
+            while self._active and self._in_on_lost:
+                yield math.inf
+            self._in_background(self._give_back(self._version, self._uncertain))
+            self._version, self._uncertain = 0, None
+
+    def _attempt_failed(self, error: DynamoKVError | None) -> None:
+        super()._attempt_failed(error)
+        self._answer(False)
+
+    def _lose(self, reason: str) -> None:
+        self._in_on_lost |= self._confirmed is not None
+        super()._lose(reason)
+
+    def _stand_again(self) -> None:
+        self._in_on_lost = False
+        self._task.wake()
+
+
+def _with_token(call: Call[T], token: bytes, *, again: bool) -> Call[T]:
+    """A call whose requests carry this token. ``again`` makes the ring remember a refusal too."""
+    try:
+        request = next(call)
+        while True:
+            request = call.send((yield request._replace(token=token, again=again or request.again)))
+    except StopIteration as done:
+        result: T = done.value
+        return result
+
+
+def _set(future: Future, result: object) -> None:
+    if not future.done():
+        future.set_result(result)

@@ -1,116 +1,112 @@
-"""Locks and elections. Their asyncio twins are in ``locks_async.py``."""
+"""Locks and elections of the blocking API. Their asyncio twins are in ``locks_async.py``."""
 
 from __future__ import annotations
 
 import contextlib
+import inspect
 import threading
-import time
 from collections.abc import Callable
 from types import TracebackType
+from typing import TYPE_CHECKING
 
-from dynamokv.api.atomic_calls import Run
-from dynamokv.api.calls import Key, Scope
-from dynamokv.api.handle import Handle
-from dynamokv.api.lease import Lease, Retries
-from dynamokv.errors import DynamoKVError, HandleError, UsageError
+from dynamokv.api.calls import Key
+from dynamokv.api.holder import Holder, acquire_seconds, timeout_of
+from dynamokv.api.lease import Lease
+from dynamokv.api.session import STUCK
+from dynamokv.errors import Indeterminate, UsageError
+from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.threads import check_may_wait, on_own_thread
+
+if TYPE_CHECKING:
+    from dynamokv.api.blocking import BlockingStore
 
 
-class Renewed(Handle):
-    """What locks and elections share: a lease that is renewed in the background."""
+class BlockingHolder(Holder):
+    """A holder whose callers are threads."""
 
     def __init__(
-        self, run: Run, scope: Scope, name: Key, ttl: float, on_lost: Callable[[], object] | None
+        self, store: BlockingStore, name: Key, ttl: float, on_lost: Callable[[], object] | None
     ) -> None:
-        self._run = run
-        self._lease = Lease(scope, name, ttl)
-        self._on_lost = on_lost
-        self._ended = threading.Event()
-        self._thread: threading.Thread | None = None
+        if inspect.iscoroutinefunction(on_lost):
+            raise UsageError("on_lost of a blocking handle cannot be async: pass a plain function")
+        super().__init__(store._session, store._scope, name, ttl, on_lost)
+        self._store = store
 
-    def _begin(self, job: Callable[[], None]) -> None:
-        self._ended.clear()
-        self._thread = threading.Thread(target=job, name="dynamokv-lease", daemon=True)
-        self._thread.start()
+    def _caller(self) -> object:
+        return threading.current_thread()
 
-    def _end(self) -> None:
-        assert self._thread is not None
-        self._ended.set()
-        self._thread.join()
-        self._thread = None
+    def _call_on_lost(self, lease: Lease) -> None:
+        with self._handling(lease):
+            if self._on_lost is not None:
+                self._on_lost()
 
-    def _ends_within(self, seconds: float) -> bool:
-        return self._ended.wait(seconds)
-
-    @property
-    def held(self) -> bool:
-        """Whether this process still has it. Ask before each step that must not happen twice."""
-        return self._lease.held
-
-    @property
-    def token(self) -> int:
-        """A number that grows from holder to holder. Pass it to what is protected, which can refuse
-        a lower one than it has seen."""
-        return self._lease.token
-
-    def _take(self) -> bool:
-        """One attempt."""
+    def _acquire(self, lease: Lease, timeout: float | None) -> bool:
+        future = ThreadFuture()
         try:
-            return self._run(self._lease.take())
-        except HandleError:
-            # The store was closed.
-            self._ended.set()
-            return False
-        except DynamoKVError:
-            return False
-
-    def _renew(self) -> None:
-        """Renew the lease until it is given back or lost."""
-        while not self._ends_within(self._lease.renewal_seconds):
+            check_may_wait()
+            lease.acquire(timeout, future)
             try:
-                kept = self._run(self._lease.renew())
-            except HandleError:
-                kept = False
-            except DynamoKVError:
-                kept = self.held
-            if not kept:
-                if self._on_lost is not None:
-                    self._on_lost()
-                return
+                result = lease.scheduler.wait(future, acquire_seconds(timeout))
+            except TimeoutError:
+                raise Indeterminate(1, 0, (), STUCK) from None
+            return self._acquired(lease, result)
+        except BaseException:
+            lease.release()
+            raise
 
-    def _give_back(self) -> None:
-        """If no majority can be reached, the lease ends by itself."""
-        if self.held:
-            with contextlib.suppress(DynamoKVError):
-                self._run(self._lease.give_back())
+    def _release(self, lease: Lease | None) -> None:
+        if lease is None:
+            return
+        future = ThreadFuture()
+        lease.release(future)
+        if not lease.scheduler.closed and not on_own_thread():
+            # A loop that is blocked gives the lease back when it runs again.
+            with contextlib.suppress(TimeoutError):
+                lease.scheduler.wait(future, self._release_seconds())
 
 
-class Lock(Renewed):
-    """A lock with one holder in the whole ring at a time. It is renewed while it is held.
+class Lock(BlockingHolder):
+    """A lock with one holder in the whole ring at a time. It is renewed until it is released.
 
-    A holder whose process is paused for longer than ``ttl`` loses the lock. See ``held`` and
-    ``token``.
+    Threads that share the object wait for each other. It is not reentrant. A holder that is paused
+    or cut off for about ``ttl`` loses the lock: see ``held`` and ``token``.
     """
 
-    def acquire(self, timeout: float | None = None) -> bool:
-        """Wait until this holder has the lock, for ``timeout`` seconds at most; 0 tries once.
-        Returns whether it has it."""
-        if self._thread is not None:
-            raise UsageError("this lock is held already: another holder needs a lock of its own")
-        retries = Retries(timeout)
-        while not self._take():
-            pause = retries.next_pause()
-            if pause is None:
-                return False
-            time.sleep(pause)
-        self._begin(self._renew)
-        return True
+    def acquire(self, blocking: bool | float | None = True, timeout: float | None = None) -> bool:
+        """Wait for the lock. While the ring is unreachable, keep trying and log a warning.
+
+        Args:
+            blocking: False tries once. A number in its place is the ``timeout``.
+            timeout: the longest wait in seconds; None for no limit, 0 to try once. The ring always
+                gets one second to reply.
+
+        Returns:
+            True if the lock is held now, False if another holder had it until the timeout.
+
+        Raises:
+            QuorumError, Overloaded: the ring could not decide by the timeout. Nothing is held.
+            UsageError: the caller holds this lock already, and would wait for itself.
+            HandleError: the handle is closed, or was opened before a fork.
+        """
+        timeout = timeout_of(blocking, timeout)
+        return self._acquire(self._new_lease(timeout), timeout)
 
     def release(self) -> None:
-        """Let the next holder have the lock."""
-        if self._thread is None:
-            raise UsageError("this lock is not held: acquire() it first")
-        self._end()
-        self._give_back()
+        """Let the next holder have the lock. If the ring is unreachable, log a warning and keep
+        trying in the background. A lock that was lost is released with a warning too.
+
+        Raises:
+            UsageError: the lock was not acquired.
+        """
+        self._release(self._to_release(must_be_held=True))
+
+    def locked(self) -> bool:
+        """Whether any holder in the ring has the lock now. ``held`` says whether this object has.
+
+        Raises:
+            ReadFailed, Unavailable: no majority answered.
+        """
+        return self._store._run(self._locked())
 
     def __enter__(self) -> Lock:
         self.acquire()
@@ -122,17 +118,15 @@ class Lock(Renewed):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        self.release()
+        self._release(self._to_release(must_be_held=False))
 
 
-class Election(Renewed):
-    """One of all candidates in the ring is elected at a time: ``held`` says whether it is this one.
-    If it stops, another one follows within ``ttl``."""
+class Election(BlockingHolder):
+    """A candidate, which stands within its ``with`` block. One candidate in the ring is elected
+    at a time: ``held`` says whether it is this one. If it stops, another one follows."""
 
     def __enter__(self) -> Election:
-        if self._thread is not None:
-            raise UsageError("this candidate stands already")
-        self._begin(self._stand)
+        self._acquire(self._new_candidacy(), None)
         return self
 
     def __exit__(
@@ -141,12 +135,4 @@ class Election(Renewed):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        self._end()
-        self._give_back()
-
-    def _stand(self) -> None:
-        pause = 0.0
-        while not self._ends_within(pause):
-            pause = self._lease.renewal_seconds
-            if self._take():
-                self._renew()
+        self._release(self._current())

@@ -1,122 +1,151 @@
-"""Locks and elections for asyncio. Their blocking twins are in ``locks.py``."""
+"""Locks and elections of the asyncio API. Their blocking twins are in ``locks.py``."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
+import threading
+import time
 from collections.abc import Callable, Coroutine
 from types import TracebackType
+from typing import TYPE_CHECKING, Any
 
-from dynamokv.api.atomic_calls import AsyncRun
-from dynamokv.api.calls import Key, Scope
-from dynamokv.api.handle import Handle
-from dynamokv.api.lease import Lease, Retries
-from dynamokv.errors import DynamoKVError, HandleError, UsageError
+from dynamokv.api.calls import Key
+from dynamokv.api.holder import Holder, acquire_seconds, timeout_of
+from dynamokv.api.lease import REPLY_SECONDS, Lease
+from dynamokv.api.scheduler import log
+from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
+
+if TYPE_CHECKING:
+    from dynamokv.api.asynchronous import AsyncStore
+
+_tasks: set[asyncio.Task[None]] = set()
+"""Running ``on_lost`` coroutines. The event loop holds only weak references to its tasks."""
 
 
-class AsyncRenewed(Handle):
-    """What locks and elections share: a lease that is renewed in the background."""
+class AsyncHolder(Holder):
+    """A holder whose callers are tasks."""
 
     def __init__(
-        self,
-        run: AsyncRun,
-        scope: Scope,
-        name: Key,
-        ttl: float,
-        on_lost: Callable[[], object] | None,
+        self, store: AsyncStore, name: Key, ttl: float, on_lost: Callable[[], object] | None
     ) -> None:
-        self._run = run
-        self._lease = Lease(scope, name, ttl)
-        self._on_lost = on_lost
-        self._ended = asyncio.Event()
-        self._task: asyncio.Task[None] | None = None
+        super().__init__(store._session, store._scope, name, ttl, on_lost)
+        self._store = store
 
-    def _begin(self, job: Callable[[], Coroutine[None, None, None]]) -> None:
-        self._ended.clear()
-        self._task = asyncio.create_task(job())
+    def _caller(self) -> object:
+        with contextlib.suppress(RuntimeError):  # a simulated ring also runs without a loop
+            if task := asyncio.current_task():
+                return task
+        return threading.current_thread()
 
-    async def _end(self) -> None:
-        assert self._task is not None
-        self._ended.set()
-        await self._task
-        self._task = None
-
-    async def _ends_within(self, seconds: float) -> bool:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await self._ended.wait()
-        return self._ended.is_set()
-
-    @property
-    def held(self) -> bool:
-        """Whether this process still has it. Ask before each step that must not happen twice."""
-        return self._lease.held
-
-    @property
-    def token(self) -> int:
-        """A number that grows from holder to holder. Pass it to what is protected, which can refuse
-        a lower one than it has seen."""
-        return self._lease.token
-
-    async def _take(self) -> bool:
-        """One attempt."""
+    def _call_on_lost(self, lease: Lease) -> None:
+        result = None
         try:
-            return await self._run(self._lease.take())
-        except HandleError:
-            # The store was closed.
-            self._ended.set()
-            return False
-        except DynamoKVError:
-            return False
+            result = self._on_lost() if self._on_lost is not None else None
+        except Exception:
+            log.exception("on_lost of the lock %r raised an error", self._terms.name)
+        if not inspect.iscoroutine(result):
+            lease.loss_handled()
+            return
+        try:
+            loop = asyncio.get_running_loop()
+        except RuntimeError:  # a simulated ring, advanced outside of a loop
+            asyncio.run(self._await_on_lost(lease, result))
+        else:
+            task = loop.create_task(self._await_on_lost(lease, result))
+            _tasks.add(task)
+            task.add_done_callback(_tasks.discard)
 
-    async def _renew(self) -> None:
-        """Renew the lease until it is given back or lost."""
-        while not await self._ends_within(self._lease.renewal_seconds):
-            try:
-                kept = await self._run(self._lease.renew())
-            except HandleError:
-                kept = False
-            except DynamoKVError:
-                kept = self.held
-            if not kept:
-                if self._on_lost is not None:
-                    self._on_lost()
-                return
+    async def _await_on_lost(self, lease: Lease, coroutine: Coroutine[Any, Any, object]) -> None:
+        with self._handling(lease):
+            await coroutine
 
-    async def _give_back(self) -> None:
-        """If no majority can be reached, the lease ends by itself."""
-        if self.held:
-            with contextlib.suppress(DynamoKVError):
-                await self._run(self._lease.give_back())
+    async def _connect(self, timeout: float | None) -> float | None:
+        """Connect a client at its first call. Returns what is left of the timeout."""
+        if self._session.opened:
+            return timeout
+        if timeout == 0:
+            await self._store._open()
+            return timeout
+        began, name = time.monotonic(), self._terms.name
+        try:
+            async with asyncio.timeout(None if timeout is None else max(timeout, REPLY_SECONDS)):
+                while not self._session.opened:
+                    try:
+                        await self._store._open()
+                    except JoinTimeout as error:
+                        log.warning("cannot take the lock %r, and will try again: %s", name, error)
+        except TimeoutError:
+            raise JoinTimeout(f"no member answered in time for the lock {name!r}") from None
+        return None if timeout is None else max(0.0, timeout - (time.monotonic() - began))
+
+    async def _acquire(self, lease: Lease, timeout: float | None) -> bool:
+        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        try:
+            lease.acquire(timeout, future)
+            result = await lease.scheduler.wait_async(future, acquire_seconds(timeout))
+            return self._acquired(lease, result)
+        except BaseException:
+            lease.release()
+            raise
+
+    async def _release(self, lease: Lease | None) -> None:
+        if lease is None:
+            return
+        if not lease.scheduler.serves(asyncio.get_running_loop()):
+            lease.release()
+            return
+        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        lease.release(future)
+        with contextlib.suppress(TimeoutError):
+            await lease.scheduler.wait_async(future, self._release_seconds())
 
 
-class AsyncLock(AsyncRenewed):
-    """A lock with one holder in the whole ring at a time. It is renewed while it is held.
+class AsyncLock(AsyncHolder):
+    """A lock with one holder in the whole ring at a time. It is renewed until it is released.
 
-    A holder whose process is paused for longer than ``ttl`` loses the lock. See ``held`` and
-    ``token``.
+    Tasks that share the object wait for each other. It is not reentrant. A holder that is paused
+    or cut off for about ``ttl`` loses the lock: see ``held`` and ``token``.
     """
 
-    async def acquire(self, timeout: float | None = None) -> bool:
-        """Wait until this holder has the lock, for ``timeout`` seconds at most; 0 tries once.
-        Returns whether it has it."""
-        if self._task is not None:
-            raise UsageError("this lock is held already: another holder needs a lock of its own")
-        retries = Retries(timeout)
-        while not await self._take():
-            pause = retries.next_pause()
-            if pause is None:
-                return False
-            await asyncio.sleep(pause)
-        self._begin(self._renew)
-        return True
+    async def acquire(
+        self, blocking: bool | float | None = True, timeout: float | None = None
+    ) -> bool:
+        """Wait for the lock. While the ring is unreachable, keep trying and log a warning.
+
+        Args:
+            blocking: False tries once. A number in its place is the ``timeout``.
+            timeout: the longest wait in seconds; None for no limit, 0 to try once. The ring always
+                gets one second to reply.
+
+        Returns:
+            True if the lock is held now, False if another holder had it until the timeout.
+
+        Raises:
+            QuorumError, Overloaded: the ring could not decide by the timeout. Nothing is held.
+            UsageError: the caller holds this lock already, and would wait for itself.
+            HandleError: the handle is closed, or was opened before a fork.
+        """
+        timeout = await self._connect(timeout_of(blocking, timeout))
+        return await self._acquire(self._new_lease(timeout), timeout)
 
     async def release(self) -> None:
-        """Let the next holder have the lock."""
-        if self._task is None:
-            raise UsageError("this lock is not held: acquire() it first")
-        await self._end()
-        await self._give_back()
+        """Let the next holder have the lock. If the ring is unreachable, log a warning and keep
+        trying in the background. A lock that was lost is released with a warning too.
+
+        Raises:
+            UsageError: the lock was not acquired.
+        """
+        await self._release(self._to_release(must_be_held=True))
+
+    async def locked(self) -> bool:
+        """Whether any holder in the ring has the lock now. ``held`` says whether this object has.
+
+        Raises:
+            ReadFailed, Unavailable: no majority answered.
+        """
+        return await self._store._run(self._locked())
 
     async def __aenter__(self) -> AsyncLock:
         await self.acquire()
@@ -128,17 +157,25 @@ class AsyncLock(AsyncRenewed):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        await self.release()
+        await self._release(self._to_release(must_be_held=False))
 
 
-class AsyncElection(AsyncRenewed):
-    """One of all candidates in the ring is elected at a time: ``held`` says whether it is this one.
-    If it stops, another one follows within ``ttl``."""
+class AsyncElection(AsyncHolder):
+    """A candidate, which stands within its ``async with`` block. One candidate in the ring is
+    elected at a time: ``held`` says whether it is this one. If it stops, another one follows."""
+
+    _connecting: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> AsyncElection:
-        if self._task is not None:
-            raise UsageError("this candidate stands already")
-        self._begin(self._stand)
+        if self._connecting is not None:
+            raise UsageError("this candidate stands already: call elect() for another one")
+        try:
+            await self._connect(0)
+        except JoinTimeout as error:
+            log.warning("the candidate for %r waits for its ring: %s", self._terms.name, error)
+            self._connecting = asyncio.create_task(self._stand_once_connected())
+        else:
+            await self._acquire(self._new_candidacy(), None)
         return self
 
     async def __aexit__(
@@ -147,12 +184,14 @@ class AsyncElection(AsyncRenewed):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        await self._end()
-        await self._give_back()
+        connecting, self._connecting = self._connecting, None
+        if connecting is not None:
+            connecting.cancel()
+        await self._release(self._current())
 
-    async def _stand(self) -> None:
-        pause = 0.0
-        while not await self._ends_within(pause):
-            pause = self._lease.renewal_seconds
-            if await self._take():
-                await self._renew()
+    async def _stand_once_connected(self) -> None:
+        try:
+            await self._connect(None)
+            await self._acquire(self._new_candidacy(), None)
+        except DynamoKVError as error:
+            log.error("the candidate for %r cannot stand: %s", self._terms.name, error)

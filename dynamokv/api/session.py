@@ -16,6 +16,7 @@ from itertools import compress
 from typing import Any, TypeVar
 
 from dynamokv.api.replies import error_without_answer
+from dynamokv.api.scheduler import LoopScheduler, Scheduler
 from dynamokv.errors import ClosedDuringWrite, ClosedError, ForkedError, ReadFailed, UsageError
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.runtime.loop import Runtime
@@ -61,6 +62,10 @@ class Access(abc.ABC):
     @abc.abstractmethod
     def running(self) -> Process:
         """The running process. Raises a ``HandleError`` if it is not open."""
+
+    @abc.abstractmethod
+    def scheduler(self) -> Scheduler:
+        """What runs the leases of the process. Raises as ``running`` does."""
 
     def read_here(self, name: bytes) -> bytes | None:
         """The record in this process's own replica, ``b""`` for none. ``None`` if this process does
@@ -114,6 +119,7 @@ class Session(Access):
         self._rejoining: asyncio.Task[None] | None = None
         self._pid = _pid
         self._runtime: Runtime | None = None
+        self._scheduler: LoopScheduler | None = None
         self._opening: asyncio.Lock | None = None
         self._opener_task: asyncio.Task[Runtime] | None = None
         self._closing_task: asyncio.Task[None] | None = None
@@ -135,6 +141,7 @@ class Session(Access):
         """Go on with another session's runtime in a forked child; None closes this one."""
         self._closed = other is None
         self._runtime = None if other is None else other._runtime
+        self._scheduler = LoopScheduler(self._runtime, self.thread) if self._runtime else None
         self._opening = self._opener_task = self._closing_task = None
         self._pid = _pid  # last, because other threads look at it
 
@@ -152,6 +159,17 @@ class Session(Access):
                 "multiprocessing: use 'spawn', or open it there)"
             )
         return self._runtime
+
+    def scheduler(self) -> Scheduler:
+        """What runs the leases of the process. Raises as ``running`` does."""
+        _ = self.here() if self.thread is None else self.running()
+        assert self._scheduler is not None
+        return self._scheduler
+
+    def note_exit(self) -> None:
+        """The interpreter is ending: locks that are still held end without ``on_lost``."""
+        if self._scheduler is not None:
+            self._scheduler.exiting = True
 
     async def open(self) -> Runtime:
         """Open the runtime on the running loop, unless it is open. Raises ``ClosedError`` if the
@@ -179,6 +197,8 @@ class Session(Access):
             if not self._closed:
                 raise
         else:
+            self._scheduler = self._scheduler or LoopScheduler(self._runtime, self.thread)
+            self._scheduler.runtime = self._runtime
             if self._again is not None:
                 self._runtime.on_place_lost = self._on_place_lost
         finally:
@@ -214,10 +234,17 @@ class Session(Access):
             if runtime.loop is not asyncio.get_running_loop():
                 self._runtime, self._closed = runtime, False
                 raise UsageError("this handle belongs to another event loop: close it there")
-            self._closing_task = asyncio.create_task(runtime.close())
+            self._closing_task = asyncio.create_task(self._close(runtime))
         if self._closing_task is not None and not self._closing_task.done():
             # If this call is cancelled, the closing continues.
             await asyncio.shield(self._closing_task)
+
+    async def _close(self, runtime: Runtime) -> None:
+        try:
+            if self._scheduler is not None:
+                await self._scheduler.drain()
+        finally:
+            await runtime.close()
 
     # --- on the loop ------------------------------------------------------------------------------
 

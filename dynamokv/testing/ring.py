@@ -182,6 +182,7 @@ class Ring(Closing):
                     self.cluster.power_cut(session.process)
             else:
                 self.cluster.kill(session.process)
+            session.end_leases()
             self._run.note(session.name, "lost its power" if power else "was killed")
 
     def restart(self, node: Which) -> None:

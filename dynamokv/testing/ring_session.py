@@ -28,6 +28,7 @@ from dynamokv.errors import (
 from dynamokv.runtime.latency import Window
 from dynamokv.runtime.startup import LINKS_GRACE_SECONDS, all_linked
 from dynamokv.testing.ring_run import Run
+from dynamokv.testing.ring_scheduler import SimulatedScheduler
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.wire import messages as m
@@ -49,6 +50,7 @@ class SimulatedSession(Access):
         self.name = process.name
         self.machine = process.machine
         self.process = process
+        self._scheduler = SimulatedScheduler(run, process)
         self.reads = Window()
         self.writes = Window()
         self.config: Any = None
@@ -73,6 +75,15 @@ class SimulatedSession(Access):
             )
         return self.process
 
+    def scheduler(self) -> SimulatedScheduler:
+        """What runs the leases of the process. Raises as ``running`` does."""
+        self.running()
+        return self._scheduler
+
+    def end_leases(self) -> None:
+        """The process has ended, so its locks are lost."""
+        self._scheduler.close()
+
     @property
     def linked(self) -> bool:
         """Whether the process is ready and reaches all of its peers."""
@@ -90,6 +101,7 @@ class SimulatedSession(Access):
     def start(self) -> None:
         """Start a new process on the contents of the disk."""
         self.process = self.run.cluster.start(self.machine)
+        self._scheduler = SimulatedScheduler(self.run, self.process)
         if self.on_start is not None:
             self.on_start(self.process)
         self.run.note(self.name, "started")
@@ -117,6 +129,7 @@ class SimulatedSession(Access):
             if self.process.alive:
                 self.run.note(self.name, "stopped")
                 self.run.cluster.stop(self.process)
+            self.end_leases()
 
     async def requests(self, messages: list[Any]) -> list[Any]:
         """Run requests concurrently. Other asyncio tasks continue meanwhile, and virtual time

@@ -115,3 +115,12 @@ def test_only_blocking_faces_are_mappings() -> None:
         assert {"__getitem__", "__setitem__", "__delitem__", "__contains__"} <= set(dir(blocking))
     for asynchronous in ASYNC:
         assert not {"__getitem__", "__setitem__", "__delitem__"} & set(dir(asynchronous))
+
+
+@pytest.mark.parametrize("name", ["acquire", "release", "locked"])
+def test_locks_have_one_signature(name: str) -> None:
+    one, other = getattr(dynamokv.Lock, name), getattr(dynamokv.AsyncLock, name)
+    assert parameters(one) == parameters(other)
+    assert one.__doc__ == other.__doc__
+    assert public(dynamokv.Lock) == public(dynamokv.AsyncLock)
+    assert public(dynamokv.Election) == public(dynamokv.AsyncElection)

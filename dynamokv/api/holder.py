@@ -1,0 +1,190 @@
+"""The holder: what locks and elections share in the blocking and the asyncio API.
+
+It checks arguments, and knows which lease a caller means. The subclasses only add the waiting.
+
+Rules:
+    - Any thread or task may release a lock, as with ``threading.Lock``.
+    - ``on_lost`` acts for the owner of the lost lease. After it has released, the owner's own
+      release does nothing. Otherwise that would free the lock of the object's next user.
+"""
+
+from __future__ import annotations
+
+import abc
+import contextlib
+import math
+from collections import deque
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import TypeVar
+from weakref import WeakSet
+
+from dynamokv.api import atomic_calls
+from dynamokv.api.calls import Call, Key, Scope
+from dynamokv.api.handle import Handle
+from dynamokv.api.lease import REPLY_SECONDS, Candidacy, Lease, terms_of
+from dynamokv.api.scheduler import Scheduler, log
+from dynamokv.api.session import ANSWER_GRACE_SECONDS, Access
+from dynamokv.errors import DynamoKVError, UsageError
+from dynamokv.wire.atomic import Action
+
+L = TypeVar("L", bound=Lease)
+
+
+class Holder(Handle, abc.ABC):
+    """A lock or a candidate."""
+
+    def __init__(
+        self,
+        session: Access,
+        scope: Scope,
+        name: Key,
+        ttl: float,
+        on_lost: Callable[[], object] | None,
+    ) -> None:
+        if on_lost is not None and not callable(on_lost):
+            raise UsageError(f"on_lost must be a function without arguments, not {on_lost!r}")
+        self._session = session
+        self._terms = terms_of(scope, name, ttl)
+        self._on_lost = on_lost
+        self._lease: Lease | None = None
+        # By scheduler, because a forked child must not wait behind the leases of its parent.
+        self._queues: dict[Scheduler, deque[Lease]] = {}
+        # The threads or tasks that run ``on_lost``, and the lease that each acts on.
+        self._handlers: dict[object, Lease] = {}
+        self._released_for: WeakSet[object] = WeakSet()
+
+    @property
+    def held(self) -> bool:
+        """Whether this object holds the lock or has won the election. It becomes False before
+        another holder can follow. It sends no request, so check it before each step."""
+        lease = self._lease
+        return lease is not None and lease.held
+
+    @property
+    def token(self) -> int:
+        """Fencing token: increases with each new holder; 0 before the first acquisition. Pass it to
+        the protected resource, which can refuse a lower token than it has seen."""
+        lease = self._lease
+        return 0 if lease is None or lease.inherited else lease.token
+
+    @abc.abstractmethod
+    def _caller(self) -> object:
+        """The present thread or task."""
+
+    @abc.abstractmethod
+    def _call_on_lost(self, lease: Lease) -> None:
+        """Call the application's ``on_lost`` within ``_handling``."""
+
+    def _locked(self) -> Call[bool]:
+        scope, name, _ = self._terms
+        return (yield from atomic_calls.ask(scope, name, None, Action.READ)).applied
+
+    def _current(self) -> Lease | None:
+        """The lease that this process has acquired, and not released."""
+        lease = self._lease
+        return lease if lease is not None and lease.wanted and not lease.inherited else None
+
+    def _new(self, kind: type[L]) -> L:
+        scheduler = self._session.scheduler()
+
+        def on_lost(lease: Lease) -> None:
+            scheduler.call_application(partial(self._call_on_lost, lease))
+
+        return kind(scheduler, self._terms, self._queues.setdefault(scheduler, deque()), on_lost)
+
+    def _new_candidacy(self) -> Candidacy:
+        if self._current() is not None:
+            raise UsageError("this candidate stands already: call elect() for another one")
+        self._lease = candidacy = self._new(Candidacy)
+        candidacy.owner = self._caller()
+        return candidacy
+
+    def _new_lease(self, timeout: float | None) -> Lease:
+        """The lease for a call of ``acquire``."""
+        caller, current, lease = self._caller(), self._current(), self._new(Lease)
+        handled = self._handlers.get(caller)
+        lease.owner = caller if handled is None else handled.owner
+        if current is not None and current.owner is lease.owner:
+            if current.lost:
+                current.release()
+            elif timeout is None:
+                raise UsageError(
+                    f"the lock {self._terms.name!r} is held by this caller already, and is not "
+                    "reentrant: release() it first"
+                )
+        return lease
+
+    def _acquired(self, lease: Lease, result: DynamoKVError | bool) -> bool:
+        """The result of ``acquire``."""
+        if isinstance(result, DynamoKVError):
+            raise result
+        if result:
+            self._lease = lease
+            self._released_for.discard(lease.owner)
+            if self._caller() in self._handlers:
+                self._handlers[self._caller()] = lease
+        return result
+
+    def _to_release(self, *, must_be_held: bool) -> Lease | None:
+        """The lease that a call of ``release`` ends; None if there is nothing to do."""
+        caller, lease = self._caller(), self._current()
+        handled = self._handlers.get(caller)
+        if handled is not None:
+            lease = handled if handled.wanted else None
+        elif caller in self._released_for and (lease is None or lease.owner is not caller):
+            self._released_for.discard(caller)
+            self._warn_of_loss()
+            return None
+        elif lease is None:
+            last = self._lease
+            if must_be_held and not (last is not None and (last.lost or last.inherited)):
+                raise UsageError(f"the lock {self._terms.name!r} is not held: acquire() it first")
+        elif lease.lost:
+            self._warn_of_loss()
+        if lease is not None and (handled or (lease.lost and lease.owner is not caller)):
+            self._released_for.add(lease.owner)
+        return lease
+
+    def _warn_of_loss(self) -> None:
+        log.warning(
+            "the lock %r was lost before it was released: another holder may have had it meanwhile",
+            self._terms.name,
+        )
+
+    @contextlib.contextmanager
+    def _handling(self, lease: Lease) -> Iterator[None]:
+        """The time in which ``on_lost`` runs. Its error is logged."""
+        caller = self._caller()
+        self._handlers[caller] = lease
+        try:
+            yield
+        except Exception:
+            log.exception("on_lost of the lock %r raised an error", self._terms.name)
+        finally:
+            self._handlers.pop(caller, None)
+            lease.loss_handled()
+
+    def _release_seconds(self) -> float:
+        """The longest wait for a release: for a renewal in flight, its repetition, and a delete."""
+        return 3 * self._terms.scope.budget_ms / 1000 + ANSWER_GRACE_SECONDS
+
+
+def acquire_seconds(timeout: float | None) -> float | None:
+    """The longest wait for the event loop, which answers by the timeout unless it is blocked."""
+    return None if timeout is None else max(timeout, REPLY_SECONDS) + ANSWER_GRACE_SECONDS
+
+
+def timeout_of(blocking: bool | float | None, timeout: float | None) -> float | None:
+    """The seconds that ``acquire`` may wait; None for no limit. Raises ``UsageError``."""
+    if blocking is not True and blocking is not None:
+        if timeout is not None:
+            raise UsageError(f"acquire({blocking!r}) takes no timeout: pass only one of the two")
+        timeout = blocking or 0
+    if timeout is None:
+        return None
+    if isinstance(timeout, bool) or not isinstance(timeout, (int, float)) or not timeout >= 0:
+        raise UsageError(
+            f"timeout must be a number of seconds, 0 or more, or None for no limit, not {timeout!r}"
+        )
+    return None if timeout == math.inf else timeout

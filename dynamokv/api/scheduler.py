@@ -1,0 +1,206 @@
+"""The scheduler of background work: it runs the leases of a process on that process's event loop.
+
+``LoopScheduler`` uses asyncio, and ``dynamokv.testing`` has one for virtual time. So locks have the
+same code in the blocking API, the asyncio API and a simulation, and need no thread of their own.
+
+Rules:
+    - Tasks and timers run on the event loop, one at a time, so their state needs no mutex.
+    - Code of the application never runs on the thread of a blocking handle. It could not make a
+      call there, and would delay the renewal of other locks.
+"""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+import contextlib
+import math
+import threading
+from collections.abc import Callable
+from typing import Any, Final, Protocol, TypeAlias
+
+from dynamokv.api.calls import Call
+from dynamokv.logs import get_logger
+from dynamokv.ports import Rng
+from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.thread import LoopThread, ThreadFuture
+from dynamokv.wire import messages as m
+
+Action: TypeAlias = Callable[[], None]
+
+log = get_logger("dynamokv.locks")
+
+DRAIN_SECONDS: Final = 0.25
+"""A handle that closes waits this long for locks that are being given back. It fits into the time
+that closing may take."""
+
+
+class Timer(Protocol):
+    """An action that is due later."""
+
+    def cancel(self) -> None:
+        """Do not run the action."""
+        ...
+
+
+class Scheduler(abc.ABC):
+    """The event loop of one process, as leases see it. Only ``post``, ``serves`` and the waits
+    may be called from outside the loop.
+
+    Attributes:
+        rng: the random source of the process.
+        closed: whether the handle was closed.
+        on_close: what to call when the handle closes, in order of registration.
+        tasks: the running tasks.
+    """
+
+    def __init__(self, rng: Rng) -> None:
+        self.rng = rng
+        self.closed = False
+        self.on_close: dict[Action, None] = {}
+        self.tasks: set[Task] = set()
+
+    def close(self) -> None:
+        """End all leases."""
+        self.closed = True
+        for action in list(self.on_close):
+            action()
+
+    @abc.abstractmethod
+    def post(self, action: Action) -> None:
+        """Run an action on the loop soon. May raise ``ClosedError``."""
+
+    @abc.abstractmethod
+    def call_later(self, seconds: float, action: Action) -> Timer:
+        """Run an action on the loop after a delay."""
+
+    @abc.abstractmethod
+    def submit(self, request: m.Message, task: Task) -> None:
+        """Send a request, whose reply resumes the task."""
+
+    @abc.abstractmethod
+    def call_application(self, action: Action) -> None:
+        """Run a callback of the application, in a place where it may use its handle."""
+
+    def serves(self, loop: asyncio.AbstractEventLoop) -> bool:
+        """Whether a task of this loop can wait for the scheduler."""
+        return not self.closed
+
+    def wait(self, future: ThreadFuture, seconds: float | None) -> Any:
+        """The result of a future that the loop sets. Raises ``TimeoutError`` after ``seconds``."""
+        return future.wait(seconds)
+
+    async def wait_async(self, future: asyncio.Future[Any], seconds: float | None) -> Any:
+        """``wait`` for a task. It shares the loop with the timers, so it needs no timeout."""
+        return await future
+
+
+class Task:
+    """A generator that runs on a scheduler. It yields a request, and receives the reply; or it
+    yields a number of seconds, and sleeps."""
+
+    def __init__(self, scheduler: Scheduler, steps: Call[None]) -> None:
+        self._scheduler = scheduler
+        self._steps = steps
+        self._sleeps = False
+        self._timer: Timer | None = None
+
+    def start(self) -> None:
+        """Run up to the first request or sleep."""
+        self._scheduler.tasks.add(self)
+        self._resume()
+
+    def wake(self) -> None:
+        """End the present sleep, if there is one."""
+        if self._sleeps:
+            self._sleep(0.0)
+
+    def done(self) -> bool:
+        """Whether the task has ended."""
+        return self not in self._scheduler.tasks
+
+    def set_result(self, result: m.Message, /) -> None:
+        """Deliver a reply. The task resumes later, because the core is in the middle of a step."""
+        self._scheduler.call_later(0.0, lambda: self._resume(result))
+
+    def set_exception(self, exception: Exception, /) -> None:
+        """The process has closed, or lost its place in the ring, with the request under way."""
+        self.set_result(m.Failed(0, m.FailedCode.INDETERMINATE, 1, 0, [], str(exception)))
+
+    def _resume(self, reply: m.Message | None = None) -> None:
+        self._sleeps = False
+        if self.done():
+            return
+        try:
+            step = self._steps.send(reply)
+        except StopIteration:
+            self._scheduler.tasks.discard(self)
+        else:
+            if isinstance(step, (int, float)):
+                self._sleep(step)
+            else:
+                self._scheduler.submit(step, self)
+
+    def _sleep(self, seconds: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._sleeps = True
+        if seconds < math.inf:
+            self._timer = self._scheduler.call_later(seconds, self._resume)
+
+
+class LoopScheduler(Scheduler):
+    """The scheduler of a real process.
+
+    Attributes:
+        runtime: serves the requests. A member that joins its ring again gets a new one.
+        exiting: the interpreter is ending, so the application gets no more callbacks.
+    """
+
+    def __init__(self, runtime: Runtime, thread: LoopThread | None) -> None:
+        super().__init__(runtime.state.rng)
+        self.runtime = runtime
+        self.exiting = False
+        self._loop = runtime.loop
+        self._thread = thread
+
+    def post(self, action: Action) -> None:
+        """Run an action on the loop soon. Raises ``ClosedError`` if its thread has ended."""
+        if self._thread is not None:
+            self._thread.post(action)
+        elif not self._loop.is_closed():
+            self._loop.call_soon_threadsafe(action)
+
+    def call_later(self, seconds: float, action: Action) -> Timer:
+        """Run an action on the loop after a delay."""
+        return self._loop.call_later(seconds, action)
+
+    def submit(self, request: m.Message, task: Task) -> None:
+        """Send a request, whose reply resumes the task."""
+        self.runtime.calls.submit(request, task)
+
+    def call_application(self, action: Action) -> None:
+        """Run a callback on the application's loop, or on a new thread for the blocking API."""
+        if self.exiting:
+            return
+        if self._thread is None:
+            self._loop.call_soon(action)
+            return
+        try:
+            threading.Thread(target=action, name="dynamokv-on-lost", daemon=True).start()
+        except RuntimeError:
+            log.exception("on_lost runs on the event loop, because no thread could be started")
+            self._loop.call_soon(action)
+
+    def serves(self, loop: asyncio.AbstractEventLoop) -> bool:
+        """Whether a task of this loop can wait for the scheduler."""
+        return loop is self._loop and not self.closed
+
+    async def drain(self) -> None:
+        """End all leases, and wait briefly for the tasks that give locks back."""
+        self.close()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(DRAIN_SECONDS):
+                while self.tasks:  # noqa: ASYNC110
+                    await asyncio.sleep(DRAIN_SECONDS / 100)
+        self.tasks.clear()
