@@ -24,7 +24,7 @@ from dynamokv import errors
 from dynamokv.api import atomic_calls, updates
 from dynamokv.api.calls import Key, Scope, milliseconds
 from dynamokv.api.steps import Steps, Wait
-from dynamokv.api.turns import PATIENCE_SECONDS, Seen, Turn, next_number
+from dynamokv.api.turns import PATIENCE_SECONDS, Turn, next_number
 from dynamokv.api.values import PLAIN
 from dynamokv.wire.atomic import Action
 
@@ -37,6 +37,10 @@ BACKOFF_SECONDS_MIN: Final = 0.001
 BACKOFF_SECONDS_MAX: Final = 0.05
 """The range of the longest random pause after a lost attempt. It starts at the duration of the
 write, and doubles three times. The default timeout leaves room for a hundred attempts and more."""
+
+BUDGET_STEPS: Final = 50
+"""Only requests with equal timeouts share a message. So theirs fall in steps, and a request that
+gets no answer may end a fiftieth of the timeout late."""
 
 RESERVE_SECONDS_MAX: Final = 0.25
 """A request is begun only while a tenth of the timeout is left, or this much."""
@@ -95,6 +99,7 @@ class _Attempts:
     def __init__(self, session: object, scope: Scope, key: Key, timeout: float | None) -> None:
         self._scope = scope
         self._key = key
+        self._timeout = timeout
         self._now = scope.clock.monotonic
         self._seconds = seconds = scope.budget_of(timeout) / 1000
         self._deadline = self._now() + seconds
@@ -106,28 +111,28 @@ class _Attempts:
         """Apply the change, and return its result."""
         scope, key, turn = self._scope, self._key, self._turn
         try:
-            turn.enter()
-            if turn.ahead is not None:
-                yield from self._wait_for_turn()
-            seen = turn.seen
-            if seen is not None and seen.streak >= STREAK_MAX:
-                yield self._wait(min(PAUSE_IN_WRITES * seen.seconds, PATIENCE_SECONDS / 2))
-                seen = None
+            seen = None
+            if not turn.enter():
+                seen = yield from self._wait_for_turn()
             while True:
-                if seen is None:
+                if seen is not None:
+                    _, version, found, _, streak = seen
+                else:
                     number = next_number()
-                    done = yield atomic_calls.ask(scope, key, self._left(), Action.READ)
-                    turn.seen = seen = Seen(number, done.version, done.content, 0.0, 0)
-                content, result = change(seen.content)
+                    done = yield atomic_calls.ask(scope, key, self._budget(), Action.READ)
+                    version, found, streak = done.version, done.content, 0
+                    turn.pass_on(number, version, found, 0.0, streak)
+                content, result = change(found)
                 if content is None:
                     return result
-                options = (self._left(), Action.WRITE, content, seen.version, ttl_ms, True)
-                turn.seen, number, began = None, next_number(), self._now()
+                options = (self._budget(), Action.WRITE, content, version, ttl_ms, True)
+                number, began = next_number(), self._now()
+                turn.forget()
                 done = yield atomic_calls.ask(scope, key, *options)
                 seconds = self._now() - began
                 if done.applied:
                     version = done.version if content else 0
-                    turn.seen = Seen(number, version, content, seconds, seen.streak + 1)
+                    turn.pass_on(number, version, content, seconds, streak + 1)
                     return result
                 yield self._backoff(seconds)
                 seen = None
@@ -135,6 +140,7 @@ class _Attempts:
             turn.leave()
 
     def _wait_for_turn(self) -> Steps:
+        """Returns what this caller may start from; None if it has to read."""
         turn = self._turn
         while (ahead := turn.ahead) is not None:
             patience = PATIENCE_SECONDS
@@ -144,6 +150,16 @@ class _Attempts:
                 patience -= wait.seconds
             if turn.ahead is ahead:
                 ahead.leave()
+        seen = turn.seen
+        if seen is not None and seen.streak >= STREAK_MAX:
+            yield self._wait(min(PAUSE_IN_WRITES * seen.seconds, PATIENCE_SECONDS / 2))
+            return None
+        return seen
+
+    def _budget(self) -> float | None:
+        """The timeout of the next request: the time that is left, rounded up to a step."""
+        spent_steps = int((1 - self._left() / self._seconds) * BUDGET_STEPS)
+        return self._seconds * (1 - spent_steps / BUDGET_STEPS) if spent_steps else self._timeout
 
     def _left(self) -> float:
         """Seconds until the deadline. Raises ``Overloaded`` if they are too few for a request."""

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from contextlib import suppress
 from itertools import count
 from threading import get_ident
 from typing import Final
@@ -77,9 +76,10 @@ class Turn:
         self._key = session, name
         self._queue = _queues.setdefault(self._key, _Queue())
 
-    def enter(self) -> None:
-        """Go to the end of the queue."""
+    def enter(self) -> bool:
+        """Go to the end of the queue. Returns whether it was empty."""
         self._queue.append(self)
+        return len(self._queue) == 1
 
     @property
     def ahead(self) -> Turn | None:
@@ -93,15 +93,24 @@ class Turn:
         seen = self._queue.seen
         return seen if seen is not None and seen.number > self._number else None
 
-    @seen.setter
-    def seen(self, seen: Seen | None) -> None:
-        self._queue.seen = seen
+    def pass_on(
+        self, number: int, version: int, content: bytes, seconds: float, streak: int
+    ) -> None:
+        """Leave a ``Seen`` for the callers that wait, if there are any."""
+        if len(self._queue) > 1:
+            self._queue.seen = Seen(number, version, content, seconds, streak)
+
+    def forget(self) -> None:
+        """A write is about to outdate what was seen."""
+        self._queue.seen = None
 
     def leave(self) -> None:
         """Leave the queue, and wake the next caller. It may be called again, by any thread."""
         queue = self._queue
-        with suppress(ValueError):
+        try:  # noqa: SIM105 (every update would pay a microsecond for ``suppress``)
             queue.remove(self)
+        except ValueError:
+            pass
         first = queue[:1]
         if not first:
             if _queues.get(self._key) is queue:

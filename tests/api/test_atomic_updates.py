@@ -144,6 +144,22 @@ def test_pop_ends_at_its_timeout_while_others_win(simulated, face, monkeypatch):
     assert "key" in other
 
 
+def test_updates_of_different_keys_can_share_their_messages(simulated, monkeypatch):
+    """Requests are only joined if their timeouts are equal."""
+    bucket, timeouts, ask = simulated[0].asynchronous.atomic(), set(), atomic_calls.ask
+
+    def noted(scope, key, timeout, *arguments):
+        timeouts.add(scope.budget_of(timeout))
+        return ask(scope, key, timeout, *arguments)
+
+    async def main():
+        await asyncio.gather(*(bucket.update(f"{n}", plus_one, default=0) for n in range(8)))
+
+    monkeypatch.setattr(atomic_calls, "ask", noted)
+    asyncio.run(main())
+    assert timeouts == {5000}
+
+
 # --- turns ----------------------------------------------------------------------------------------
 
 
