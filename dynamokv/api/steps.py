@@ -11,16 +11,18 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections.abc import Generator
 from contextlib import suppress
+from functools import partial
 from typing import Any, TypeAlias
 
 from dynamokv.api.atomic_calls import AsyncRun, Run
 from dynamokv.api.calls import Call
+from dynamokv.api.scheduler import Scheduler
 from dynamokv.api.session import Access
 from dynamokv.api.turns import Turn
 from dynamokv.classes import NamedTuple
+from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.threads import check_may_wait
 
 
@@ -43,7 +45,7 @@ def run_steps(steps: Steps, run: Run, session: Access) -> Any:
                 step = steps.send(run(step))
                 continue
             if step.turn is None:
-                time.sleep(step.seconds)
+                _pause(session.scheduler(), step.seconds)
             else:
                 _wait_for_turn(step.turn, step.seconds)
             step = next(steps)
@@ -64,7 +66,7 @@ async def run_steps_async(steps: Steps, run: AsyncRun, session: Access) -> Any:
                 step = steps.send(await run(step))
                 continue
             if step.turn is None:
-                await asyncio.sleep(step.seconds)
+                await _pause_async(session.scheduler(), step.seconds)
             else:
                 await _wait_for_turn_async(step.turn, step.seconds)
             step = next(steps)
@@ -76,6 +78,29 @@ async def run_steps_async(steps: Steps, run: AsyncRun, session: Access) -> Any:
 
 def _nothing() -> Call[None]:
     yield from ()
+
+
+def _pause(scheduler: Scheduler, seconds: float) -> None:
+    if seconds > 0:
+        with suppress(TimeoutError):
+            scheduler.wait(ThreadFuture(), seconds)
+
+
+async def _pause_async(scheduler: Scheduler, seconds: float) -> None:
+    if seconds > 0:
+        over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+        def begin() -> None:
+            scheduler.call_later(seconds, partial(_end, over))
+
+        scheduler.post(begin)
+        with suppress(TimeoutError):
+            await scheduler.wait_async(over, seconds)
+
+
+def _end(wait: asyncio.Future[None]) -> None:
+    if not wait.done():
+        wait.set_result(None)
 
 
 def _wait_for_turn(turn: Turn, seconds: float) -> None:
@@ -101,10 +126,7 @@ def _wait_for_turn(turn: Turn, seconds: float) -> None:
 async def _wait_for_turn_async(turn: Turn, seconds: float) -> None:
     loop = asyncio.get_running_loop()
     woken: asyncio.Future[None] = loop.create_future()
-
-    def end() -> None:
-        if not woken.done():
-            woken.set_result(None)
+    end = partial(_end, woken)
 
     def wake() -> None:
         with suppress(RuntimeError):  # the loop is closed

@@ -127,6 +127,7 @@ def test_update_ends_at_its_timeout_and_backs_off_while_others_win(simulated, fa
     assert 0.4 < clock.monotonic() - began <= 0.5
     assert other.get("key") == len(times)
     assert len(set(pauses)) >= len(times) - 2 > 5
+    assert sum(pauses) < clock.monotonic() - began, "they pass in virtual time"
     assert pauses[0] < max(pauses) <= atomic_updates.BACKOFF_SECONDS_MAX
 
 
