@@ -11,11 +11,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, TypeVar
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call
 from dynamokv.errors import Overloaded, QuorumError, UsageError
+from dynamokv.runtime.thread import ThreadFuture
 
 T = TypeVar("T")
 
@@ -41,6 +43,11 @@ class Pace:
         self._store = store
         self._rest = 1 / share - 1
         self._sleep = sleep
+
+    def wait(self, seconds: float) -> None:
+        """Let time pass on the clocks of the ring. For a simulated ring, that is virtual time."""
+        with suppress(TimeoutError):
+            self._store._session.scheduler().wait(ThreadFuture(), seconds)
 
     def run(self, call: Callable[[], Call[T]], *, rests: bool = True) -> T:
         """The result of a call, which has to be repeatable. ``rests``: a pause follows.

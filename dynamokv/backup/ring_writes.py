@@ -9,6 +9,9 @@ Rules:
       restore is simply repeated. Only a key with a part of its siblings is written again.
     - An expiry stays at its moment. What has expired meanwhile is left out. If it is the newest of
       several siblings, a tombstone takes its place, because it hides the older ones.
+    - An atomic key gets a version above the one in the backup, because ``compare_and_set`` and
+      fencing rely on versions that only grow. Versions are hybrid times, so a lower one means that
+      this ring's clock is behind. The key is then written again when that clock has caught up.
     - Locks and elections, which files of earlier releases contain, are never written. An old lease
       would take a lock from its holder, or bring back one that was released.
 """
@@ -26,8 +29,10 @@ from dynamokv.api.session import Access
 from dynamokv.api.together import together
 from dynamokv.backup.pace import Pace
 from dynamokv.backup.ring_rows import ask_atomic, read_records
+from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Version
 from dynamokv.errors import Indeterminate
+from dynamokv.logs import get_logger
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -38,6 +43,15 @@ from dynamokv.wire.keys import is_atomic_name, is_lease_name
 WRITE_AT_ONCE: Final = 256
 WRITE_BYTES_AT_ONCE: Final = 1 << 20
 """Keys, and bytes of their records, that are written together."""
+
+CATCH_UP_SECONDS: Final = 120.0
+"""How long a restore waits in all for clocks that are behind the versions of its backup. Beyond
+that it only warns: a wrong clock must not prevent a restore."""
+
+CATCH_UP_MARGIN_SECONDS: Final = 0.1
+"""Added to each wait, so that a single wait also covers the versions of the following keys."""
+
+_log = get_logger("dynamokv.backup")
 
 
 class RingWrites:
@@ -60,6 +74,8 @@ class RingWrites:
         self._overwrite = overwrite
         self._rows: dict[bytes, bytes] = {}
         self._bytes = 0
+        self._catch_up_seconds = CATCH_UP_SECONDS
+        self._has_warned = False
 
     def add(self, name: bytes, record: bytes) -> None:
         """Write this record under this storage name, now or with later ones."""
@@ -79,7 +95,11 @@ class RingWrites:
         living = {
             name: record for name, record in rows.items() if records.live_values(record, wall_ms)
         }
-        atomic = {name: record for name, record in living.items() if is_atomic_name(name)}
+        atomic = {
+            name: records.decode(record).versions[0]
+            for name, record in living.items()
+            if is_atomic_name(name)
+        }
         plain = {
             name: _values_of(record, wall_ms)
             for name, record in living.items()
@@ -89,7 +109,7 @@ class RingWrites:
         if plain:
             written += self._pace.run(lambda: self._write(plain))
         if atomic:
-            written += self._pace.run(lambda: self._write_atomic(atomic))
+            written += self._restore_atomic(atomic)
         self.written += written
         self.kept += len(living) - written
         self.expired += len(rows) - len(living)
@@ -144,31 +164,51 @@ class RingWrites:
             for part in parts
         ]
 
-    def _write_atomic(self, rows: dict[bytes, bytes]) -> Call[int]:
-        names = list(rows)
-        found = yield from together([ask_atomic(self._scope, it, Action.READ) for it in names])
-        written = yield from together(
-            [
-                write_atomic(
-                    self._scope, name, records.decode(rows[name]).versions[0], done.version
-                )
-                for name, done in zip(names, found, strict=True)
-                if self._overwrite or not done.applied
-            ]
-        )
-        return sum(written)
+    def _restore_atomic(self, rows: dict[bytes, Version]) -> int:
+        """Write atomic keys, with versions above those that they had. Returns how many."""
+        scope, run = self._scope, self._pace.run
+        written, lag = run(lambda: _write_atomic(scope, rows, overwrite=self._overwrite))
+        while 0 < lag <= self._catch_up_seconds:
+            self._catch_up_seconds -= lag + CATCH_UP_MARGIN_SECONDS
+            self._pace.wait(lag + CATCH_UP_MARGIN_SECONDS)
+            _, lag = run(lambda: _write_atomic(scope, rows, overwrite=False))
+        if lag and not self._has_warned:
+            self._has_warned = True
+            _log.warning(
+                "atomic keys get lower versions than they had in the backup, because the clocks of "
+                "this ring are %.0f s behind: correct the clocks, and repeat the restore",
+                lag,
+            )
+        return written
 
 
-def write_atomic(scope: Scope, name: bytes, version: Version, seen: int) -> Call[bool]:
-    """Write an atomic key, unless its version is not ``seen`` any more.
+def _write_atomic(
+    scope: Scope, rows: dict[bytes, Version], *, overwrite: bool
+) -> Call[tuple[int, float]]:
+    """Write atomic keys. Returns how many got a new value, and by how many seconds their versions
+    are still behind those of the backup."""
+    outcomes = yield from together(
+        [_write_key(scope, name, version, overwrite=overwrite) for name, version in rows.items()]
+    )
+    return sum(written for written, _ in outcomes), max(lag for _, lag in outcomes)
 
-    ``version.dot.time`` is the version that it had when it was backed up. The new one has to be
-    above it, because ``compare_and_set`` and ``lock.token`` rely on versions that only grow. They
-    are hybrid times: it is above unless the clocks of this ring run behind those of the other.
-    """
-    ttl_ms = max(1, version.expires_ms - scope.clock.wall_ms()) if version.expires_ms else 0
-    done = yield from ask_atomic(scope, name, Action.WRITE, version.value, seen, ttl_ms)
-    return done.applied
+
+def _write_key(
+    scope: Scope, name: bytes, saved: Version, *, overwrite: bool
+) -> Call[tuple[bool, float]]:
+    """``_write_atomic`` for one key. ``saved.dot.time`` is its version in the backup. A write of
+    the application that comes in between is kept."""
+    found = yield from ask_atomic(scope, name, Action.READ)
+    replaces = overwrite or not found.applied
+    is_behind = found.content == saved.value and found.version < saved.dot.time
+    if not (replaces or is_behind):
+        return False, 0.0
+    expires_ms = saved.expires_ms if replaces else found.expires_ms
+    ttl_ms = max(1, expires_ms - scope.clock.wall_ms()) if expires_ms else 0
+    done = yield from ask_atomic(scope, name, Action.WRITE, saved.value, found.version, ttl_ms)
+    if not done.applied or done.version >= saved.dot.time:
+        return replaces and done.applied, 0.0
+    return replaces, (wall_ms_of(saved.dot.time - done.version) + 1) / 1000
 
 
 def _values_of(record: bytes, wall_ms: int) -> list[Version]:

@@ -1,12 +1,12 @@
 """The table of requests: what each one is, and how every layer has to treat it.
 
 Other modules derive their sets from this table with ``having``, once, at import. They keep no lists
-of their own: a request that one list forgets is left unanswered, or fails with the wrong error.
+of their own: a request missing from a list is left unanswered, or fails with the wrong error.
 
 Rules:
     - Every message that asks for an answer has a row.
-    - An error that says "not applied" must be true. Whoever gives up on a request that may have
-      been carried out takes the error from ``code_without_answer``.
+    - An error that says "not applied" must be true. A layer that gives up on a request that may
+      have been carried out takes the error from ``code_without_answer``.
 """
 
 from __future__ import annotations
