@@ -46,7 +46,7 @@ COUNTERS = {
     "concurrent calls in any order": ([incr(0, 3, 2), incr(1, 2, 1), get(1, 4, 0)], None),
     "unknown call applied late": ([incr(0, 1, UNKNOWN), get(2, 3, 0), incr(4, 5, 2)], None),
     "unknown call never applied": ([incr(0, math.inf, UNKNOWN), incr(2, 3, 1)], None),
-    "one number twice": ([incr(0, 2, 1), incr(0, 2, 1)], "2 increments returned 1"),
+    "one number twice": ([incr(0, 2, 1), incr(0, 2, 1)], "the same number"),
     "read misses an increment": ([incr(0, 1, 1), get(2, 3, 0)], "lost"),
     "numbers against real time": ([incr(0, 1, 2), incr(2, 3, 1)], "lost"),
     "read goes back": ([incr(0, 1, UNKNOWN), get(2, 3, 1), get(4, 5, 0)], "lost"),

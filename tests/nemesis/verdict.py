@@ -69,6 +69,8 @@ class Verdict:
         for name, bad_keys in grouped(self.bad_keys, lambda bad: bad.workload).items():
             first = bad_keys[0].moment
             lines.append(f"\n{name}: findings in {len(bad_keys)} keys, the first at {first:.1f} s")
+            kinds = Counter(finding.text for bad in bad_keys for finding in bad.findings)
+            lines += (f"  {count:,} times: {text}" for text, count in kinds.items())
             for bad in bad_keys[:KEYS_SHOWN]:
                 lines += bad.lines(bad.findings[:1])
         return "\n".join([*lines, "no findings" if self.passed else "FAILED"])

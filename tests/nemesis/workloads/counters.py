@@ -10,22 +10,27 @@ import asyncio
 from bisect import bisect_left, bisect_right
 from typing import ClassVar
 
-from tests.nemesis.caller import FAILED
+import dynamokv
+from tests.nemesis.caller import FAILED, MAYBE_APPLIED, NOT_APPLIED
 from tests.nemesis.history import grouped, with_earlier
 from tests.nemesis.workloads.workload import Finding, Workload
 
-KEYS = 96
-BURSTS = (1, 2, 6, 12, 12, 16)
+REMEMBERED_WRITES = 64
+"""Of a key, by their names."""
+REPEAT_SECONDS = 10.0
+"""With the longest pause and the widest clock offset, less than the minute that a name is kept."""
 
 
 class Counters(Workload):
     name = "counters"
     rest_seconds = 0.15
     needed: ClassVar = {"increments": 600, "reads": 20}
+    keys = 96
+    bursts = (1, 2, 6, 12, 12, 16)
 
     async def turn(self, caller):
-        key = caller.key(among=KEYS)
-        calls = [self._increment(caller, key) for _ in range(caller.random.choice(BURSTS))]
+        key = caller.key(among=self.keys)
+        calls = [self._increment(caller, key) for _ in range(caller.random.choice(self.bursts))]
         if caller.random.random() < 0.3:
             calls.insert(caller.random.randint(0, len(calls)), self.read(caller, key))
         await asyncio.gather(*calls)
@@ -49,10 +54,43 @@ class Counters(Workload):
         yield from _invented(calls, answered, increments)
 
 
+class NamedCounters(Counters):
+    """Each increment is repeated under its name, also after an answer, and still counts once."""
+
+    name = "named counters"
+    tasks = 1
+    rest_seconds = 0.4
+    needed: ClassVar = {"increments": 30}
+    keys = 32
+    bursts = (1, 2, 3)
+
+    async def _increment(self, caller, key):
+        return await caller.call(key, "incr", None, self._repeated(caller, key))
+
+    async def _repeated(self, caller, key):
+        counters, request = caller.kv.atomic(self.name), caller.unique()
+        until, answers = caller.now() + REPEAT_SECONDS, []
+        while len(answers) < 2 and caller.now() < until and not caller.stopping:
+            try:
+                answers.append(await counters.incr(key, request=request))
+            except (*NOT_APPLIED, *MAYBE_APPLIED):
+                await caller.rest(self.rest_seconds)
+        if not answers:
+            raise dynamokv.Indeterminate(0, 0, detail="no repetition was answered")
+        assert len(set(answers)) == 1, f"the request {request} returned {answers}"
+        return answers[0]
+
+    def check(self, calls, counts):
+        if sum(call.action == "incr" for call in calls) > REMEMBERED_WRITES:
+            counts["keys with too many writes to remember"] += 1
+        else:
+            yield from super().check(calls, counts)
+
+
 def _given_twice(increments):
-    for number, calls in grouped(increments, lambda call: call.result).items():
+    for calls in grouped(increments, lambda call: call.result).values():
         if len(calls) > 1:
-            yield Finding(f"{len(calls)} increments returned {number}", tuple(calls))
+            yield Finding("several increments returned the same number", tuple(calls))
 
 
 def _fallen(answered):

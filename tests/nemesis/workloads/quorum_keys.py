@@ -94,6 +94,6 @@ def _invented(read, writes):
     for value in read.result:
         write = writes.get(value)
         if write is None or write.begin > read.end:
-            yield Finding(f"{value} was read, and no call had written it", (read,))
+            yield Finding("a value was read that no call had written", (read,))
         elif write.refused:
             yield Finding("a write that was said not to be applied was read", (write, read))

@@ -88,7 +88,7 @@ def _written(call):
 def _won_twice(won):
     for old, calls in grouped(won, lambda call: call.argument[0]).items():
         if old is not None and len(calls) > 1:
-            yield Finding(f"{len(calls)} calls replaced the same version", tuple(calls))
+            yield Finding("several calls replaced the same version", tuple(calls))
 
 
 def _never_written(calls):
