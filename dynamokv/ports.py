@@ -10,12 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final, Protocol, TypeAlias, runtime_checkable
+from typing import Final, NewType, Protocol, TypeAlias, runtime_checkable
 
 Row: TypeAlias = tuple[bytes, bytes | None]
 """A key and its new value; ``None`` deletes the row from the store. (Tombstones are a layer above:
 they are values.)"""
 
+Staged = NewType("Staged", list[Row])
+"""Rows that ``Reader.stage`` has made visible to the core. Only these can be written."""
 
 Stat: TypeAlias = int | float | list[str]
 """A number, or lines of text for an operator."""
@@ -48,7 +50,15 @@ class Rng(Protocol):
 
 
 class Reader(Protocol):
-    """The protocol core's read access to the local store, within one step."""
+    """The protocol core's view of the local store, within one step."""
+
+    def stage(self, rows: Iterable[Row]) -> Staged:
+        """Make rows the ``newest`` ones at once, for a ``Write`` that this step returns.
+
+        One step may continue several operations, and its writes are queued only after it. Without
+        staging, two operations would build on the same record, and one update would be lost.
+        """
+        ...
 
     def visible(self, key: bytes) -> bytes | None:
         """The record that reads may return: durable at the level that this node promises."""

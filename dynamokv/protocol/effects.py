@@ -6,6 +6,8 @@ Rules:
     - ``Write.then`` is released when the write is durable: an acknowledgement to a peer, or an
       event for this node. So no acknowledgement can overtake its fsync, however the runtime is
       written.
+    - The rows of a ``Write`` are staged (``Reader.stage``) when they are decided. So whatever the
+      same step does next builds on them, and no update is lost.
     - Events and effects are named tuples: they are made by the million, and tests compare them.
 """
 
@@ -15,7 +17,7 @@ from collections.abc import Sequence
 from typing import Any, Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
-from dynamokv.ports import Range, Row
+from dynamokv.ports import Range, Row, Staged
 from dynamokv.ring.record import RingRecord
 from dynamokv.wire.messages import ManageRequest, Message, Refused, RefusedReason
 from dynamokv.wire.votes import Prepare, VoteAnswer
@@ -251,6 +253,10 @@ After: TypeAlias = (
     | WriteBarrier
     | WriteCleanShutdown
 )
+
+
+NO_ROWS: Final = Staged([])
+"""Of a write that only waits for the writes before it."""
 
 
 class Write(NamedTuple):

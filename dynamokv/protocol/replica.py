@@ -50,7 +50,7 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
         id, _, _, keys, found = message
         done = _new(Send, (peer, _new(Replicated, (id,))))
         refused = _new(Refused, (id, RefusedReason.STORAGE, DISK_REFUSED))
-        rows = list(zip(keys, found, strict=True))
+        rows = state.reader.stage(zip(keys, found, strict=True))
         return [_new(Write, (rows, done, _new(Send, (peer, refused)), False))]
     return _join(state, peer, message)
 
@@ -102,7 +102,7 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
         state.counters["poison_records"] += 1
         return refuse(peer, message.id, RefusedReason.STORAGE, f"damaged record: {error}")
     if message.id == 0:
-        return [Write(rows)] if rows else []
+        return [Write(state.reader.stage(rows))] if rows else []
     if KeptOut.FENCED in kept_out:
         # The record may turn out to be deleted and is not stored, so the coordinator must not count
         # this replica.
@@ -117,7 +117,7 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
         # The other records of the message are durable by then, too.
         done = Send(peer, Refused(message.id, RefusedReason.OUTDATED, KeptOut.OUTDATED.value))
     failed = Send(peer, Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED))
-    return [Write(rows, done, failed)]
+    return [Write(state.reader.stage(rows), done, failed)]
 
 
 def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:

@@ -4,7 +4,7 @@ One batch is written at a time. All writes that arrive during its fsync form the
 share the next fsync. This gives two views of the store (``ports.Reader``):
 
 ``visible``  what the engine has applied, at the durability that this node promises. Reads use it.
-``newest``   the same, with the writes that are still queued on top. Writes build on it.
+``newest``   the same, with the writes that are staged or queued on top. Writes build on it.
 
 Knows: the queued batches, and the effects that wait for their outcome. Must not know: threads,
 event loops, disk latency. These belong to the derived classes: the real ``committer`` has a thread,
@@ -26,7 +26,7 @@ Rules:
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import chain
 from operator import itemgetter
@@ -41,6 +41,7 @@ from dynamokv.ports import (
     Range,
     ReportsLoss,
     Row,
+    Staged,
     StorageEngine,
 )
 from dynamokv.protocol.effects import After, Write, WriteFailed
@@ -90,8 +91,8 @@ class CommitQueue:
         self.commits = 0
         self.failures = 0
         self.last_error = ""
-        # Rows of queued writes. A deleted row maps to the write that deletes it.
-        self._newest: dict[bytes, bytes | Write] = {}
+        # Rows of staged and queued writes; None for a deleted one.
+        self._newest: dict[bytes, bytes | None] = {}
         self._stored = _StoredRows(engine)
         self._queue: list[Write] = []
         self._sync_wanted = self.synced_always
@@ -116,11 +117,16 @@ class CommitQueue:
 
     def newest(self, key: bytes) -> bytes | None:
         """The record that writes build on."""
-        found = self._newest.get(key)
-        if found is None:
-            stored = self._stored[key] = self.engine.get(key)
-            return stored
-        return None if isinstance(found, Write) else found
+        if key in self._newest:
+            return self._newest[key]
+        stored = self._stored[key] = self.engine.get(key)
+        return stored
+
+    def stage(self, rows: Iterable[Row]) -> Staged:
+        """Let the rest of this step build on these rows. Their ``Write`` follows the step."""
+        staged = [*rows]
+        self._newest.update(staged)
+        return staged  # type: ignore[return-value]  # (``Staged(...)`` would cost a call)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The newest rows of a range, in key order."""
@@ -129,7 +135,7 @@ class CommitQueue:
         last = None
         for key, row in merged:
             # Of two rows of one key, the queued one comes first and wins.
-            if key != last and not isinstance(row, Write):
+            if key != last and row is not None:
                 yield key, row
             last = key
 
@@ -165,9 +171,7 @@ class CommitQueue:
 
     def write(self, effect: Write) -> None:
         """Queue a write. ``commit`` starts it."""
-        newest = self._newest
-        for key, record in effect.rows:
-            newest[key] = effect if record is None else record
+        self._newest.update(effect.rows)
         if effect.synced:
             self._sync_wanted = True
         self._queue.append(effect)
@@ -176,6 +180,9 @@ class CommitQueue:
         """Write the queued batch, unless a job is running. When that ends, it commits again."""
         if not self._queue:
             self._stored.clear()
+            if self._newest and not self._busy:
+                # A step that ended with an internal error has staged them.
+                self._newest.clear()
             return
         if self._busy or self._closed:
             return

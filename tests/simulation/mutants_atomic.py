@@ -15,6 +15,7 @@ from dynamokv.protocol.atomic.batch import AtomicBatchOp
 from dynamokv.protocol.atomic.operation import AtomicOp
 from dynamokv.protocol.atomic.reads import AtomicReadsOp
 from dynamokv.protocol.atomic.terms import Terms
+from dynamokv.runtime.commit_queue import CommitQueue
 from dynamokv.wire.atomic import term_of
 from tests.protocol.atomic import (
     test_batch,
@@ -38,6 +39,13 @@ def histories(seed: int) -> tuple[str, list[str]]:
     outcome = play(draw(seed).for_atomic_keys)
     return f"{outcome.happened['atomic histories']} histories", [*map(str, outcome.findings)]
 
+
+UNSTAGED: Final = Mutant(
+    "a step does not see its own writes",
+    "operations that continue in one step build on each other",
+    (Edit(CommitQueue.stage, "self._newest.update(staged)", "pass"),),
+)
+"""Hunted in the seeds of ``make sim``, since it concerns all keys."""
 
 _MUTANTS: Final = (
     Mutant(
@@ -186,4 +194,4 @@ _MUTANTS: Final = (
     ),
 )
 
-ATOMIC: Final = tuple(replace(mutant, trial=mutant.trial or histories) for mutant in _MUTANTS)
+ATOMIC: Final = (UNSTAGED, *(replace(each, trial=each.trial or histories) for each in _MUTANTS))

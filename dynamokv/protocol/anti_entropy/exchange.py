@@ -280,7 +280,7 @@ class ExchangeSession:
         state.load.background_rate.spend(now, weight_of(message), len(found) - len(sent.keys))
         self.due = math.inf
         stored = ExchangeStored(self.peer, self.partition, self.salt, stored=True)
-        return [Write(rows, stored, stored._replace(stored=False))]
+        return [Write(self._state.reader.stage(rows), stored, stored._replace(stored=False))]
 
     # --- what comes next --------------------------------------------------------------------------
 

@@ -281,7 +281,7 @@ class MerkleTrees:
         if not changed:
             return []
         self.late = self.late or stopping
-        return [Write([(key, None) for key in self.kept])] if self.kept else []
+        return [Write(self._reader.stage((key, None) for key in self.kept))] if self.kept else []
 
     def _load_stored(self, owned: set[int], actor: Actor, partitions: int) -> None:
         self._in_store = []

@@ -197,7 +197,8 @@ class AtomicBatchOp(AtomicSteps):
             state.hints.unhinted.update(map(partition_of, keys))
         terms = [self.terms[key] for key in keys]
         message = ProposeAll(*self._head(state), terms, keys, list(changed.values()))
-        write = Write([*changed.items()], Written(self.id), WriteFailed(self.id, ""))
+        rows = state.reader.stage(changed.items())
+        write = Write(rows, Written(self.id), WriteFailed(self.id, ""))
         return [write, *[Send(owner, message) for owner in others]]
 
     # --- the end ----------------------------------------------------------------------------------

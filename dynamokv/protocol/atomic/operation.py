@@ -244,7 +244,8 @@ class AtomicOp(AtomicSteps):
         if self.quorum.failed:
             state.hints.unhinted.add(partition_of(self.key))
         message = Propose(*self._head(state), self.term, [self.key], [record])
-        write = Write([(self.key, record)], Written(self.id), WriteFailed(self.id, ""))
+        rows = state.reader.stage([(self.key, record)])
+        write = Write(rows, Written(self.id), WriteFailed(self.id, ""))
         return [write, *[Send(owner, message) for owner in others]]
 
     def _read(self, state: NodeState) -> bytes | None:

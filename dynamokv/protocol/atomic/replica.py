@@ -66,7 +66,7 @@ def serve_claim(state: NodeState, peer: bytes, message: Claim) -> list[Effect]:
         return [Send(peer, answer)]
     stored = ClaimStored(peer, partition_of(key), message.term, answer)
     failed = Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED)
-    return [Write(rows, stored, stored._replace(term=b"", answer=failed))]
+    return [Write(state.reader.stage(rows), stored, stored._replace(term=b"", answer=failed))]
 
 
 def serve_propose(state: NodeState, peer: bytes, message: Propose) -> list[Effect]:

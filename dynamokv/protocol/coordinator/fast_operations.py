@@ -144,7 +144,8 @@ class FastPut(FastOperation):
         self.turn = self.deadline = self.began + budget_ms / 1000
         message = _new(m.Replicate, (id, state.version, budget_ms, [key], [record]))
         outcomes = _new(e.Written, (id,)), _new(e.WriteFailed, (id, ""))
-        effects: list[Effect] = [_new(e.Write, ([(key, record)], *outcomes, False))]
+        rows = state.reader.stage([(key, record)])
+        effects: list[Effect] = [_new(e.Write, (rows, *outcomes, False))]
         for peer in others:
             effects.append(_new(e.Send, (peer, message)))
         return effects

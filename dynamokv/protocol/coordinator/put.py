@@ -210,7 +210,7 @@ class PutOp:
             quorum.leave_out(state.node_id, NotAsked.DOWN)
             self.stored = True
         elif state.node_id in quorum.owners:
-            written = [*rows, *self._add_hints(state, unreachable)]
+            written = state.reader.stage([*rows, *self._add_hints(state, unreachable)])
             effects.append(Write(written, Written(self.id), WriteFailed(self.id, "")))
         else:
             self.stored = True

@@ -55,4 +55,4 @@ def _repair_here(state: NodeState, stale: list[tuple[bytes, bytes]]) -> list[Eff
             continue
         if merged is not None:
             rows.append((key, merged))
-    return [Write(rows)] if rows else []
+    return [Write(state.reader.stage(rows))] if rows else []

@@ -23,6 +23,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
+from dynamokv.ports import Row
 from dynamokv.protocol.effects import Effect, HintsRefused, Send, Write, refuse
 from dynamokv.protocol.hinted_handoff.hint_rows import Hint, Kind
 from dynamokv.protocol.hinted_handoff.hint_store import Page
@@ -84,7 +85,8 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint) -> list[Effect]:
     rows = state.hints.add_data(NodeId(message.target), message.keys, message.records)
     if rows is None:
         return refuse(peer, message.id, m.RefusedReason.STORAGE, "no room for more hints")
-    return [Write(rows, Send(peer, m.Replicated(message.id)), HintsRefused(peer, message.id))]
+    done = Send(peer, m.Replicated(message.id))
+    return [Write(state.reader.stage(rows), done, HintsRefused(peer, message.id))]
 
 
 class Progress:
@@ -231,7 +233,7 @@ class HintDelivery:
         progress.items = min(progress.items * 2, limits.HINT_PAGE_ITEMS)
         state.counters["hints_delivered"] += len(page.rows)
         rows = state.hints.forget(page.rows)
-        effects: list[Effect] = [Write(rows, None, HintsRefused())] if rows else []
+        effects = self._store(rows)
         return effects + self.deliver(target)
 
     def on_refresh(self, id: int, peer: bytes) -> None:
@@ -287,7 +289,7 @@ class HintDelivery:
         state.counters["hints_dropped"] += len(page.gone)
         state.hints.unhinted.update(Hint.read(at, value).partition for at, value in page.gone)
         rows = state.hints.forget(page.gone)
-        return [Write(rows, None, HintsRefused())] if rows else []
+        return self._store(rows)
 
     def _count_hints(self) -> list[Effect]:
         strays = self.state.hints.count([*map(self.state.holders, range(len(self.state.owners)))])
@@ -314,4 +316,8 @@ class HintDelivery:
                 merged = state.join(key, record, records.context_of(record))
                 if isinstance(merged, bytes):
                     rows.append((key, merged))
-        return [Write(rows, None, HintsRefused())]
+        return self._store(rows)
+
+    def _store(self, rows: list[Row]) -> list[Effect]:
+        """The write of changed hint rows, if there are any."""
+        return [Write(self.state.reader.stage(rows), None, HintsRefused())] if rows else []

@@ -26,7 +26,7 @@ import math
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.protocol.effects import CopiesStored, Effect, Received, Requeue, Send, Write
+from dynamokv.protocol.effects import NO_ROWS, CopiesStored, Effect, Received, Requeue, Send, Write
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.rate_limiter import PATIENT, USUAL
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
@@ -167,7 +167,7 @@ class PartitionCopies:
                 self.due = min(self.due, self._report_at)
             return []
         self._report_at = now + REPORT_SECONDS
-        return [Write([], CopiesStored(done), None, synced=True)] if news else self.report()
+        return [Write(NO_ROWS, CopiesStored(done), None, synced=True)] if news else self.report()
 
     def _ask_for_horizons(self) -> list[Effect]:
         """A copy counts only with the write watermarks of its owners, and a greeting may be

@@ -114,7 +114,7 @@ class Leftovers:
             self._left.add(partition)
             number = _COPY.pack(COPY_VERSION, began.get(partition, 0))
             rows.append((row_keys.copy_row(partition), number))
-        return [Write(rows)] if rows else []
+        return [Write(self.state.reader.stage(rows))] if rows else []
 
     def _page(self, partition: int, count: int) -> list[bytes]:
         """The next keys to delete; none only if the whole partition is empty."""

@@ -16,7 +16,7 @@ from collections.abc import Callable
 
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
-from dynamokv.protocol.effects import Effect, Send, Write, WriteBarrier
+from dynamokv.protocol.effects import NO_ROWS, Effect, Send, Write, WriteBarrier
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.tombstone_gc.horizon_gossip import HorizonGossip
 from dynamokv.protocol.tombstone_gc.read_barrier import ReadBarrier
@@ -168,7 +168,7 @@ class Collector:
             case RoundStep.CONFIRM:
                 for partition in mine:
                     state.horizons.fence(partition, message.time, peer)
-                return [Write([], WriteBarrier(peer, message, state.horizons.drawn))]
+                return [Write(NO_ROWS, WriteBarrier(peer, message, state.horizons.drawn))]
             case RoundStep.HOLD:
                 held = [p for p in mine if state.horizons.adopted.get(p, 0) >= message.time]
                 return [Send(peer, Agreed(message.id, held))]
@@ -188,10 +188,11 @@ class Collector:
         if not state.hybrid.observe(message.time, state.clock.wall_ms()):
             # The clocks of this member and of the driver differ too much.
             state.counters["rounds_refused"] += 1
-            return [Write([], agreed(state, peer, Agreed(message.id, [])))]
+            return [Write(NO_ROWS, agreed(state, peer, Agreed(message.id, [])))]
         free = [p for p in self._same(peer, message, message.partitions) if not self.hints.holds(p)]
         rows = state.horizons.promise(message.time)
-        return [Write(rows, agreed(state, peer, Agreed(message.id, free)), synced=True)]
+        done = agreed(state, peer, Agreed(message.id, free))
+        return [Write(state.reader.stage(rows), done, synced=True)]
 
     def _adopt(self, peer: bytes, message: Round, partitions: list[int]) -> list[Effect]:
         horizons, time = self.state.horizons, message.time
@@ -200,7 +201,8 @@ class Collector:
             for p in partitions
             if horizons.is_fenced(p, time, peer) or horizons.adopted.get(p) == time
         ]
-        return [Write(rows, WriteBarrier(peer, message), synced=bool(rows))]
+        staged = self.state.reader.stage(rows)
+        return [Write(staged, WriteBarrier(peer, message), synced=bool(rows))]
 
     def _adopted(self, peer: bytes, message: Round) -> list[Effect]:
         """The horizons are durable. Answer when the earlier reads have ended."""

@@ -86,7 +86,7 @@ class HorizonGossip:
         same = self._same(peer, message)
         if rows or same:
             then = WriteBarrier(peer, _part(message, same), horizons.drawn) if same else None
-            effects.append(Write(rows, then, synced=bool(rows)))
+            effects.append(Write(self.state.reader.stage(rows), then, synced=bool(rows)))
         ours = horizons.adopted
         theirs = list(zip(message.partitions, message.horizons, strict=True))
         equal = {
@@ -154,7 +154,9 @@ class HorizonGossip:
             else:
                 horizons.lift(partition, horizon, peer)
         state.counters["horizons_taken_over"] += len(rows)
-        return [Write(rows, synced=True), *self.collect(times)] if rows else []
+        if not rows:
+            return []
+        return [Write(state.reader.stage(rows), synced=True), *self.collect(times)]
 
     def collect(self, times: dict[int, int]) -> list[Effect]:
         """All owners have these horizons, by partition. Sweep the rows that are dead below them."""
@@ -164,7 +166,7 @@ class HorizonGossip:
             if risen:
                 rows += risen
                 self.sweeper.begin(partition)
-        return [Write(rows)] if rows else []
+        return [Write(self.state.reader.stage(rows))] if rows else []
 
     def _both_own(self, partition: int, peer: bytes) -> bool:
         owners = self.state.owners_of(partition)

@@ -269,7 +269,7 @@ class Horizons:
             return effects
         self._doubts_written = self._doubts
         rows = [(row_keys.horizon_row(partition), None) for partition in sorted(self.doubtful)]
-        return [Write(rows, HorizonsGone(self._doubts)), *effects]
+        return [Write(self._reader.stage(rows), HorizonsGone(self._doubts)), *effects]
 
     def on_gone(self, gone: HorizonsGone) -> list[Effect]:
         """The store has deleted the horizon rows that were in doubt when this write was issued."""

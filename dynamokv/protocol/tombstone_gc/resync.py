@@ -185,7 +185,7 @@ class Resync:
                 continue
             rows += [row] if row is not None else []
         self.state.counters["rebuilt_rows"] += len(rows)
-        return [Write(rows)] if rows else []
+        return [Write(self.state.reader.stage(rows))] if rows else []
 
     def _row(self, key: bytes, theirs: bytes) -> Row | None:
         """The new value of a row, or ``None`` if it does not change. Raises what

@@ -116,7 +116,7 @@ class TombstoneSweeper:
                 )
         self.due = now + limits.COLLECT_STEP_SECONDS if self._passes else NEVER
         self.state.counters["collected"] += len(gone)
-        return [Write(gone)] if gone else []
+        return [Write(self.state.reader.stage(gone))] if gone else []
 
     def _end(self, partition: int, scan_result: ScanResult | None) -> None:
         del self._passes[partition]

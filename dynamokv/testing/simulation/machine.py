@@ -50,6 +50,7 @@ class Machine:
         disk: a ``SimulatedDisk`` or a ``MemoryDisk``. Set its attributes to make it fail. After a
             process that did not stop cleanly, it is a new object.
         commit_latency: duration of a job of the committer.
+        loop_lag: by how much the rounds of its event loop are late; None if they are punctual.
         settings: the last settings of its processes (``process_state.Settings``).
         describe: returns the status document that its process sends to clients; by default its
             name.
@@ -77,6 +78,7 @@ class Machine:
         self.durability = durability
         self.clock_drift_max_ms = CLOCK_DRIFT_MAX_MS
         self.random = Random(f"{seed} machine {name}")
+        self.loop_lag: Delay | None = None
         self.commit_latency = Delay(Random(f"{seed} commit {name}"), COMMIT_NS, COMMIT_NS)
         self.settings: dict[str, Any] = {}
         self.loss: Loss = Kill()

@@ -8,6 +8,8 @@ Rules:
   busy wait in order, behind its own timers and commits, as frames wait in a socket.
 - Each event ends like a round of the real event loop: writes are started, frames are sent, the
   timer is set.
+- A real loop is late if its application computes. With ``Machine.loop_lag``, frames and timers wait
+  for the next round, which takes all of them. So timers fall due together, in one step of the core.
 - An exception of the core ends the simulation, because later events would show nothing more.
 """
 
@@ -113,6 +115,7 @@ class Process:
         self.service_ns = 0
         self._busy = False
         self.waiting: deque[Action] = deque()
+        self._next_round: list[Action] = []
 
     def live(self, core: Core, endpoint: Endpoint) -> None:
         """Start the core."""
@@ -215,16 +218,34 @@ class Process:
 
     def on_frame(self, source: bytes, frame: bytes) -> None:
         """A frame arrived."""
-        self.do(partial(self.executor.on_frame, source, frame))
+        self._arrive(partial(self.executor.on_frame, source, frame), self.do)
 
     def on_link(self, peer: bytes, up: bool) -> None:
         """A link works, or broke."""
-        self.feed(e.PeerUp(peer) if up else e.PeerDown(peer))
+        event = e.PeerUp(peer) if up else e.PeerDown(peer)
+        self._arrive(partial(self.executor.step, event), self.do)
 
     # --- inside -----------------------------------------------------------------------------------
 
     def _release(self, released: list[After]) -> None:
         self.executor.release(released)
+
+    def _arrive(self, action: Action, run: Callable[[Action], None]) -> None:
+        """``run`` an action at once, unless the loop is late. Then it waits for the next round."""
+        lag = self.machine.loop_lag
+        if self._next_round:
+            self._next_round.append(action)
+        elif lag is None:
+            run(action)
+        else:
+            self._next_round.append(action)
+            self.world.schedule.after(lag.sample(), partial(self.do, self._run_round))
+
+    def _run_round(self) -> None:
+        actions, self._next_round = self._next_round, []
+        for action in actions:
+            if self.alive:
+                action()
 
     def _end_round(self) -> None:
         self.executor.flush()
@@ -251,7 +272,7 @@ class Process:
         # An earlier deadline may have replaced this one.
         if due_ns == self._timer_at and self.alive:
             self._timer_for = math.inf
-            self._do_soon(self._tick)
+            self._arrive(self._tick, self._do_soon)
 
     def _tick(self) -> None:
         # The deadline that the timer was set for may have been cancelled since. ``_deadline`` is

@@ -20,8 +20,11 @@ from dynamokv.api import atomic_calls
 from dynamokv.api.calls import Call as ApiCall
 from dynamokv.api.calls import Scope
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
+from dynamokv.protocol.atomic.operation import first_up
+from dynamokv.protocol.effects import Effect, Event, PeerUp, Ready
 from dynamokv.runtime.batcher import Batcher
 from dynamokv.testing.simulation.process import Process
+from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.wire.keys import atomic_name
 from dynamokv.wire.messages import Message
 from tests.simulation.campaign.findings import Rule
@@ -36,6 +39,17 @@ CALLS_PER_REQUEST: Final = 0.25
 
 TOGETHER: Final = (1, 1, 1, 2, 4)
 """How many calls begin at once. They share requests, as in an application."""
+
+BURST: Final = 12
+"""Increments of one key that begin at once, soon after a member is back. That is when two owners
+coordinate the key, and requests wait for their timers."""
+
+BURST_AFTER_SECONDS: Final = 0.03
+BURSTS_APART_NS: Final = 300 * MILLISECOND
+
+KINDS: Final = 8
+INCREMENT: Final = 0
+"""Of calls, as ``_call`` numbers them."""
 
 STEP: Final = 1_000
 """Between two values that are written. No key is incremented so often."""
@@ -59,34 +73,63 @@ class AtomicUsers:
         self.random = Random(f"{world.plan.seed} atomic")
         self.calls: dict[str, list[Call]] = {key: [] for key in KEYS}
         self._count = 0
+        self._next_burst_ns: dict[Process, int] = {}
 
     def begin(self) -> None:
         """Ask until the chaos ends."""
         if self.world.plan.operations_per_second > 0:
             for _ in range(self.world.plan.atomic_users):
                 self._rest()
+            if self.world.plan.atomic_users:
+                self.world.cluster.watchers.append(self._watch)
+
+    def _watch(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
+        """A member that has restarted is ready; one that was cut off has a link again."""
+        is_back = type(event) is PeerUp and process.ready
+        if (is_back or any(type(effect) is Ready for effect in effects)) and (
+            self.world.now_ns >= self._next_burst_ns.get(process, 0)
+        ):
+            self._next_burst_ns[process] = self.world.now_ns + BURSTS_APART_NS
+            pause = self.random.uniform(0, BURST_AFTER_SECONDS)
+            self.world.during_chaos(pause, partial(self._burst, process))
+
+    def _burst(self, member: Process) -> None:
+        """For the keys that this member coordinates again."""
+        if not (member.alive and member.committer and member.state.topology):
+            return
+        for key in KEYS:
+            name = atomic_name(b"", key.encode())
+            if first_up(member.member_state, name) == member.state.node_id and (
+                user := self._user()
+            ):
+                shared = _Shared(self.world, user, self.random)
+                for _ in range(BURST):
+                    self._call(user, key, shared, INCREMENT)
+                shared.batcher.flush()
+
+    def _user(self) -> Process | None:
+        users = [one for one in self.world.users() if one.ready and not one.paused]
+        return self.random.choice(users) if users else None
 
     def _rest(self) -> None:
         pause = 1 / (CALLS_PER_REQUEST * self.world.plan.operations_per_second)
         self.world.during_chaos(pause * self.random.uniform(0.2, 1.8), self._ask)
 
     def _ask(self) -> None:
-        users = [one for one in self.world.users() if one.ready and not one.paused]
-        if users:
-            user = self.random.choice(users)
+        if user := self._user():
             shared = _Shared(self.world, user, self.random)
             for _ in range(self.random.choice(TOGETHER)):
-                self._call(user, self.random.choice(KEYS), shared)
+                self._call(user, self.random.choice(KEYS), shared, self.random.randrange(KINDS))
             shared.batcher.flush()
         self._rest()
 
-    def _call(self, user: Process, key: str, shared: _Shared) -> None:
+    def _call(self, user: Process, key: str, shared: _Shared, kind: int) -> None:
         """One of the calls that there are."""
         self._count += 1
         value, budget = self._count * STEP, self.world.plan.budget_ms / 1_000
         scope = Scope(prefix=atomic_name(b"", b""), clock=user.clock)
         options: Any = {"request": f"call {self._count}", "timeout": budget}
-        match self.random.randrange(8):
+        match kind:
             case 0 | 1 | 2:
                 call = atomic_calls.increment(scope, key, 1, 0, **options)
                 self._run(shared, key, call, _increment, "incr")

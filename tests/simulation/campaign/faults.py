@@ -64,6 +64,7 @@ _ALL: Final[tuple[type[Family], ...]] = (
     faults_ring.ReplacedMember,
     faults_ring.KilledProposer,
     faults_ring.Visitor,
+    faults_process.LateLoops,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from dynamokv.testing.disk_loss import Kill as NothingLost
+from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
@@ -144,6 +145,25 @@ class BusyMember(Family):
 
         world.during_chaos(self.random.uniform(*BUSY_SECONDS), go_on)
         return True
+
+
+class LateLoops(Family):
+    """The applications compute between the rounds of their members' loops. Each round is late, and
+    takes all frames and timers that are due by then."""
+
+    name = "late loops"
+
+    def begin(self) -> None:
+        """Each machine has its own lag."""
+        for machine in self.world.machines:
+            most_ns = round(self.random.choice((2, 5, 10)) * self.strength * MILLISECOND)
+            machine.loop_lag = Delay(self.random, 0, most_ns)
+            self.struck += 1
+
+    def end(self) -> None:
+        """All are punctual again."""
+        for machine in self.world.machines:
+            machine.loop_lag = None
 
 
 class RestartElsewhere(Family):

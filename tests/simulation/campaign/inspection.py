@@ -5,13 +5,14 @@ Rule: faults of a disk are for its own process. A look neither meets them nor us
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final, TypeVar
 
 from dynamokv.errors import StorageError
-from dynamokv.ports import Reader
+from dynamokv.ports import Row, Staged
 from dynamokv.protocol.client import ClientNode
+from dynamokv.protocol.effects import Write
 from dynamokv.protocol.hinted_handoff.hint_rows import Hint, Kind
 from dynamokv.protocol.node import Node
 from dynamokv.testing.disk import SimulatedDisk
@@ -26,15 +27,18 @@ T = TypeVar("T")
 
 
 class Noted:
-    """``ports.Reader`` of a member that notes what writes build on.
+    """``ports.Reader`` of a member that notes what the writes of one step build on.
 
     Attributes:
         notes: what ``newest`` said last; ``None`` also where it is damaged.
+        staged: the rows of each write, and the records that they replace.
     """
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, process: Process) -> None:
         self.notes: dict[bytes, bytes | None] = {}
-        self._newest = reader.newest
+        self.staged: list[tuple[Staged, dict[bytes, bytes | None]]] = []
+        self._process = process
+        self._reader = reader = process.state.reader
         self.visible = reader.visible
         self.scan = reader.scan
         self.scan_visible = reader.scan_visible
@@ -46,8 +50,38 @@ class Noted:
     def newest(self, key: bytes) -> bytes | None:
         """What writes build on."""
         self.notes[key] = None
-        self.notes[key] = found = self._newest(key)
+        self.notes[key] = found = self._reader.newest(key)
         return found
+
+    def stage(self, rows: Iterable[Row]) -> Staged:
+        """Note what the rows replace, before they hide it."""
+        rows = list(rows)
+        replaced = {
+            key: newest(self._process, key) if record is None else held(self._process, key)
+            for key, record in rows
+            if row_keys.is_data_row(key)
+        }
+        self.staged.append((self._reader.stage(rows), replaced))
+        return self.staged[-1][0]
+
+    def replaced_by(self, rows: Sequence[Row]) -> dict[bytes, bytes | None]:
+        """The records of keys that were there before the rows of this write."""
+        found = next((replaced for staged, replaced in self.staged if staged is rows), {})
+        assert all(key in found for key, _ in rows if row_keys.is_data_row(key)), "not staged"
+        return found
+
+    def end_step(self, writes: list[Write]) -> None:
+        """Forget the notes. The step must have returned its writes in the order of staging."""
+        written = [
+            (key, record)
+            for write in writes
+            for key, record in write.rows
+            if row_keys.is_data_row(key)
+        ]
+        staged = [row for rows, _ in self.staged for row in rows if row_keys.is_data_row(row[0])]
+        assert dict(written) == dict(staged), "the store gets other rows than the step built on"
+        self.notes.clear()
+        self.staged.clear()
 
 
 NEW_PLACE: Final = "newplace"

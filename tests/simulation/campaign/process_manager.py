@@ -76,7 +76,7 @@ class ProcessManager(Machines):
                 self._damaged(machine, error)
             return None
         self.process_manager.append(process)
-        process.state.reader = Noted(process.state.reader)
+        process.state.reader = Noted(process)
         self.workload.meet(process)
         if machine not in self.lent and self._is_somebody_else(machine, process):
             return None

@@ -28,8 +28,10 @@ from dynamokv.wire.atomic_batch import ProposeAll
 from dynamokv.wire.keys import is_atomic_row, is_data_row, partition_of
 from tests.simulation.campaign.faults_clock import WRONG_MS_MAX
 from tests.simulation.campaign.history import History
-from tests.simulation.campaign.inspection import Noted, held, newest
+from tests.simulation.campaign.inspection import Noted, held
 from tests.simulation.campaign.key_history import Minted
+
+Records = dict[bytes, bytes | None]
 
 ANSWERS: Final = frozenset({m.Replicated, m.Siblings, m.Refused, e.Written})
 """After which a put may be made again."""
@@ -57,24 +59,25 @@ class Writes:
 
     def watch(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
         """One step."""
-        for effect in effects:
-            if type(effect) is not e.Write:
-                continue
-            after = effect.then
+        reader = process.state.reader if process.committer else None
+        if not isinstance(reader, Noted):
+            return
+        writes = [effect for effect in effects if type(effect) is e.Write]
+        for effect in writes:
+            after, replaced = effect.then, reader.replaced_by(effect.rows)
             if type(event) is e.Received and type(event.message) in (Propose, ProposeAll):
                 continue
             # Atomic keys are looked at by themselves (``atomic_keys``).
             rows = [row for row in effect.rows if not is_atomic_row(row[0])]
             if type(after) is e.Written:
                 if rows and not self._is_touch(process, rows, after.id):
-                    self._made(process, event, rows, after.id)
+                    self._made(process, event, rows, replaced, after.id)
             elif type(after) is e.Send and type(after.message) is m.Siblings:
                 assert isinstance(event, e.Received)
                 self._showed(process, event.message, effect, after)
             elif type(event) is e.Tick:
-                self._forgotten(process, rows)
-        if process.committer and isinstance(reader := process.state.reader, Noted):
-            reader.notes.clear()
+                self._forgotten(process, rows, replaced)
+        reader.end_step(writes)
 
     def _is_touch(self, process: Process, rows: Iterable[Row], id: int) -> bool:
         """Whether a coordinator extends the expiry of versions, and makes none."""
@@ -91,14 +94,16 @@ class Writes:
             for dot in records.dots_of(record)
         )
 
-    def _made(self, process: Process, event: Event | None, rows: Iterable[Row], id: int) -> None:
+    def _made(
+        self, process: Process, event: Event | None, rows: Iterable[Row], replaced: Records, id: int
+    ) -> None:
         """A coordinator makes a write, or makes it again."""
         put = self._put_of(process, event, id)
         for key, record in rows:
             if record is None or not is_data_row(key):
                 continue
             first = put.made.get(key)
-            there = held(process, key)
+            there = replaced[key]
             if first is not None and record == there:
                 # A concurrent write covers all, and its record is what the owners are sent.
                 continue
@@ -147,10 +152,10 @@ class Writes:
                 for dot in records.dots_of(sent):
                     self._shown[answer.peer, key, dot] |= shown
 
-    def _forgotten(self, process: Process, rows: Iterable[Row]) -> None:
+    def _forgotten(self, process: Process, rows: Iterable[Row], replaced: Records) -> None:
         """An owner forgets rows of which nothing is left."""
         wall_ms = process.clock.wall_ms() + self._ahead_ms
         for key, record in rows:
             # A former owner deletes its copy, dead or not.
             if record is None and is_data_row(key) and process.state.holds(partition_of(key)):
-                self.history.forgotten(key, newest(process, key), wall_ms)
+                self.history.forgotten(key, replaced[key], wall_ms)
