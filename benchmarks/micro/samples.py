@@ -108,6 +108,7 @@ class Rows:
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes] = {}
         self.visible = self.newest = self.rows.get
+        self.stage: Callable[..., Any] = list
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         return iter(sorted(row for row in self.rows.items() if start <= row[0] < end))

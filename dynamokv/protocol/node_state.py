@@ -17,6 +17,7 @@ from dynamokv.causality.vector_clock import Context, dominates
 from dynamokv.errors import StorageError
 from dynamokv.ports import Clock, Reader, Rng
 from dynamokv.protocol.anti_entropy.trees import MerkleTrees
+from dynamokv.protocol.atomic.leases import LeaseTimers
 from dynamokv.protocol.atomic.terms import Terms
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.failure_detector.detector import FailureDetector
@@ -91,6 +92,7 @@ class NodeState(ProcessState):
         self.trees = MerkleTrees(reader)
         self.horizons = Horizons(reader, clock, self.counters)
         self.terms = Terms(reader)
+        self.leases = LeaseTimers(clock)
         self.calls: dict[int, Answered] = {}
         self.topology_listeners: list[TopologyListener] = []
         self.lags_ms: deque[int] = deque(maxlen=LAG_SAMPLES)

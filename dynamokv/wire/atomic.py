@@ -13,6 +13,8 @@ of it travel, merge, and are collected like all others.
               0 u8 | the encoded value
               1 u8 | integer i64
     term    = version of the partition u64 | counter u64 | actor 8 bytes
+    token   = 0xDA7ED001 | when the request began, ms u48 | 6 random bytes
+              or any other 16 bytes: the hash of a name that the caller gave
 
 Rule: terms are ordered as bytes. Those of a later version of the partition are above all earlier
 ones.
@@ -24,6 +26,7 @@ from enum import IntEnum
 from struct import Struct
 from typing import Final, TypeAlias
 
+from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.classes import NamedTuple
 from dynamokv.types import ACTOR_BYTES, Actor
 
@@ -53,6 +56,9 @@ TERM_BYTES: Final = _TERM.size
 NO_LEVEL: Final = 1 << 16
 ANY_VERSION: Final = (1 << 64) - 1
 """``AtomicRequest.expected`` of a write that does not depend on the version."""
+
+ANY_VALUE: Final = ANY_VERSION - 1
+"""``AtomicRequest.expected`` of an increment that does nothing if the key has no value."""
 
 
 class Action(IntEnum):
@@ -159,7 +165,7 @@ class Register(NamedTuple):
         version: of the value, or of the delete. It does not change when another coordinator writes
             the same again.
         expires_ms: 0 for never.
-        crowded_ms: when a request was last left out of ``applied`` for lack of room.
+        crowded_ms: no request that was dropped from ``applied`` began later than this.
         applied: the last requests that changed the key, encoded, oldest first.
         content: nothing, if there is no value.
     """
@@ -190,15 +196,17 @@ class Register(NamedTuple):
         return version, number
 
     def with_request(
-        self, token: bytes, version: int, number: int, *, oldest: int, most: int, wall_ms: int
+        self, token: bytes, version: int, number: int, *, oldest: int, most: int
     ) -> Register:
         """The register with one more request, and without those of versions before ``oldest``. It
         has ``most`` requests at most."""
         applied, crowded_ms = self.applied, self.crowded_ms
-        while applied and _APPLIED.unpack_from(applied)[1] < oldest:
+        while applied:
+            first, made, _ = _APPLIED.unpack_from(applied)
+            if made >= oldest and len(applied) < most * _APPLIED.size:
+                break
             applied = applied[_APPLIED.size :]
-        if len(applied) == most * _APPLIED.size:
-            applied, crowded_ms = applied[_APPLIED.size :], wall_ms
+            crowded_ms = max(crowded_ms, date_of(first) or wall_ms_of(made))
         applied += _APPLIED.pack(token, version, number)
         return self._replace(applied=applied, crowded_ms=crowded_ms)
 

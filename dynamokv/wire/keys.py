@@ -158,6 +158,11 @@ def is_lease_name(name: bytes) -> bool:
     return name.startswith(_LEASES)
 
 
+def is_lease_row(key: bytes) -> bool:
+    """Whether this is the key of the row of a lock or an election."""
+    return key.startswith(_LEASES, ROW_PREFIX_BYTES)
+
+
 def is_atomic_row(key: bytes) -> bool:
     """Whether these bytes are a valid key of an atomic key's row."""
     return (

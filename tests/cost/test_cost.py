@@ -11,19 +11,19 @@ from tests.cost.requests import REQUESTS
 
 BOUNDS = {
     "core: get": Cost(27, 1004),
-    "core: put": Cost(42, 1573),
+    "core: put": Cost(42, 1580),
     "core: fetch": Cost(9, 203),
-    "core: replicate": Cost(10, 384),
+    "core: replicate": Cost(10, 386),
     "core: get for a client": Cost(32, 1104),
-    "core: put for a client": Cost(47, 1668),
+    "core: put for a client": Cost(47, 1675),
     "client: get": Cost(37, 1392),
     "client: put": Cost(39, 1325),
-    "store: write": Cost(30, 992),
-    "store: write in company": Cost(14, 574),
-    "member: get": Cost(67, 2144),
-    "member: put": Cost(109, 3537),
+    "store: write": Cost(30, 982),
+    "store: write in company": Cost(14, 564),
+    "member: get": Cost(67, 2147),
+    "member: put": Cost(110, 3543),
     "member: get in company": Cost(23, 726),
-    "member: put in company": Cost(36, 1232),
+    "member: put in company": Cost(36, 1218),
 }
 
 

@@ -70,6 +70,28 @@ def is_linearizable(calls: Iterable[Call], state: Hashable = None) -> bool:
     return False
 
 
+def why_not_a_counter(increments: Iterable[Call]) -> str:
+    """Why no order explains the answers to these increments by one; empty if some order does.
+
+    The answers are the order. Each number that no caller was told needs an unanswered call.
+    """
+    calls = list(increments)
+    silent = sorted(call.begin_ns for call in calls if call.end_ns == NEVER)
+    answered = sorted((call for call in calls if call.end_ns < NEVER), key=lambda call: call.told)
+    number = begun_ns = 0
+    for call in answered:
+        skipped = call.told - number - 1
+        if skipped < 0:
+            return f"a number was told twice: {call}"
+        if skipped > len(silent):
+            return f"more increments were applied than may have been: {call}"
+        begun_ns = max(begun_ns, call.begin_ns, *silent[:skipped])
+        if call.end_ns < begun_ns:
+            return f"it counts an increment that began after its end: {call}"
+        number, silent = call.told, silent[skipped:]
+    return ""
+
+
 def _next(calls: list[Call], done: int) -> Iterator[tuple[int, Call]]:
     """The calls that can come next: they began before any other one that is left had ended. Of
     unanswered calls that do the same, the first is enough."""

@@ -10,17 +10,20 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from dynamokv.protocol.atomic import decision, operation, replica
+from dynamokv.protocol.atomic import decision, leases, operation, replica, steps
 from dynamokv.protocol.atomic.batch import AtomicBatchOp
+from dynamokv.protocol.atomic.leases import LeaseTimers
 from dynamokv.protocol.atomic.operation import AtomicOp
 from dynamokv.protocol.atomic.reads import AtomicReadsOp
 from dynamokv.protocol.atomic.terms import Terms
 from dynamokv.runtime.commit_queue import CommitQueue
-from dynamokv.wire.atomic import term_of
+from dynamokv.wire.atomic import Register, term_of
 from tests.protocol.atomic import (
     test_batch,
     test_changed_owners,
     test_damaged_owner,
+    test_decision,
+    test_leases,
     test_operation,
     test_reads,
     test_replica,
@@ -89,7 +92,7 @@ _MUTANTS: Final = (
         "the value with the highest term counts",
         (
             Edit(
-                operation.latest,
+                steps.latest,
                 "found.append((register.term, version.dot.time, register))",
                 "found.append((b'', version.dot.time, register))",
             ),
@@ -116,6 +119,32 @@ _MUTANTS: Final = (
         "a repeated request is applied again",
         "a request is applied once",
         (Edit(decision.decide, "if before is not None:", "if False:"),),
+    ),
+    Mutant(
+        "a request that was crowded out is applied again",
+        "a request is applied once",
+        (Edit(Register.with_request, "date_of(first) or wall_ms_of(made)", "0"),),
+        trial=shown_by(
+            test_decision.test_a_crowded_out_request_is_not_applied_twice_whatever_its_clock, 0
+        ),
+    ),
+    Mutant(
+        "a lease ends by the wall clock of its next coordinator",
+        "each owner counts the ttl on its monotonic clock",
+        (Edit(LeaseTimers.localize, "if not ttl_ms:", "if True:"),),
+        trial=shown_by(test_leases.test_the_next_coordinator_ends_a_lease_after_its_ttl, 8),
+    ),
+    Mutant(
+        "a lease is collected before the slowest clock has reached its end",
+        "collection waits for the slowest clock",
+        (Edit(leases.kept_until_ms, "return max(", "return register.expires_ms or max("),),
+        trial=shown_by(test_leases.test_collection_waits_for_the_clock_of_the_coordinator),
+    ),
+    Mutant(
+        "a coordinator whose clock is behind makes a lower version",
+        "versions only grow",
+        (Edit(operation.settle, "register.version + 1", "dot.time"),),
+        trial=shown_by(test_leases.test_tokens_grow_when_the_coordinator_is_far_behind),
     ),
     Mutant(
         "an owner reads alone",

@@ -237,7 +237,7 @@ LOSSES: Final = (
         (
             Edit(
                 Horizons.before,
-                "return [Write(rows, HorizonsGone(self._doubts)), *effects]",
+                "return [Write(self._reader.stage(rows), HorizonsGone(self._doubts)), *effects]",
                 "return effects",
             ),
         ),

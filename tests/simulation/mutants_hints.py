@@ -67,9 +67,8 @@ HINTS: Final = (
         (
             Edit(
                 delivery.serve_hint,
-                "[Write(rows, Send(peer, m.Replicated(message.id)), "
-                "HintsRefused(peer, message.id))]",
-                "[Write(rows), Send(peer, m.Replicated(message.id))]",
+                ", done, HintsRefused(peer, message.id))]",
+                "), done]",
             ),
         ),
     ),

@@ -121,7 +121,7 @@ QUORUMS: Final = (
         "what a replica acknowledges is durable there",
         (
             Edit(replica.serve_replicate, "_new(Send, (peer, refused))", "done"),
-            Edit(replica._join, "Write(rows, done, failed)", "Write(rows, done, done)"),
+            Edit(replica._join, "done, failed)]", "done, done)]"),
         ),
     ),
     Mutant(
@@ -147,8 +147,8 @@ QUORUMS: Final = (
         (
             Edit(
                 replica._join,
-                "return [Write(rows, done, failed)]",
-                "return [Write(rows, done, failed)] if rows else [done]",
+                "done, failed)]",
+                "done, failed)] if rows else [done]",
             ),
         ),
     ),

@@ -258,7 +258,7 @@ MOVES: Final = (
         (
             Edit(
                 PartitionCopies._report_done,
-                "[Write([], CopiesStored(done), None, synced=True)]",
+                "[Write(NO_ROWS, CopiesStored(done), None, synced=True)]",
                 "self.on_stored(CopiesStored(done))",
             ),
         ),

@@ -54,8 +54,8 @@ COMMITS: Final = (
         (
             Edit(
                 CommitQueue.newest,
-                "found = self._newest.get(key)",
-                "found = None",
+                "if key in self._newest:",
+                "if False:",
             ),
         ),
     ),

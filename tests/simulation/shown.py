@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 
 def shown_by(test: Callable[..., None], *arguments: Any) -> Callable[[int], tuple[str, list[str]]]:
     """A trial for ``Mutant``: the test, which is the same whatever the seed."""
@@ -17,7 +19,7 @@ def shown_by(test: Callable[..., None], *arguments: Any) -> Callable[[int], tupl
     def once(_seed: int) -> tuple[str, list[str]]:
         try:
             test(*arguments)
-        except Exception as error:  # a test may stumble before it asserts anything
+        except (Exception, pytest.fail.Exception) as error:  # it may fail before an assertion
             return test.__name__, [f"{test.__name__}: {error!r}"]
         return test.__name__, []
 

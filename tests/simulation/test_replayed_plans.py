@@ -8,7 +8,8 @@ a seed may stop showing its failure, and another seed has to be found.
 from __future__ import annotations
 
 from tests.simulation.campaign.plan import Plan
-from tests.simulation.campaign.run import replay
+from tests.simulation.campaign.run import play, replay
+from tests.simulation.mutants_atomic import UNSTAGED
 
 
 def test_a_replaced_member_ends_its_reads_without_a_context() -> None:
@@ -126,3 +127,14 @@ def test_a_disk_that_refuses_writes_makes_no_lost_one_known() -> None:
             families=(("failing syncs", 1.0), ("bursts", 1.0)),
         )
     )
+
+
+def test_late_loops_and_bursts_find_a_step_that_does_not_see_its_writes():
+    families = (("clean restart", 2.0), ("late loops", 1.0))
+    plans = [
+        Plan(seed=seed, atomic_users=1, seconds=4.0, operations_per_second=5.0, families=families)
+        for seed in range(10)
+    ]
+    with UNSTAGED.applied():
+        found = next(plan for plan in plans if play(plan).findings)
+    replay(found)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from dynamokv.causality.hlc import time_at
 from dynamokv.types import Actor
 from dynamokv.wire import atomic
 from dynamokv.wire.atomic import Register
@@ -16,7 +17,7 @@ TOKENS = [bytes((number,)) * 16 for number in range(1, 6)]
 
 def test_a_register_is_read_as_it_was_written() -> None:
     """Golden bytes: later releases read what this one has stored."""
-    register = REGISTER.with_request(TOKENS[0], 8, -9, oldest=0, most=4, wall_ms=10)
+    register = REGISTER.with_request(TOKENS[0], 8, -9, oldest=0, most=4)
     data = register.encode()
     assert atomic.decode(data) == register
     assert data.hex() == (
@@ -36,20 +37,20 @@ def test_other_bytes_are_refused(data: bytes) -> None:
 def test_the_last_requests_are_remembered() -> None:
     register = REGISTER
     for at, token in enumerate(TOKENS):
-        register = register.with_request(token, 10 + at, at, oldest=0, most=3, wall_ms=100 + at)
+        register = register.with_request(token, time_at(10 + at), at, oldest=0, most=3)
     assert [register.outcome_of(token) for token in TOKENS] == [
         None,
         None,
-        (12, 2),
-        (13, 3),
-        (14, 4),
+        (time_at(12), 2),
+        (time_at(13), 3),
+        (time_at(14), 4),
     ]
-    assert register.crowded_ms == 104
+    assert register.crowded_ms == 11
 
 
-def test_requests_of_long_ago_are_forgotten_without_crowding() -> None:
-    register = REGISTER.with_request(TOKENS[0], 10, 0, oldest=0, most=3, wall_ms=1)
-    register = register.with_request(TOKENS[1], 20, 0, oldest=11, most=1, wall_ms=2)
+def test_requests_of_long_ago_are_forgotten() -> None:
+    register = REGISTER.with_request(TOKENS[0], 10, 0, oldest=0, most=3)
+    register = register.with_request(TOKENS[1], 20, 0, oldest=11, most=1)
     assert register.outcome_of(TOKENS[0]) is None
     assert register.outcome_of(TOKENS[1]) == (20, 0)
     assert register.crowded_ms == REGISTER.crowded_ms
@@ -58,10 +59,10 @@ def test_requests_of_long_ago_are_forgotten_without_crowding() -> None:
 def test_a_token_counts_only_where_a_request_begins() -> None:
     """A token may occur by chance within the others."""
     first, second = bytes(15) + b"\1", bytes(16)
-    register = REGISTER.with_request(first, 0, 0, oldest=0, most=3, wall_ms=1)
+    register = REGISTER.with_request(first, 0, 0, oldest=0, most=3)
     assert register.applied.find(second) > 0
     assert register.outcome_of(second) is None
-    register = register.with_request(second, 7, 8, oldest=0, most=3, wall_ms=1)
+    register = register.with_request(second, 7, 8, oldest=0, most=3)
     assert register.outcome_of(second) == (7, 8)
 
 

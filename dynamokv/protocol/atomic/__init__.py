@@ -32,7 +32,9 @@ Rules:
     - *Copies ignore promises.* Anti-entropy and moves merge records as for other keys. A copied
       record counts as no acceptance: only answers to ``Propose`` do.
     - Fallback replicas and hints take no part. Anti-entropy restores an owner that missed a value.
-    - An expiry takes effect by a decided write, because the clocks of two owners may differ.
+    - An expiry takes effect by a decided write, because the clocks of two owners may differ. The
+      leases of locks do not depend on wall clocks at all (``leases.py``).
+    - *Versions only grow*, whatever the clocks say: they are the fencing tokens of locks.
 
 Other requests go to the first owner that is up, which so keeps its term. Those that begin at the
 same time share their messages, as long as nothing is in their way (``batch.py``).

@@ -15,9 +15,9 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.protocol.atomic.decision import Uncertain
-from dynamokv.protocol.atomic.operation import latest, settle
+from dynamokv.protocol.atomic.operation import settle
 from dynamokv.protocol.atomic.replica import agrees, awaits_repair
-from dynamokv.protocol.atomic.steps import AtomicSteps, own_term
+from dynamokv.protocol.atomic.steps import AtomicSteps, latest, own_term
 from dynamokv.protocol.coordinator.quorum import Verdict, lacks_copy
 from dynamokv.protocol.effects import Effect, Origin, Send, Write, WriteFailed, Written, answer
 from dynamokv.protocol.node_state import NodeState
@@ -170,7 +170,7 @@ class AtomicBatchOp(AtomicSteps):
             if register is not None and register.term > term:
                 return self._repeat("another coordinator was faster")
             try:
-                outcome, following = settle(state, record, register, call, term)
+                outcome, following = settle(state, key, record, register, call, term)
             except (ValueError, Uncertain):
                 outcomes.append(ALONE)
                 continue

@@ -5,8 +5,10 @@ A pure function of the register, the request and the time. It must not know owne
 Rules:
     - A request is applied once. The register remembers the last ones by their tokens, and a
       repeated one gets the outcome of the first.
-    - A repeated request that is not among them may have been crowded out. Then it is unknown
-      whether it was applied, and it fails as uncertain.
+    - A repeated request that is not among them is uncertain if one as young as itself was crowded
+      out. A token carries the time at which its request began, and the register keeps the latest
+      such time that it has dropped. So wrong clocks can make a request uncertain, but never apply
+      it twice. A token without a time counts as ``KEPT_MS`` old.
     - A request that was repeated, and does nothing, is remembered as well. Its first attempt may
       still be on its way, and find that it fits by then.
     - An expired value counts as none. Before a caller is told that, it has to be decided. So the
@@ -79,7 +81,7 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
         before = register.outcome_of(request.token)
         if before is not None:
             return Decision(_repeated(register, request, *before))
-        if request.again and wall_ms - register.crowded_ms < KEPT_MS:
+        if request.again and _began_ms(request, wall_ms) <= register.crowded_ms:
             raise Uncertain
     held = register._replace(content=b"", expires_ms=0) if ended else register
     shown = Outcome(
@@ -93,6 +95,11 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
     if request.action == Action.TOUCH:
         return Decision(shown._replace(expires_ms=until_ms), held._replace(expires_ms=until_ms))
     content, number = request.content, 0
+    if not _fits(request, shown):
+        refused = shown._replace(applied=False)
+        if not request.again:
+            return unchanged._replace(outcome=refused)
+        return Decision(refused, _remember(held, request.token, version, REFUSED, wall_ms))
     if request.action == Action.INCREMENT:
         try:
             number = _incremented(held.content, content)
@@ -101,19 +108,24 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
                 raise Uncertain from None
             raise
         content = atomic.integer(number)
-    elif request.expected not in (atomic.ANY_VERSION, shown.version) or not (
-        content or held.content
-    ):
-        refused = shown._replace(applied=False)
-        if not request.again:
-            return unchanged._replace(outcome=refused)
-        return Decision(refused, _remember(held, request.token, version, REFUSED, wall_ms))
     expires_ms = until_ms if content else 0
     if held.content and request.keeps_expiry:
         expires_ms = held.expires_ms
     after = _remember(held, request.token, version, number, wall_ms)
     after = after._replace(version=version, expires_ms=expires_ms, content=content)
     return Decision(Outcome(True, version, content, expires_ms), after)
+
+
+def _began_ms(request: AtomicRequest, wall_ms: int) -> int:
+    return atomic.date_of(request.token) or max(0, wall_ms - KEPT_MS) + 1
+
+
+def _fits(request: AtomicRequest, held: Outcome) -> bool:
+    """Whether the condition of a write or an increment holds. A delete needs a value."""
+    if request.action == Action.INCREMENT:
+        return request.expected != atomic.ANY_VALUE or bool(held.content)
+    has_version = request.expected in (atomic.ANY_VERSION, held.version)
+    return has_version and bool(request.content or held.content)
 
 
 def _incremented(held: bytes, content: bytes) -> int:
@@ -128,9 +140,7 @@ def _remember(
     register: Register, token: bytes, version: int, number: int, wall_ms: int
 ) -> Register:
     oldest = time_at(max(0, wall_ms - KEPT_MS))
-    return register.with_request(
-        token, version, number, oldest=oldest, most=REQUESTS_KEPT, wall_ms=wall_ms
-    )
+    return register.with_request(token, version, number, oldest=oldest, most=REQUESTS_KEPT)
 
 
 def _repeated(register: Register, request: AtomicRequest, version: int, number: int) -> Outcome:

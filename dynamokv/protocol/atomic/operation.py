@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 from dynamokv import limits
+from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Dot, KeyState, Version, update
 from dynamokv.errors import StorageError
+from dynamokv.protocol.atomic import leases
 from dynamokv.protocol.atomic.decision import Outcome, Uncertain, decide
 from dynamokv.protocol.atomic.replica import awaits_repair, promised_for, serve_claim
-from dynamokv.protocol.atomic.steps import AtomicSteps, own_term
+from dynamokv.protocol.atomic.steps import AtomicSteps, latest, own_term
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, lacks_copy
 from dynamokv.protocol.effects import (
     Effect,
@@ -37,7 +38,7 @@ from dynamokv.wire.atomic import (
     Propose,
     Register,
 )
-from dynamokv.wire.keys import partition_of
+from dynamokv.wire.keys import is_lease_row, partition_of
 from dynamokv.wire.messages import Failed, FailedCode, Message
 
 RIVAL_SECONDS: Final = 0.02
@@ -50,27 +51,22 @@ def first_up(state: NodeState, name: bytes) -> NodeId | None:
     return next((owner for owner in owners if owner in state.up), None)
 
 
-def latest(record: bytes) -> Register | None:
-    """The register that counts in a record; None if there is none."""
-    value = records.only_value(record)
-    if value is not None:
-        with suppress(ValueError):
-            return atomic.decode(value)
-        return None
-    found: list[tuple[bytes, int, Register]] = []
-    for version in records.decode(record).versions if record else ():
-        with suppress(ValueError):
-            register = atomic.decode(version.value)
-            found.append((register.term, version.dot.time, register))
-    return max(found)[2] if found else None
-
-
 def settle(
-    state: NodeState, record: bytes, register: Register | None, request: AtomicRequest, term: bytes
+    state: NodeState,
+    key: bytes,
+    record: bytes,
+    register: Register | None,
+    request: AtomicRequest,
+    term: bytes,
 ) -> tuple[Outcome, bytes]:
     """What comes of a request for a key with this record, and the record to propose for that;
     nothing if the record stands as it is. Raises what ``decide`` raises."""
-    wall_ms = state.clock.wall_ms()
+    wall_ms, is_lease = state.clock.wall_ms(), is_lease_row(key)
+    if is_lease:
+        request = leases.with_ttl_as_value(request)
+        if register is not None:
+            own = _is_sole_writer(state, key, register, term)
+            register = state.leases.localize(key, register, wall_ms, own=own)
     known = register is None or register.term == term
     if request.action == Action.READ and known:
         outcome, change = decide(register, request, 0, wall_ms)
@@ -79,7 +75,9 @@ def settle(
     context = records.context_of(record) if record else {}
     state.hybrid.observe(max(context.values(), default=0), wall_ms)
     dot = Dot(state.actor, state.mint(context))
-    outcome, change = decide(register, request, dot.time, wall_ms)
+    # A clock that is far behind does not follow the last version, but the next one must.
+    version = dot.time if register is None or dot.time > register.version else register.version + 1
+    outcome, change = decide(register, request, version, wall_ms)
     if change is None:
         if register is None or known:
             return outcome, b""
@@ -87,8 +85,20 @@ def settle(
     change = change._replace(term=term)
     # Without a value, it is collected like a tombstone.
     expires_ms = change.expires_ms if change.content else wall_ms
-    version = Version(dot, change.encode(), False, expires_ms)
-    return outcome, records.encode(update(KeyState((), context), None, version))
+    if is_lease:
+        state.leases.start(key, change, change.expires_ms - wall_ms)
+        if change.expires_ms:
+            expires_ms = leases.kept_until_ms(change, dot.time, state.hybrid.drift_max_ms)
+    if expires_ms and version > dot.time:
+        # Versions after its collection are above the horizon, and so above this one.
+        expires_ms = max(expires_ms, wall_ms_of(version) + 1)
+    written = Version(dot, change.encode(), False, expires_ms)
+    return outcome, records.encode(update(KeyState((), context), None, written))
+
+
+def _is_sole_writer(state: NodeState, key: bytes, register: Register, term: bytes) -> bool:
+    """Whether this node is the only owner of a key, and was so when the register was written."""
+    return len(state.owners[partition_of(key)]) == 1 and register.term[:8] == term[:8]
 
 
 class AtomicOp(AtomicSteps):
@@ -219,7 +229,7 @@ class AtomicOp(AtomicSteps):
         if register is not None and register.term > self.term:
             return self._give_way(state, register.term)
         try:
-            outcome, changed = settle(state, record, register, self.request, self.term)
+            outcome, changed = settle(state, self.key, record, register, self.request, self.term)
         except ValueError as error:
             return self._end(FailedCode.USAGE, str(error))
         except Uncertain:

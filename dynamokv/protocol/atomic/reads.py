@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from dynamokv.protocol.atomic.batch import AtomicBatchOp
 from dynamokv.protocol.atomic.decision import decide
-from dynamokv.protocol.atomic.operation import latest
+from dynamokv.protocol.atomic.steps import latest
 from dynamokv.protocol.effects import Effect, answer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import record as records

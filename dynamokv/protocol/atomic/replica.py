@@ -10,13 +10,15 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
+from dynamokv.protocol.atomic.leases import ttl_ms_of
+from dynamokv.protocol.atomic.steps import latest
 from dynamokv.protocol.effects import ClaimStored, Effect, Send, Write, refuse
 from dynamokv.protocol.node_state import Answered, NodeState
 from dynamokv.protocol.replica import DISK_REFUSED, serve_replicate
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Claim, Claimed, Outbid, Propose
 from dynamokv.wire.atomic_batch import ClaimAll, ProposeAll, mark_of
-from dynamokv.wire.keys import partition_of
+from dynamokv.wire.keys import is_lease_row, partition_of
 from dynamokv.wire.messages import Message, Refused, RefusedReason, Replicate, Same
 
 DIFFERS: Final = "this owner has another promise or record"
@@ -74,8 +76,7 @@ def serve_propose(state: NodeState, peer: bytes, message: Propose) -> list[Effec
     promised = promised_for(state, message.keys[0])
     if message.term < promised:
         return [Send(peer, Outbid(message.id, promised))]
-    id, epoch, budget_ms, _, keys, found = message
-    return serve_replicate(state, peer, Replicate(id, epoch, budget_ms, keys, found))
+    return _accept(state, peer, message)
 
 
 def agrees(state: NodeState, message: ClaimAll) -> bool:
@@ -135,8 +136,19 @@ def serve_propose_all(state: NodeState, peer: bytes, message: ProposeAll) -> lis
     """Store the records, unless a higher term is promised for any of them."""
     if any(map(lt, message.terms, map(partial(promised_for, state), message.keys))):
         return refuse(peer, message.id, RefusedReason.DIFFERS, DIFFERS)
+    return _accept(state, peer, message)
+
+
+def _accept(state: NodeState, peer: bytes, message: Propose | ProposeAll) -> list[Effect]:
+    """Store the records. Time the leases among them, because this node may coordinate them next."""
     id, epoch, budget_ms, _, keys, found = message
-    return serve_replicate(state, peer, Replicate(id, epoch, budget_ms, keys, found))
+    effects = serve_replicate(state, peer, Replicate(id, epoch, budget_ms, keys, found))
+    # Records that are written are valid.
+    if effects and type(effects[0]) is Write:
+        for key, record in effects[0].rows:
+            if is_lease_row(key) and (register := latest(record or records.ABSENT)) is not None:
+                state.leases.start(key, register, ttl_ms_of(register))
+    return effects
 
 
 def on_claim_stored(state: NodeState, event: ClaimStored, on_own: Answered) -> list[Effect]:

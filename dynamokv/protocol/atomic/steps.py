@@ -3,13 +3,32 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from dynamokv.protocol.coordinator.quorum import Quorum, quorum_of
 from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.types import Consistency, NodeId
+from dynamokv.wire import atomic
+from dynamokv.wire import record as records
+from dynamokv.wire.atomic import Register
 from dynamokv.wire.keys import partition_of
+
+
+def latest(record: bytes) -> Register | None:
+    """The register that counts in a record; None if there is none."""
+    value = records.only_value(record)
+    if value is not None:
+        with suppress(ValueError):
+            return atomic.decode(value)
+        return None
+    found: list[tuple[bytes, int, Register]] = []
+    for version in records.decode(record).versions if record else ():
+        with suppress(ValueError):
+            register = atomic.decode(version.value)
+            found.append((register.term, version.dot.time, register))
+    return max(found)[2] if found else None
 
 
 def own_term(state: NodeState, key: bytes) -> bytes:

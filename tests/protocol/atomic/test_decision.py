@@ -161,3 +161,37 @@ def test_a_read_is_never_uncertain() -> None:
     held = after(*(increment(1) for _ in range(REQUESTS_KEPT + 1)))
     request = atomic_request(Action.READ, b"", expected=ANY_VERSION, again=True)
     assert told(held, request).content == atomic.integer(REQUESTS_KEPT + 1)
+
+
+def dated(wall_ms, number, **fields):
+    return increment(1, token=atomic.dated_token(wall_ms, number.to_bytes(6)), **fields)
+
+
+def test_a_repeated_request_is_certain_if_only_older_ones_were_crowded_out():
+    """A counter with more than 64 writes a minute failed at every takeover."""
+    held = after(*(dated(NOW - 200 + number, number) for number in range(200)))
+    assert told(held, dated(NOW, 200, again=True)).content == atomic.integer(201)
+    assert told(held, dated(NOW - REQUESTS_KEPT, 201, again=True)).applied
+    with pytest.raises(Uncertain):
+        told(held, dated(NOW - REQUESTS_KEPT - 1, 202, again=True))
+
+
+@pytest.mark.parametrize("offset_ms", [-500_000, 0, 500_000])
+def test_a_crowded_out_request_is_not_applied_twice_whatever_its_clock(offset_ms):
+    first = dated(NOW + offset_ms, 0)
+    held = after(first, *(dated(NOW, number + 1) for number in range(REQUESTS_KEPT + 5)))
+    with pytest.raises(Uncertain):
+        told(held, first._replace(again=True))
+
+
+def test_a_request_that_is_repeated_after_minutes_is_not_applied_twice():
+    first, later = dated(NOW, 0), NOW + 2 * KEPT_MS
+    held = decide(after(first), dated(later, 1), time_at(later), later).register
+    with pytest.raises(Uncertain):
+        told(held, first._replace(again=True), later)
+
+
+def test_an_increment_that_needs_a_value_creates_none():
+    assert decide(None, increment(1, expected=atomic.ANY_VALUE), VERSION, NOW) == (NONE, None)
+    held = after(increment(5))
+    assert told(held, increment(1, expected=atomic.ANY_VALUE)).content == atomic.integer(6)

@@ -20,20 +20,29 @@ from dynamokv.api import atomic_calls
 from dynamokv.api.calls import Call as ApiCall
 from dynamokv.api.calls import Scope
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
-from dynamokv.protocol.atomic.operation import first_up
-from dynamokv.protocol.effects import Effect, Event, PeerUp, Ready
+from dynamokv.protocol.effects import Effect, Event, PeerDown, PeerUp, Ready
 from dynamokv.runtime.batcher import Batcher
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
-from dynamokv.wire.keys import atomic_name
+from dynamokv.wire.atomic import UNIQUE_BYTES, dated_token
+from dynamokv.wire.keys import atomic_name, partition_of
 from dynamokv.wire.messages import Message
 from tests.simulation.campaign.findings import Rule
-from tests.simulation.linearizability import NEVER, Call, Undecided, is_linearizable
+from tests.simulation.linearizability import (
+    NEVER,
+    Call,
+    Undecided,
+    is_linearizable,
+    why_not_a_counter,
+)
 
 if TYPE_CHECKING:
     from tests.simulation.campaign.process_manager import ProcessManager
 
 KEYS: Final = ("turnstile", "stock")
+COUNTERS: Final = tuple(f"counter {number}" for number in range(12))
+"""Keys that are only incremented. Their histories are decided however many calls overlap."""
+
 CALLS_PER_REQUEST: Final = 0.25
 """Of each user, for each request of the others."""
 
@@ -45,11 +54,7 @@ BURST: Final = 12
 coordinate the key, and requests wait for their timers."""
 
 BURST_AFTER_SECONDS: Final = 0.03
-BURSTS_APART_NS: Final = 300 * MILLISECOND
-
-KINDS: Final = 8
-INCREMENT: Final = 0
-"""Of calls, as ``_call`` numbers them."""
+BURSTS_APART_NS: Final = 500 * MILLISECOND
 
 STEP: Final = 1_000
 """Between two values that are written. No key is incremented so often."""
@@ -71,9 +76,9 @@ class AtomicUsers:
     def __init__(self, world: ProcessManager) -> None:
         self.world = world
         self.random = Random(f"{world.plan.seed} atomic")
-        self.calls: dict[str, list[Call]] = {key: [] for key in KEYS}
+        self.calls: dict[str, list[Call]] = {key: [] for key in KEYS + COUNTERS}
         self._count = 0
-        self._next_burst_ns: dict[Process, int] = {}
+        self._next_burst_ns: dict[tuple[bytes, int], int] = {}
 
     def begin(self) -> None:
         """Ask until the chaos ends."""
@@ -84,28 +89,40 @@ class AtomicUsers:
                 self.world.cluster.watchers.append(self._watch)
 
     def _watch(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
-        """A member that has restarted is ready; one that was cut off has a link again."""
-        is_back = type(event) is PeerUp and process.ready
-        if (is_back or any(type(effect) is Ready for effect in effects)) and (
-            self.world.now_ns >= self._next_burst_ns.get(process, 0)
-        ):
-            self._next_burst_ns[process] = self.world.now_ns + BURSTS_APART_NS
-            pause = self.random.uniform(0, BURST_AFTER_SECONDS)
-            self.world.during_chaos(pause, partial(self._burst, process))
+        """Use the counters of a member while it is away, so that another owner takes them over, and
+        in bursts when it is back: ready after a restart, or with a link again after a cut."""
+        if type(event) is PeerDown:
+            self._soon(event.peer, 1)
+        elif (type(event) is PeerUp and process.ready) or Ready in map(type, effects):
+            self._soon(process.state.node_id, BURST)
 
-    def _burst(self, member: Process) -> None:
-        """For the keys that this member coordinates again."""
-        if not (member.alive and member.committer and member.state.topology):
+    def _soon(self, member: bytes, calls: int) -> None:
+        if self.world.now_ns >= self._next_burst_ns.get((member, calls), 0):
+            self._next_burst_ns[member, calls] = self.world.now_ns + BURSTS_APART_NS
+            pause = self.random.uniform(0, BURST_AFTER_SECONDS)
+            self.world.during_chaos(pause, partial(self._burst, member, calls))
+
+    def _burst(self, member: bytes, calls: int) -> None:
+        """Increment a counter whose first owner is this member."""
+        user = self._user()
+        if user is None or user.state.topology is None:
             return
-        for key in KEYS:
-            name = atomic_name(b"", key.encode())
-            if first_up(member.member_state, name) == member.state.node_id and (
-                user := self._user()
-            ):
+        for key in COUNTERS:
+            row, _ = user.state.locate(atomic_name(b"", key.encode()))
+            if user.state.owners[partition_of(row)][0] == member:
                 shared = _Shared(self.world, user, self.random)
-                for _ in range(BURST):
-                    self._call(user, key, shared, INCREMENT)
+                for _ in range(calls):
+                    self._count_on(user, key, shared)
                 shared.batcher.flush()
+                return
+
+    def _count_on(self, user: Process, key: str, shared: _Shared) -> None:
+        """An increment with a dated token, as calls without a name have."""
+        self._count += 1
+        scope = Scope(prefix=atomic_name(b"", b""), clock=user.clock)
+        token = dated_token(user.clock.wall_ms(), self._count.to_bytes(UNIQUE_BYTES))
+        call = atomic_calls.increment(scope, key, 1, 0, timeout=self.world.plan.budget_ms / 1_000)
+        self._run(shared, key, _with_token(call, token), _increment, "incr")
 
     def _user(self) -> Process | None:
         users = [one for one in self.world.users() if one.ready and not one.paused]
@@ -119,17 +136,17 @@ class AtomicUsers:
         if user := self._user():
             shared = _Shared(self.world, user, self.random)
             for _ in range(self.random.choice(TOGETHER)):
-                self._call(user, self.random.choice(KEYS), shared, self.random.randrange(KINDS))
+                self._call(user, self.random.choice(KEYS), shared)
             shared.batcher.flush()
         self._rest()
 
-    def _call(self, user: Process, key: str, shared: _Shared, kind: int) -> None:
+    def _call(self, user: Process, key: str, shared: _Shared) -> None:
         """One of the calls that there are."""
         self._count += 1
         value, budget = self._count * STEP, self.world.plan.budget_ms / 1_000
         scope = Scope(prefix=atomic_name(b"", b""), clock=user.clock)
         options: Any = {"request": f"call {self._count}", "timeout": budget}
-        match kind:
+        match self.random.randrange(8):
             case 0 | 1 | 2:
                 call = atomic_calls.increment(scope, key, 1, 0, **options)
                 self._run(shared, key, call, _increment, "incr")
@@ -187,8 +204,13 @@ class AtomicUsers:
         """All is healed: look at each key once more, and find the order."""
         if not self.world.plan.atomic_users or not self.world.plan.durable:
             return
-        for key, calls in self.calls.items():
-            users = self.world.users()
+        for key in COUNTERS:
+            if wrong := why_not_a_counter(
+                call for call in self.calls[key] if call.apply is not _nothing
+            ):
+                self.world.history.report(Rule.LINEARIZABLE, b"", f"{key}: {wrong}")
+        for key in KEYS:
+            calls, users = self.calls[key], self.world.users()
             for _ in range(ATTEMPTS):
                 first = len(calls)
                 for user in users:
@@ -257,6 +279,16 @@ def _alike(calls: list[Call]) -> list[Call]:
         else call
         for call in calls
     ]
+
+
+def _with_token(call: ApiCall[Any], token: bytes) -> ApiCall[Any]:
+    """The call, with a token that the seed decides in place of a random one."""
+    request = next(call)
+    while True:
+        try:
+            request = call.send((yield request._replace(token=token)))
+        except StopIteration as done:
+            return done.value
 
 
 def _applied(call: ApiCall[Any]) -> ApiCall[bool]:

@@ -24,7 +24,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
 from tests.simulation.campaign.atomic_keys import AtomicUsers
 from tests.simulation.campaign.findings import Rule
-from tests.simulation.campaign.inspection import Noted, disk_of
+from tests.simulation.campaign.inspection import disk_of
 from tests.simulation.campaign.machines import Machines
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.workload import Workload
@@ -76,7 +76,6 @@ class ProcessManager(Machines):
                 self._damaged(machine, error)
             return None
         self.process_manager.append(process)
-        process.state.reader = Noted(process)
         self.workload.meet(process)
         if machine not in self.lent and self._is_somebody_else(machine, process):
             return None

@@ -59,8 +59,12 @@ class Writes:
 
     def watch(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
         """One step."""
-        reader = process.state.reader if process.committer else None
+        if process.committer is None:
+            return
+        reader = process.state.reader
         if not isinstance(reader, Noted):
+            # The first step of a member, which writes no data.
+            process.state.reader = Noted(process)
             return
         writes = [effect for effect in effects if type(effect) is e.Write]
         for effect in writes:

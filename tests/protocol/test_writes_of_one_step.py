@@ -1,0 +1,21 @@
+"""Operations that continue in one step of the core build on each other's writes."""
+
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.atomic.operation import RIVAL_SECONDS
+from dynamokv.protocol.atomic.steps import latest
+from dynamokv.wire import atomic
+from dynamokv.wire.atomic import Outbid
+from tests.protocol.atomic.coordinating import OTHER, Coordinator, claim_in
+from tests.protocol.atomic.requests import increment
+from tests.protocol.lone import of
+
+
+def test_increments_whose_timers_are_due_together_get_different_numbers():
+    """Outbid requests started again in one step, and all read the same record."""
+    one = Coordinator()
+    for ticket in range(2, 7):
+        claim = claim_in(one.step(e.Request(ticket, increment(1, names=[one.name_]))))
+        one.receive(one.peers[0], Outbid(claim.id, atomic.next_term(1, claim.term, OTHER)))
+    one.put(increment(1))
+    written = [write.rows[0][1] for write in of(e.Write, one.after(RIVAL_SECONDS))]
+    assert [atomic.integer_in(latest(record).content) for record in written] == [2, 3, 4, 5, 6]
