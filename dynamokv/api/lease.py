@@ -35,9 +35,9 @@ from dynamokv.wire.keys import LEASE_BUCKET
 
 T = TypeVar("T")
 
-RENEW_AFTER: Final = 0.1
+RENEW_AFTER: Final = 0.05
 """Share of ``ttl`` between two renewals. An outage of four fifths of ``ttl`` that begins just
-before a renewal still leaves time for it."""
+before a renewal still leaves an eighth of ``ttl`` to reconnect, which takes up to a second."""
 
 MARGIN: Final = 0.03
 """Share of ``ttl`` by which the holder stops early: for ``on_lost``, and for clock rate drift."""
@@ -47,6 +47,9 @@ RENEWAL_BACKOFF: Final = (0.001, 0.02)
 
 BACKOFF_SECONDS: Final = (0.05, 0.4)
 """The first and the longest pause between attempts to take a lease, or to give it back."""
+
+CANDIDATE_PAUSE: Final = 0.1
+"""Share of ``ttl``: the longest pause between two attempts of a candidate."""
 
 REPLY_SECONDS: Final = 1.0
 """The ring always gets this long for a reply, or ``acquire(timeout=0)`` could never succeed."""
@@ -423,7 +426,7 @@ class Candidacy(Lease):
             self.scheduler.post(self._stand_again)
 
     def _start(self) -> None:
-        self._backoff_seconds = (BACKOFF_SECONDS[0], self._ttl * RENEW_AFTER)
+        self._backoff_seconds = (BACKOFF_SECONDS[0], self._ttl * CANDIDATE_PAUSE)
         self._set_timer(REPLY_SECONDS, lambda: self._answer(False))
         super()._start()
 

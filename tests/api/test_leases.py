@@ -75,7 +75,7 @@ def test_a_timeout_counts_virtual_time(ring):
         assert ring.seconds - began == pytest.approx(7, abs=0.01)
 
 
-@pytest.mark.parametrize("phase", [0.01, 0.5, 0.99])
+@pytest.mark.parametrize("phase", [0.01, 0.49, 0.99])
 @pytest.mark.parametrize("fault", ["holder paused", "holder cut off", "ring paused"])
 def test_a_lock_survives_an_outage_of_four_fifths_of_its_ttl(ring, fault, phase):
     lost, client = [], ring.client()
