@@ -127,10 +127,11 @@ class NodeState(ProcessState):
             on_change(frozenset())
 
     def leader(self) -> NodeId | None:
-        """The member that proposes changes of the topology: the first voter that answers."""
+        """The member that proposes changes of the topology: the first voter that answers, and
+        whose disk takes its ballots."""
         voters = self.topology.voters if self.topology is not None else ()
         up = [voter for voter in voters if voter in self.up]
-        return min(up, key=lambda voter: voter in self.slow, default=None)
+        return min(up, key=lambda voter: (voter in self.full, voter in self.slow), default=None)
 
     def member_ids_up(self) -> set[NodeId]:
         """The members that can be reached, this node included."""

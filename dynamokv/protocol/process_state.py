@@ -67,6 +67,7 @@ class ProcessState(Ownership):
         connecting: members that a client begins to connect to, and until when it waits for that.
         up: linked members that requests are sent to.
         slow: members of ``up`` that are asked last where there is a choice.
+        full: members whose disks refuse writes, this one included. Others count them as slow.
         stopping: members that have said that they stop, and until when they should have.
         seen_up: members that have been up before.
         greeted_by: members whose own connection to this process has worked.
@@ -85,6 +86,7 @@ class ProcessState(Ownership):
         self.connecting: dict[NodeId, float] = {}
         self.up: set[NodeId] = set(self.linked)
         self.slow: set[NodeId] = set()
+        self.full: set[NodeId] = set()
         self.stopping: dict[NodeId, float] = {}
         self.seen_up: set[NodeId] = set()
         self.greeted_by: set[NodeId] = set()

@@ -148,6 +148,11 @@ class RingRecord(ByFields):
         """The fewest copies that a partition has now."""
         return min(map(len, self.owners))
 
+    @property
+    def recoveries(self) -> int:
+        """How often the ring went on without a majority of its voters."""
+        return self.epoch // RECOVERY_STEP
+
     def owners_of(self, partition: int) -> tuple[NodeId, ...]:
         """The owners that requests ask, in ascending order; ``JointOwners`` in a joint move."""
         owners, move = self.owners[partition], self.moves[partition]
@@ -277,7 +282,7 @@ class RingRecord(ByFields):
             lost: the members that are given up.
         """
         check_integer("random_bits", random_bits, 0, 2**RECOVERY_BITS - 1)
-        epoch = (self.epoch // RECOVERY_STEP + 1) * RECOVERY_STEP + random_bits
+        epoch = (self.recoveries + 1) * RECOVERY_STEP + random_bits
         members = self.members
         for node_id in lost:
             members = _replaced(members, replace(self._known(node_id), state=MemberState.LOST))

@@ -149,10 +149,16 @@ def addresses_of(record: HasMembers | None) -> dict[NodeId, str]:
     return {m.node_id: m.address for m in members if m.state is not MemberState.LOST}
 
 
-def undecidable(down: Collection[str], voters: int) -> str:
-    """Why no change can be decided, if so many of the voters are down."""
-    if 2 * len(down) < voters:
+def undecidable(down: Collection[str], voters: int, full: Collection[str] = ()) -> str:
+    """Why no change can be decided, if so many of the voters are down, or have a full disk."""
+    if 2 * (len(down) + len(full)) < voters:
         return ""
+    if 2 * len(down) < voters:
+        start = f", or start {', '.join(sorted(down))}" if down else ""
+        return (
+            f"{len(down) + len(full)} of the {voters} members that decide cannot vote: the disk "
+            f"refuses writes at {', '.join(sorted(full))}; free space there{start}"
+        )
     return (
         f"{len(down)} of the {voters} members that decide are down: start {', '.join(sorted(down))}"
         ", or give up for good what cannot return, with recover()"

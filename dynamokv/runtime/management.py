@@ -57,7 +57,9 @@ class View(NamedTuple):
             return "no member answers"
         voters = [member for member in self.members.values() if member["voter"]]
         silent = [member["address"] for member in voters if member["state"] == "down"]
-        if undecided := undecidable(silent, len(voters)):
+        # Members of earlier releases do not know about disks.
+        full = [it["address"] for it in voters if it.get("disk_full") and it["state"] != "down"]
+        if undecided := undecidable(silent, len(voters), full):
             return undecided
         told = []
         for node_id in wanted:

@@ -18,6 +18,7 @@ from dynamokv.protocol.failure_detector.reachability import (
     loop_lag_of,
     member_status,
 )
+from dynamokv.protocol.membership.alerts import why_undecidable
 from dynamokv.protocol.membership.progress import changes, filling
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record_parts import RingMember
@@ -53,6 +54,7 @@ def _member(state: NodeState, member: RingMember, *, is_filling: bool) -> dict[s
         "filling": is_filling,
         "membership": member.state.name.lower(),
         "durable": member.durable,
+        "disk_full": member.node_id in state.full,
         "voter": state.topology is not None and member.node_id in state.topology.voters,
     }
 
@@ -114,7 +116,10 @@ def _why_not_ready(core: Node, config: NodeConfig, phase: str, levels: list[int]
     if config.consistency in levels:
         return ""
     down = [it["address"] for it in members(core.state).values() if it["state"] != "up"]
-    return f"too few owners of some keys can be reached: {', '.join(down)} cannot"
+    text = f"too few owners of some keys can be reached: {', '.join(down)} cannot"
+    full = ", ".join(sorted(map(core.state.address_of, core.state.full)))
+    cause = why_undecidable(core.state) or (full and f"the disk refuses writes at {full}")
+    return f"{text}; {cause}" if cause else text
 
 
 def phase_of(core: Node) -> str:
@@ -157,6 +162,7 @@ def status_of(
         "durability": config.durability.value,
         "encrypted": config.has_keys,
         "epoch": state.epoch,
+        "recoveries": topology.recoveries if topology else 0,
         "partitions": topology.partitions if topology else state.settings.partitions,
         "n": topology.n if topology else state.settings.n,
         "replicas": topology.replicas if topology else 0,

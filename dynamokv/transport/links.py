@@ -207,6 +207,7 @@ class Link:
 
     Attributes:
         working: the connection, while it works.
+        reached: the IP address and port at which a connection worked last.
         postponed: the IP address to connect to as soon as descriptors are free; empty for none.
     """
 
@@ -216,6 +217,7 @@ class Link:
         self.address = address
         self.connection: Connection | None = None
         self.working: Connection | None = None
+        self.reached: tuple[str, int] | None = None
         self.postponed = ""
         self._numbers: tuple[str, ...] = ()
         self._number = ""
@@ -245,6 +247,7 @@ class Link:
         """The connection was made or lost, or an attempt failed."""
         was_up, self.working = self.working is not None, self.connection if up else None
         if up:
+            self.reached = self.leads_to
             self._tried, self._move_due = 0, inf
             self._doors_tried = self._refusals = 0
             if self.postponed == self._number:

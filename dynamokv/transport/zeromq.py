@@ -43,7 +43,9 @@ from dynamokv.transport.monitor import CONNECTION_EVENTS, ConnectionMonitor
 from dynamokv.transport.parts import NOBLOCK, PART_BYTES
 from dynamokv.transport.reserve import Reserve
 from dynamokv.transport.socket_options import SILENT_MS, configured
+from dynamokv.transport.vacancy import VacancyWatch
 from dynamokv.transport.watched import Watched
+from dynamokv.wire.membership import VACANT
 
 if TYPE_CHECKING:
     from dynamokv.security.keyring import Door, Keyring
@@ -120,6 +122,7 @@ class ZeroMQTransport:
         self._router: Router | None = None
         self._router_monitor: ConnectionMonitor | None = None
         self._links: dict[bytes, Link] = {}
+        self._watches: dict[bytes, VacancyWatch] = {}
         self._postponed: dict[bytes, str] = {}
         self._routes: dict[bytes, bytes] = {}
         if keyring is not None:
@@ -195,6 +198,9 @@ class ZeroMQTransport:
 
     def connect(self, peer: bytes, address: str) -> None:
         """Keep a link to this address under this name, until ``disconnect``."""
+        if address.startswith(VACANT):
+            self._watch(peer, address.removeprefix(VACANT))
+            return
         link = self._links.get(peer)
         self._postponed.pop(peer, None)
         if self._ended or (link is not None and link.address == address):
@@ -217,8 +223,19 @@ class ZeroMQTransport:
         self.disconnect(peer)
         self._links[peer] = following
 
+    def _watch(self, name: bytes, address: str) -> None:
+        """Report a link of this name as working once nothing listens where a link to this address
+        has worked. A refusal from any other IP address of its host would prove nothing."""
+        self.disconnect(name)
+        links = (link for link in self._links.values() if link.address == address)
+        to = next(filter(None, (link.reached for link in links)), None)
+        if to is not None:
+            self._watches[name] = VacancyWatch(self.loop, to, lambda: self.report_link(name, True))
+
     def disconnect(self, peer: bytes) -> None:
         """Drop the link, if there is one."""
+        if peer in self._watches:
+            self._watches.pop(peer).close()
         self._postponed.pop(peer, None)
         link = self._links.pop(peer, None)
         if link is not None:
@@ -313,6 +330,8 @@ class ZeroMQTransport:
         for link in self._links.values():
             link.close(CLOSE_LINGER_MS)
         self._links.clear()
+        while self._watches:
+            self._watches.popitem()[1].close()
         if self._router is not None and self._router_monitor is not None:
             self._router.socket.disable_monitor()
             self._router_monitor.close(0)

@@ -6,9 +6,13 @@ Rules: those of ``messages``. ``votes`` has those by which a topology is chosen.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Any
+from typing import Any, Final
 
 from dynamokv.classes import NamedTuple
+
+VACANT: Final = "vacant:"
+"""Before the address of a member. A link to that carries nothing. It is reported as working when
+the member's host refuses connections, because no process listens there any more."""
 
 
 class TopologyRequest(NamedTuple):

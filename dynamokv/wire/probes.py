@@ -10,7 +10,7 @@ Rules: those of ``wire.messages``.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
 
@@ -21,6 +21,10 @@ COUNTER_MAX = (1 << 32) - 1
 """At a thousand increments a second, a member reaches this in fifty days. Then it continues with
 the next boot time."""
 
+DISK: Final = bytes(16)
+"""The accuser in the update of a member that reports itself as slow because its disk refuses
+writes. Earlier releases pass it on, and only see that the member is slow."""
+
 
 class State(IntEnum):
     """State of a member in an update. For one incarnation the greater state wins. Append only."""
@@ -29,7 +33,7 @@ class State(IntEnum):
     """Reported by the member itself."""
 
     SLOW = 1
-    """Reported by the member itself: its event loop lags."""
+    """Reported by the member itself: its event loop lags, or its disk refuses writes."""
 
     SUSPECT = 2
     """It answered neither a direct probe nor the helpers'."""

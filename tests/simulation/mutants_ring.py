@@ -17,6 +17,7 @@ from dynamokv.protocol.hinted_handoff import delivery
 from dynamokv.protocol.membership import request_versions
 from dynamokv.protocol.membership.ballots import Ballots
 from dynamokv.protocol.membership.changes import Changes
+from dynamokv.protocol.membership.departures import Departures
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.recovery import Recovery
 from dynamokv.protocol.membership.register import Acceptor, Proposer
@@ -30,6 +31,7 @@ from tests.protocol.anti_entropy import test_scheduler_damage
 from tests.protocol.coordinator import test_fallback_replicas, test_put_restarts
 from tests.protocol.membership import (
     test_changes,
+    test_ended_or_cut_off,
     test_lifecycle,
     test_recovery_answers,
     test_register,
@@ -63,9 +65,9 @@ CHOICE: Final = (
         (
             Edit(
                 Ballots.on_request,
-                "return [_write(votes, Voted(answer) if here else Send(peer, answer))]",
-                "return [_write(votes, Voted(answer))] if here else "
-                "[Send(peer, answer), _write(votes, None)]",
+                "return [self._write(votes, Voted(answer) if here else Send(peer, answer))]",
+                "return [self._write(votes, Voted(answer))] if here else "
+                "[Send(peer, answer), self._write(votes, None)]",
             ),
         ),
     ),
@@ -347,4 +349,35 @@ RECOVERIES: Final = (
     ),
 )
 
-RING: Final = (*CHOICE, *REQUESTS, *MOVES, *RECOVERIES)
+CUTS: Final = (
+    Mutant(
+        "a silent member counts as ended",
+        "a part of a ring that may only be cut off does not go on without most voters",
+        (Edit(Departures.ended, "self._refused | self._proved_at.keys()", "{*self._linked_at}"),),
+        trial=shown_by(test_ended_or_cut_off.test_only_the_voter_goes_on_in_a_cut_ring_of_two),
+    ),
+    Mutant(
+        "refused connections are enough to give data up",
+        "a firewall that rejects does not split a ring of three",
+        (Edit(Departures.confirmed, "successors >= len(ended)", "True"),),
+        trial=shown_by(
+            test_ended_or_cut_off.test_a_firewall_that_rejects_does_not_split_a_ring_of_three
+        ),
+    ),
+    Mutant(
+        "a late refusal counts",
+        "a member that ended long after the link broke may have handed the ring to others",
+        (Edit(Departures.tick, " and now - at < limits.REMOVE_SECONDS", ""),),
+        trial=shown_by(
+            test_ended_or_cut_off.test_a_member_that_wakes_after_the_ring_moved_on_waits
+        ),
+    ),
+    Mutant(
+        "a recovery overrides a newer topology",
+        "members recover by themselves only from the newest topology that any of them has",
+        (Edit(Recovery.on_state, "attempt.origin is None and", "False and"),),
+        trial=shown_by(test_ended_or_cut_off.test_a_newer_topology_ends_an_automatic_recovery),
+    ),
+)
+
+RING: Final = (*CHOICE, *REQUESTS, *MOVES, *RECOVERIES, *CUTS)

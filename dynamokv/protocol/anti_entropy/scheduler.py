@@ -236,6 +236,9 @@ class AntiEntropyScheduler:
                     break
                 if partition in busy or self._roots.is_open(peer, partition):
                     continue
+                if peer in state.full and state.is_moving(partition):
+                    # It answers only when it has stored the move, and would hold up the others.
+                    continue
                 del scheduled[partition]
                 self._roots.forget(peer, partition)
                 tree: Sums | None = state.trees.tree(partition)

@@ -10,6 +10,7 @@ Rules:
       report. If a member answers here, it is up, whichever peer suspects it.
     - A working connection proves that the process is alive. If it does not answer probes, it is
       slow, not down.
+    - A member whose disk refuses writes announces itself as slow, so that others lead in its place.
     - A suspect is declared down only after a timeout in which it can refute the suspicion. The
       timeout is long with one accuser, and short with several independent ones.
     - Any sign of life restarts the timeout: an answer, a working connection, or a helper's working
@@ -36,7 +37,7 @@ from dynamokv.protocol.failure_detector.gossip import (
 )
 from dynamokv.protocol.failure_detector.probes import Lateness
 from dynamokv.types import NodeId
-from dynamokv.wire.probes import State
+from dynamokv.wire.probes import DISK, State
 
 
 class DetectorSettings(NamedTuple):
@@ -210,6 +211,8 @@ class Peer:
             return Verdict.DOWN, f"no link to it{others}"
         if self.accused and update.state == State.DOWN and self.linked is None:
             return Verdict.DOWN, f"declared down by {by}" if self.known else "not heard of yet"
+        if update.by == DISK:
+            return Verdict.SLOW, "its disk refuses writes"
         if self.silent_since is not None:
             return Verdict.SLOW, "does not answer in time"
         if self.accused:
@@ -222,7 +225,11 @@ class Peer:
 
 
 class MemberTable:
-    """The status of all members, as this node sees it."""
+    """The status of all members, as this node sees it.
+
+    Attributes:
+        full: the members whose disks refuse writes, this node included.
+    """
 
     def __init__(
         self,
@@ -237,6 +244,7 @@ class MemberTable:
         self.peers: dict[NodeId, Peer] = {}
         self.suspects: dict[NodeId, Suspicion] = {}
         self.counters: Counter[str] = Counter() if counters is None else counters
+        self.full: set[NodeId] = set()
         self.touched: dict[NodeId, None] = {}
         self._to_check: list[NodeId] = []
         self._lateness = Lateness()
@@ -248,6 +256,7 @@ class MemberTable:
         kept = dict.fromkeys(id for id in ids if id != self.me)
         for id in [id for id in self.peers if id not in kept]:
             del self.peers[id]
+            self.full.discard(id)
             self.suspects.pop(id, None)
             self._dissemination.forget(id)
         added = [id for id in kept if id not in self.peers]
@@ -329,6 +338,11 @@ class MemberTable:
         if self._lateness.note(late):
             self._announce(self.own.incarnation.next(), self._lateness.slow)
 
+    def record_disk(self, *, full: bool) -> None:
+        """Announce that this node's disk refuses writes, or takes them again."""
+        (self.full.add if full else self.full.discard)(self.me)
+        self._announce(self.own.incarnation.next(), self._lateness.slow)
+
     def attached(self, to: NodeId, *, full: bool = False) -> Columns:
         """The updates for a message to this peer."""
         updates = [self.own]
@@ -372,6 +386,7 @@ class MemberTable:
             self.suspects.pop(id, None)
             peer.suspicion = None
             self.counters["declared_down"] += update.state == State.DOWN
+        (self.full.add if update.by == DISK else self.full.discard)(id)
         peer.update = update
         peer.updated_at = now
         self._dissemination.add(id)
@@ -386,5 +401,8 @@ class MemberTable:
         self._announce(update.incarnation.next(), own.state == State.SLOW)
 
     def _announce(self, incarnation: Incarnation, slow: bool) -> None:
-        state = State.SLOW if slow else State.ALIVE
-        self.own = Update(self.me, *incarnation, state, self.own.lag_ms, self.me)
+        full = self.me in self.full
+        state = State.SLOW if full or slow else State.ALIVE
+        self.own = Update(
+            self.me, *incarnation, state, self.own.lag_ms, NodeId(DISK) if full else self.me
+        )

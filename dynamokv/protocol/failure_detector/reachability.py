@@ -22,6 +22,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from math import inf
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at, wall_ms_of
@@ -32,6 +33,10 @@ from dynamokv.protocol.failure_detector.members import MemberStatus, Verdict
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire.probes import BOOT_MS_MAX, LivenessMessage, Probe
+
+FULL_SECONDS: Final = 10.0
+"""A disk counts as full for so long after it refused a write. One that is nearly full takes some
+writes, and another voter needs this time to take the lead and choose a record."""
 
 
 def member_status(state: NodeState, peer: NodeId) -> MemberStatus:
@@ -100,6 +105,8 @@ class Reachability:
         self.on_return: list[Callable[[NodeId], list[Effect]]] = []
         self.speaks = False
         self._slow_since: dict[NodeId, float] = {}
+        self._full_until = -inf
+        state.full = self.detector.member_table.full
 
     def adopt(self, member_ids: Iterable[NodeId]) -> None:
         """Set the members."""
@@ -114,6 +121,18 @@ class Reachability:
             if peer in state.linked:
                 out += self.detector.on_link(peer, True, now)
         return self._route(out + self.detector.tick(now))
+
+    def on_disk_refused(self) -> list[Effect]:
+        """This node's disk has refused a write: tell the other members."""
+        self._full_until = self.state.clock.monotonic() + FULL_SECONDS
+        if self.state.node_id in self.state.full:
+            return []
+        self.detector.member_table.record_disk(full=True)
+        text = (
+            "the disk refuses writes, so this member cannot vote or take copies, and lets other "
+            "voters lead: free space, or let it leave()"
+        )
+        return [Report("ring", "WARNING", text)]
 
     def on_link(self, peer: NodeId, *, up: bool) -> list[Effect]:
         """The connection to a member was established, or broke."""
@@ -141,6 +160,8 @@ class Reachability:
     def tick(self, now: float) -> list[Effect]:
         """Run the failure detector, and probe the members whose answers to requests are late."""
         doubted, self.state.doubted = self.state.doubted, {}
+        if now >= self._full_until and self.state.node_id in self.state.full:
+            self.detector.member_table.record_disk(full=False)
         if self.state.detector is None:
             return []
         out: Outgoing = []

@@ -11,7 +11,7 @@ requests, or how the data of a partition is copied.
   ``ballots`` carries it out.
 - ``topology_gossip`` spreads records, and ``request_versions`` refuses requests of earlier owners.
 - ``management`` serves the calls of operators. ``recovery`` is for rings that lost most voters, and
-  ``voted_recovery`` for the others.
+  ``voted_recovery`` for the others. ``departures`` tells members that ended from silent ones.
 - ``identity_rows`` keeps the identity of this run durable, and ``shutdown`` ends the run.
-- ``progress`` and ``readiness`` explain what changes and processes wait for.
+- ``progress``, ``readiness`` and ``alerts`` explain what changes and processes wait for.
 """

@@ -13,7 +13,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from dynamokv.protocol.effects import BallotStored, Effect, Send, Voted, Write
+from dynamokv.protocol.effects import BallotStored, Effect, Send, TopologyStored, Voted, Write
 from dynamokv.protocol.membership.register import Acceptor, AcceptorState, Chosen, Proposer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import codec
@@ -67,7 +67,7 @@ class Ballots:
         self._value, self._until = value, now + ATTEMPT_SECONDS
         self.due = self._until
         votes, prepare = self.acceptor.new_ballot(self.state.node_id, self._above)
-        return [_write(votes, BallotStored(prepare))]
+        return [self._write(votes, BallotStored(prepare))]
 
     def on_ballot_stored(self, event: BallotStored) -> list[Effect]:
         """The ballot of an attempt is durable: ask the voters."""
@@ -95,7 +95,7 @@ class Ballots:
         if votes is None:
             return self._to(peer, answer)
         here = peer == self.state.node_id
-        return [_write(votes, Voted(answer) if here else Send(peer, answer))]
+        return [self._write(votes, Voted(answer) if here else Send(peer, answer))]
 
     def on_answer(self, peer: bytes, answer: VoteAnswer) -> tuple[list[Effect], bytes | None]:
         """Count a vote. Returns what to send next, and the chosen value if there is one now."""
@@ -139,10 +139,10 @@ class Ballots:
     def _end(self) -> None:
         self._value, self._proposer, self.due = None, None, math.inf
 
-
-def _write(votes: AcceptorState, then: BallotStored | Voted | Send) -> Write:
-    row = codec.encode([VOTES_VERSION, *votes])
-    return Write([(row_keys.VOTES_ROW, row)], then, None, synced=True)
+    def _write(self, votes: AcceptorState, then: BallotStored | Voted | Send) -> Write:
+        row = codec.encode([VOTES_VERSION, *votes])
+        refused = TopologyStored(0) if self.state.topology is not None else None
+        return Write([(row_keys.VOTES_ROW, row)], then, refused, synced=True)
 
 
 def read_votes(stored: bytes | None) -> AcceptorState | None:

@@ -19,6 +19,10 @@ Rules:
       with a data directory stays a member until it is removed.
     - But a member in memory may only be cut off. So it stays one if a partition would have too few
       owners left to copy from. Nothing could replace it there.
+    - One that is known to have ended (``departures``) is lost in any case. A partition that has
+      lost too many owners in memory goes on with what is left, because their data cannot return.
+    - A member with a full disk cannot store a record or a copy. So moves treat it as unreachable,
+      and another member votes in its place if there is one.
     - A voter that is down for a minute is replaced by another member. No data moves for that.
 """
 
@@ -33,7 +37,13 @@ from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import Effect, Origin, answer
 from dynamokv.protocol.membership.ballots import Ballots
-from dynamokv.protocol.membership.lost_owners import expendable, lost_members
+from dynamokv.protocol.membership.departures import Departures
+from dynamokv.protocol.membership.lost_owners import (
+    expendable,
+    lost_members,
+    with_what_is_left,
+    without_quorum,
+)
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord, Step, choose_voters
 from dynamokv.ring.record_codec import encode
@@ -117,6 +127,7 @@ class Changes:
     def __init__(self, state: NodeState, ballots: Ballots) -> None:
         self.state = state
         self.ballots = ballots
+        self.departures = Departures(state)
         self.wanted: dict[bytes, Wanted] = {}
         self.due = math.inf
         self._reports: dict[int, dict[bytes, int]] = {}
@@ -176,7 +187,8 @@ class Changes:
         if now < self._next_at:
             self.due = min(self.due, self._next_at)
             return []
-        down = [m.node_id for m in topology.members if m.node_id not in state.up]
+        working = self._working
+        down = [m.node_id for m in topology.members if m.node_id not in working]
         self._silent = {node_id: self._silent.get(node_id, now) for node_id in down}
         effects, record = self._next_record(topology, now)
         if record is None:
@@ -199,6 +211,11 @@ class Changes:
             self.due = min(self.due, self._leads_at)
             return False
         return True
+
+    @property
+    def _working(self) -> set[NodeId]:
+        """The members that are up, and whose disks take writes."""
+        return self.state.up - self.state.full
 
     def _is_silent(self, node_id: NodeId, seconds: float, now: float) -> bool:
         return now - self._silent.get(node_id, now) >= seconds
@@ -227,25 +244,29 @@ class Changes:
             else:
                 after = changed
                 steps += wanted.steps
-        for find in (self._lost, self._phases, self._plan, self._gone, self._voters):
+        for find in (self._lost, _bereft, self._phases, self._plan, self._gone, self._voters):
             for step in find(after, topology, now):
                 after = step(after)
                 steps.append(step)
         return effects, topology.batched(*steps) if steps else None
 
     def _lost(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
-        """Members in memory that have been silent for a while."""
-        silent = [
+        """Members in memory that have ended, or else those that have been silent for a while."""
+        down = [
             member.node_id
             for member in after.members
             if not member.durable
             and member.state is not MemberState.LOST
-            and self._is_silent(member.node_id, limits.REMOVE_SECONDS, now)
+            and member.node_id not in self.state.up
         ]
-        lost = expendable(after, silent) if silent else []
+        ended = self.departures.confirmed()
+        silent = [member for member in down if self._is_silent(member, limits.REMOVE_SECONDS, now)]
+        lost = [member for member in down if member in ended]
+        if silent and not lost:
+            lost = expendable(after, silent)
         staying = [m for m in after.members if m.state is MemberState.UP and m.node_id not in lost]
         if lost and staying:
-            yield _voting_without(after, lost, self.state.up)
+            yield voting_without(self.state, after, lost)
         for node_id in lost if staying else ():
             yield _marking(node_id, MemberState.LOST)
 
@@ -276,7 +297,7 @@ class Changes:
         """The partitions that move, by what comes next for them."""
         possible = self._possible_owners(after, topology, now)
         # Owners that stay are waited for as well, so that each write keeps its number of copies.
-        staying = self.state.member_ids_up() if in_time else set()
+        staying = self.state.member_ids_up() - self.state.full if in_time else set()
         lost = lost_members(topology)
         found = {phase: list[int]() for phase in NextPhase}
         for partition, move in enumerate(topology.moves):
@@ -313,7 +334,7 @@ class Changes:
 
     def _after_copying(self, moving: Moving, partition: int, began: int) -> NextPhase:
         """Joint, if all new owners have caught up, and enough next owners are up to serve it."""
-        up = self.state.up
+        up = self._working
         serve = moving.new <= up and len(moving.following & up) >= moving.needed
         if serve and self._reported(partition, began) >= moving.new:
             return NextPhase.JOINT
@@ -341,12 +362,12 @@ class Changes:
         """Moves that bring the owners closer to their shares. While partitions move, there is
         nothing new to plan unless members change, and a plan would delay requests."""
         moving = any(after.moves)
-        basis = after.members, frozenset(self.state.up), 0 if moving else after.epoch
+        basis = after.members, frozenset(self._working), 0 if moving else after.epoch
         if self._planned == basis:
             return
         # A newcomer has just asked for its place, though there is no link to it yet.
         new = {m.node_id for m in after.members if topology.member(m.node_id) is None}
-        next_owners = plan_moves(after, self.state.up | new)
+        next_owners = plan_moves(after, self._working | new)
         # Another record may be chosen, or none. Then the moves are planned again.
         self._planned = basis if moving or not next_owners else None
         if next_owners:
@@ -362,20 +383,32 @@ class Changes:
             if not self.state.up.intersection(voters_of(after)) - leaving:
                 # They stay until another member can vote, and can learn that it does.
                 return
-            yield _voting_without(after, leaving, self.state.up)
+            yield voting_without(self.state, after, leaving)
         for member in gone:
             yield _removing(member.node_id)
 
     def _voters(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
-        """Other voters, if one has been down for long, or if there could be more."""
+        """Other voters, if one has been down for long or has a full disk, or if there could be
+        more."""
         able = {
             node_id
             for node_id in voters_of(after)
             if node_id in self.state.up
             or (node_id in after.voters and not self._is_silent(node_id, limits.VOTER_SECONDS, now))
         }
+        sound = able - self.state.full
+        if sound and len(choose_voters(after, sound)) == len(choose_voters(after, able)):
+            able = sound
         if able and choose_voters(after, able) != after.voters:
             yield lambda record: record.with_voters(able)
+
+
+def _bereft(after: RingRecord, _: RingRecord, __: float) -> Iterable[Step]:
+    """Partitions with too few owners left to copy from, if the lost ones were in memory."""
+    lost = lost_members(after)
+    in_memory = {m.node_id for m in after.members if m.node_id in lost and not m.durable}
+    if in_memory and (partitions := without_quorum(after, in_memory)):
+        yield lambda record: with_what_is_left(record, partitions)
 
 
 def _marking(node_id: NodeId, state: MemberState) -> Step:
@@ -386,7 +419,9 @@ def _removing(node_id: NodeId) -> Step:
     return lambda record: record.without_member(node_id)
 
 
-def _voting_without(record: RingRecord, gone: Iterable[NodeId], up: set[NodeId]) -> Step:
+def voting_without(state: NodeState, record: RingRecord, gone: Iterable[NodeId]) -> Step:
+    """The step to other voters than these: if possible, members that are up and can write."""
     able = set(voters_of(record)).difference(gone)
-    reached = able & up or able
-    return lambda record: record.with_voters(reached)
+    reached = able & state.up or able
+    working = reached - state.full or reached
+    return lambda record: record.with_voters(working)

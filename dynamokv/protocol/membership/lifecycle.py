@@ -31,6 +31,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.address_change import Move
+from dynamokv.protocol.membership.alerts import losses
 from dynamokv.protocol.membership.ballots import Ballots
 from dynamokv.protocol.membership.changes import Changes
 from dynamokv.protocol.membership.decisions import same_name
@@ -130,6 +131,7 @@ class Lifecycle:
         return (
             effects
             + self.places.tend_links()
+            + self.changes.departures.tick(now)
             + self.former.tick(now)
             + self.move.tick(now)
             + self.gossip.tick(now)
@@ -154,7 +156,8 @@ class Lifecycle:
         """The identity row is durable: timestamps up to its ceiling may be used."""
         self.identity.is_written = False
         if event.ceiling is None:
-            return [e.Report("storage", "ERROR", "the disk refused the identity row")]
+            report = e.Report("storage", "ERROR", "the disk refused the identity row")
+            return [report, *self.reach.on_disk_refused()]
         self.state.hybrid.raise_ceiling(event.ceiling)
         self.state.writable = True
         self.identified = self.reach.speaks = True
@@ -183,7 +186,8 @@ class Lifecycle:
 
     def on_link_up(self, link: bytes) -> list[Effect]:
         """A process answers at an address that is no other member's: a seed, or a process at this
-        node's old address."""
+        node's old address. Or the address of a member is vacant."""
+        self.changes.departures.on_link_up(link)
         if self.seeker is None:
             return self.move.on_link_up(link)
         return self.seeker.ask(self.state, link) if self.identified else []
@@ -241,12 +245,11 @@ class Lifecycle:
     def _enter(self, topology: RingRecord) -> list[Effect]:
         """Switch to this topology, and connect to its members."""
         state = self.state
-        old = addresses_of(state.topology)
+        old, effects = addresses_of(state.topology), losses(state.topology, topology)
         state.adopt(topology)
         self.ballots.adopt(topology.epoch)
         self.reach.adopt(state.member_ids)
         new = addresses_of(topology)
-        effects: list[Effect] = []
         if self.seeker is not None:
             self._newcomer = True
             effects += [e.Disconnect(link) for link in self.seeker.seeds]
@@ -263,7 +266,8 @@ class Lifecycle:
         if not event.epoch:
             if self.seeker is not None:
                 self.seeker.founding = False
-            return [e.Report("ring", "ERROR", "the disk refused a change of the topology")]
+            report = e.Report("ring", "ERROR", "the disk refused a change of the topology")
+            return [report, *self.reach.on_disk_refused()]
         self.state.stored_epoch = max(self.state.stored_epoch, event.epoch)
         self.changes.due = self.state.clock.monotonic()
         if event.founded is None:

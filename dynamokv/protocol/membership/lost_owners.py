@@ -71,6 +71,14 @@ def too_few(partitions: list[int]) -> str:
     )
 
 
+def with_what_is_left(record: RingRecord, partitions: list[int]) -> RingRecord:
+    """The next record, in which these partitions have a new version, and no lost owners."""
+    epoch, versions = record.epoch + 1, list(record.versions)
+    for partition in partitions:
+        versions[partition] = epoch
+    return without_lost_owners(replace(record, epoch=epoch, versions=tuple(versions)), partitions)
+
+
 def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord:
     """These partitions belong to what is left of their owners, or else of their next owners, or
     else to any member. Moves then add the missing copies."""

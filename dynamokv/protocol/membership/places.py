@@ -29,7 +29,8 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import Connect, Effect, Origin, Report, Send, answer
-from dynamokv.protocol.membership.changes import Changes, Wanted
+from dynamokv.protocol.membership.alerts import why_undecidable
+from dynamokv.protocol.membership.changes import Changes, Wanted, voting_without
 from dynamokv.protocol.membership.decisions import alive, disagreement, member_of, no, taken
 from dynamokv.protocol.membership.lost_owners import removed
 from dynamokv.protocol.node_state import NodeState
@@ -97,6 +98,8 @@ class Places:
         if refusal:
             return no(origin, JoinReason.MISMATCH, refusal)
         known = topology.member(NodeId(request.node_id))
+        if known is None:
+            self.changes.departures.on_newcomer(request.node_id, request.address)
         if known is not None and known.state is MemberState.LOST:
             text = f"{request.node_id.hex()[:8]} was replaced: start with an empty data directory"
             return no(origin, JoinReason.REPLACED, text)
@@ -136,6 +139,7 @@ class Places:
         if origin.peer == request.node_id and request.state == MemberState.LOST:
             # It is closing. If it has decided about changes, the next voter does so now.
             self.state.up.discard(NodeId(request.node_id))
+            self.changes.departures.on_goodbye(NodeId(request.node_id))
         elsewhere = self._not_leading(origin, topology)
         if elsewhere:
             return elsewhere
@@ -155,7 +159,7 @@ class Places:
         if wanted is MemberState.LOST and origin.peer != node_id:
             steps = [lambda record: removed(record, node_id)]
         if wanted is not MemberState.UP and able:
-            steps.insert(0, lambda record: record.with_voters(able & self.state.up or able))
+            steps.insert(0, voting_without(self.state, topology, [node_id]))
 
         def is_done(record: RingRecord) -> bool:
             member = record.member(node_id)
@@ -167,6 +171,7 @@ class Places:
 
     def on_identified(self, peer: bytes, message: Identified) -> None:
         """A process has told its id: to a greeting with id 0, or to a question of this object."""
+        self.changes.departures.on_identified(peer, message)
         if not message.id:
             (self._reused.discard if message.node_id == peer else self._reused.add)(peer)
         for at, (id, _) in self._questions.items():
@@ -178,7 +183,8 @@ class Places:
         voters = topology.voters
         down = [m.address for m in topology.members if m.node_id in {*voters} - self.state.up]
         if 2 * len(down) < len(voters):
-            return "the members that decide are choosing the record with this place"
+            choosing = "the members that decide are choosing the record with this place"
+            return why_undecidable(self.state) or choosing
         return (
             f"{len(down)} of the {len(voters)} members that decide are down: start "
             f"{', '.join(down)} with their data, or see recover()"
@@ -189,15 +195,17 @@ class Places:
         leader = self.state.leader()
         if leader == self.state.node_id:
             return []
-        if leader is None:
+        if leader is None and not topology.durable:
+            # The member that would recover the ring has to know who waits for a place.
+            leader = min(self.state.member_ids_up())
+        if leader is None or leader == self.state.node_id:
             voters = [m.address for m in topology.members if m.node_id in topology.voters]
             text = (
                 f"the members that decide are down; one of them has to be up: {', '.join(voters)}"
             )
-            return no(origin, JoinReason.BUSY, text)
-        member = topology.member(leader)
-        assert member is not None
-        return no(origin, JoinReason.ASK, member.address)
+            advice = "" if topology.durable else "; if they have ended, see recover()"
+            return no(origin, JoinReason.BUSY, text + advice)
+        return no(origin, JoinReason.ASK, self.state.address_of(leader))
 
     def _change(self, origin: Origin, known: RingMember, request: JoinRequest) -> list[Effect]:
         """A member has another address, zone or weight than before."""
@@ -259,9 +267,7 @@ class Places:
             text = "another member is being replaced, and its copies come first"
             return no(origin, JoinReason.BUSY, text) + effects
         topology, lost = self.state.topology, holder.node_id
-        # This node decides, so it is one of them.
-        able = set(voters_of(topology)) - {lost}
-        steps: list[Step] = [lambda record: record.with_voters(able & self.state.up or able)]
+        steps = [voting_without(self.state, topology, [lost])]
         self._successor = request.node_id if holder.durable else b""
         self.state.counters["members_replaced"] += 1
         text = (

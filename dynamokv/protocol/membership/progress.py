@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any, Final
 
+from dynamokv.protocol.membership.alerts import why_undecidable
 from dynamokv.protocol.membership.lifecycle import Lifecycle
-from dynamokv.protocol.membership.lost_owners import lost_members, without_quorum
+from dynamokv.protocol.membership.lost_owners import copies_needed, lost_members, without_quorum
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record_parts import MemberState, undecidable
+from dynamokv.ring.record_parts import MemberState
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.types import NodeId
 
@@ -58,8 +59,7 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
     """What the partitions of this member wait for; empty while they make progress."""
     state, topology = life.state, life.state.topology
     assert topology is not None
-    silent = [state.address_of(voter) for voter in topology.voters if voter not in state.up]
-    if undecided := undecidable(silent, len(topology.voters)):
+    if undecided := why_undecidable(state):
         return undecided
     if incomplete := without_quorum(topology, lost_members(topology)):
         return (
@@ -67,15 +67,23 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
             "accept_loss=True goes on with what there is"
         )
     needed: set[NodeId] = set()
+    full: set[NodeId] = set()
     for owners, move in zip(topology.owners, topology.moves, strict=True):
         if move is not None and (node_id in (owners if leaves else move.next_owners)):
-            needed.update(set(move.next_owners) - set(owners))
+            new = set(move.next_owners) - set(owners)
+            needed.update(new)
+            full.update(new & state.full)
+            if len(set(owners) - state.full) < copies_needed(owners):
+                full.update(state.full.intersection(owners))
     down = sorted(
         member.address
         for member in topology.members
         if member.node_id in needed and member.node_id not in state.up
     )
-    return f"waits for {', '.join(down)}, which cannot be reached" if down else ""
+    if down:
+        return f"waits for {', '.join(down)}, which cannot be reached"
+    names = ", ".join(sorted(map(state.address_of, full)))
+    return f"waits for {names}, whose disk refuses writes: free space there" if full else ""
 
 
 def filling(life: Lifecycle) -> dict[str, Any] | None:

@@ -32,6 +32,8 @@ def why_not_ready(life: Lifecycle) -> str:
             f"now: most of the members that decide have to be up to write that down: "
             f"{', '.join(voters)}"
         )
+    if state.node_id in state.full:
+        return "the disk of this member refuses writes: free space"
     progress = filling(life)
     if progress is not None:
         return _copying(life, progress)
@@ -121,6 +123,8 @@ def _copying(life: Lifecycle, progress: dict[str, Any]) -> str:
             there = "there"
             if member.node_id not in state.up:
                 there, to_do = "not reached", "Start those that are missing"
+            elif member.node_id in state.full:
+                there = "its disk refuses writes"
             sources.append(f"{member.address} ({'read to the end' if done else there})")
     return (
         f"it has its place in the ring, and copies what belongs there: {progress['rows']} rows so "

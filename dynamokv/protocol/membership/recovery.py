@@ -12,8 +12,9 @@ Rules:
       there are none. Otherwise requests and moves would wait for the lost ones for ever.
     - If most voters are left, they choose the record as usual (``voted_recovery``). Otherwise a
       record that they choose at the same moment would be overridden.
-    - The members do this by themselves if the lost voters had no data directory: they cannot return
-      with their votes. The first of them waits until they have been silent for a while.
+    - The first member that is up does this by itself if most voters were in memory and have ended
+      (``departures``): they cannot return with their votes or their data. Silence is not enough,
+      because the voters may go on behind a network cut. Then it waits, and says so.
     - A member that was given up and returns finds the higher epoch, and is out.
 """
 
@@ -24,7 +25,7 @@ from typing import Any
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
-from dynamokv.protocol.effects import Effect, Origin, Send
+from dynamokv.protocol.effects import Effect, Origin, Report, Send
 from dynamokv.protocol.membership.answers import done, refused
 from dynamokv.protocol.membership.changes import Changes
 from dynamokv.protocol.membership.lost_owners import (
@@ -74,9 +75,11 @@ class Recovery:
         self._ballots = changes.ballots
         self._new_id = new_id
         self._adopt = adopt
+        self._departures = changes.departures
         self._voted = VotedRecovery(state, changes, new_id)
         self._attempt: _Attempt | None = None
-        self._leaderless_since: float | None = None
+        self._majority_at = state.clock.monotonic()
+        self._warned = False
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
         """The application gives these members up, by address or by the start of their ids."""
@@ -110,20 +113,33 @@ class Recovery:
             names = ", ".join(sorted(state.address_of(node) for node in silent))
             text = f"no answer from {names}: start it, or name it among the lost members"
             return self._end(attempt, text)
-        if state.leader() is not None or state.topology is None:
-            self._leaderless_since = None
+        topology = state.topology
+        if topology is None or _are_most_voters(topology, state.up):
+            self._majority_at, self._warned = now, False
             return []
-        if self._leaderless_since is None:
-            self._leaderless_since = now
-        if now - self._leaderless_since < limits.REMOVE_SECONDS:
+        waited = now - self._majority_at >= limits.REMOVE_SECONDS
+        effects = self._warn(topology) if waited and not self._warned else []
+        ended = self._departures.ended()
+        if not waited or without_quorum(topology, ended | lost_members(topology)):
+            ended = self._departures.confirmed()
+        first = state.leader() or min(state.member_ids_up())
+        if first != state.node_id or not _are_most_voters(topology, ended):
+            return effects
+        recovery = self._ask(None, frozenset(ended), accept_loss=True)
+        return recovery if self._attempt is None else effects + recovery
+
+    def _warn(self, topology: RingRecord) -> list[Effect]:
+        """Say once why voters in memory are not replaced."""
+        self._warned = True
+        down = [m for m in topology.members if m.node_id in {*topology.voters} - self.state.up]
+        if all(member.durable for member in down):
             return []
-        down = {m.node_id: m for m in state.topology.members if m.node_id not in state.up}
-        forgetful = frozenset(node_id for node_id, member in down.items() if not member.durable)
-        votes = sum(voter in forgetful for voter in state.topology.voters)
-        first = min(state.member_ids_up())
-        if 2 * votes < len(state.topology.voters) or first != state.node_id:
-            return []
-        return self._ask(None, forgetful, accept_loss=False)
+        text = (
+            f"the ring waits for most of its voters: {', '.join(m.address for m in down)} cannot "
+            "be reached, and may only be cut off; if they have ended, start them again at their "
+            "addresses, or give them up with recover()"
+        )
+        return [Report("ring", "WARNING", text)]
 
     def on_request(self, peer: bytes, message: RecoverRequest) -> list[Effect]:
         """Tell what this node knows, and what it has accepted."""
@@ -142,6 +158,10 @@ class Recovery:
         except ValueError:
             self.state.counters["poison_records"] += 1
             return []
+        if attempt.origin is None and decode(message.topology).epoch > self.state.epoch:
+            # The newer record may have other voters, of which most are alive.
+            self._attempt = None
+            return self._adopt(message.topology)
         if self._asked(attempt.lost) - attempt.records.keys():
             return []
         return self._recover(attempt)
@@ -187,6 +207,10 @@ class Recovery:
     def _end(self, attempt: _Attempt, text: str) -> list[Effect]:
         self._attempt = None
         return refused(attempt.origin, text) if attempt.origin is not None else []
+
+
+def _are_most_voters(record: RingRecord, members: set[NodeId]) -> bool:
+    return 2 * len(members.intersection(record.voters)) > len(record.voters)
 
 
 def _newest(fields: object, accepted: bytes) -> RingRecord:

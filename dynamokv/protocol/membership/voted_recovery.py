@@ -12,12 +12,13 @@ from typing import Any, Final
 
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import Effect, Origin, Send
+from dynamokv.protocol.membership.alerts import why_undecidable
 from dynamokv.protocol.membership.answers import done, refused
 from dynamokv.protocol.membership.changes import Changes, Wanted
 from dynamokv.protocol.membership.lost_owners import (
     lost_members,
     too_few,
-    without_lost_owners,
+    with_what_is_left,
     without_quorum,
 )
 from dynamokv.protocol.node_state import NodeState
@@ -71,7 +72,8 @@ class VotedRecovery:
         if _is_done(topology, call.lost):
             return self._end([done(call.origin, {})])
         if now >= call.until:
-            text = "the members that decide have not chosen the record yet: try again"
+            advice = why_undecidable(self.state) or "try again"
+            text = f"the members that decide have not chosen the record yet: {advice}"
             return self._end(refused(call.origin, text))
         if leader is None:
             return []
@@ -113,9 +115,5 @@ def _given_up(record: RingRecord, lost: frozenset[NodeId]) -> RingRecord:
         replace(member, state=MemberState.LOST) if member.node_id in lost else member
         for member in after.members
     ]
-    after = replace(after, members=tuple(members))
-    incomplete = without_quorum(after, lost_members(after))
-    versions = list(after.versions)
-    for partition in incomplete:
-        versions[partition] = after.epoch
-    return without_lost_owners(replace(after, versions=tuple(versions)), incomplete)
+    after = replace(after, epoch=record.epoch, members=tuple(members))
+    return with_what_is_left(after, without_quorum(after, lost_members(after)))

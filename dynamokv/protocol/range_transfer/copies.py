@@ -209,7 +209,9 @@ class PartitionCopies:
         if not (copy.equal or copy.joint) or not state.holds(partition):
             return False
         owners = topology.owners[partition]
-        others = [o for o in owners if o != state.node_id and o in state.member_ids]
+        # An owner with a full disk cannot store the move, so it answers no comparison.
+        sources = set(state.member_ids) - state.full - {state.node_id}
+        others = sources.intersection(owners)
         equal = copy.equal & state.horizons.heard
         patience = now - copy.since >= limits.SOURCE_SILENT_SECONDS
         copy.done = self._is_proved(partition, copy) and (

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any
 
 from dynamokv.protocol import effects as e
@@ -13,6 +14,7 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
+from dynamokv.wire.membership import VACANT
 from dynamokv.wire.messages import Management
 from tests.testing.simulation.clusters import put, values
 
@@ -47,6 +49,7 @@ class ChangingRing:
     Attributes:
         members: those that run and are ready.
         written: the last acknowledged value of each key.
+        rejects_cuts: a cut refuses connections, as a firewall may. Otherwise it is silent.
     """
 
     def __init__(self, count: int = 3, *, seed: object = 0, **settings: Any) -> None:
@@ -56,7 +59,19 @@ class ChangingRing:
         self.written: dict[str, str] = {}
         self._count = 0
         self._tickets = 0
+        self.rejects_cuts = False
+        self.cluster.watchers.append(self._refuse_connections)
         self.write(KEYS)
+
+    def _refuse_connections(self, process: Process, _: object, effects: list[e.Effect]) -> None:
+        """Play the hosts, which refuse connections where no process listens."""
+        network = self.cluster.network
+        for effect in effects:
+            if type(effect) is e.Connect and effect.address.startswith(VACANT):
+                address = effect.address.removeprefix(VACANT)
+                is_cut = (process.address, address) in network.cuts
+                if self.rejects_cuts if is_cut else not network.is_taken(address):
+                    process.later(0, partial(process.feed, e.PeerUp(effect.peer)))
 
     # --- what the application does ----------------------------------------------------------------
 

@@ -133,7 +133,7 @@ def test_a_disk_that_refuses_the_founding_is_tried_again() -> None:
         bench.step(after)
     assert decided(bench.last)
     bench.durable(failing="DiskFull")
-    assert [report.level for report in of(e.Report, bench.last)] == ["ERROR"]
+    assert [report.level for report in of(e.Report, bench.last)] == ["ERROR", "WARNING"]
     assert decided(bench.after(TICK))
     assert of(e.Ready, [*bench.durable(), *bench.last])
 

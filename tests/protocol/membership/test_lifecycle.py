@@ -66,7 +66,7 @@ def test_ready_only_once_the_identity_is_durable() -> None:
     assert of(e.Ready, bench.last + bench.step(e.Tick())) == []
     assert not bench.node.ready
     assert of(e.Ready, bench.durable(failing="DiskFull")) == []
-    assert [report.area for report in of(e.Report, bench.last)] == ["storage"]
+    assert [report.area for report in of(e.Report, bench.last)] == ["storage", "ring"]
     assert identities(bench.after(UPKEEP_SECONDS)), "it is tried again"
     assert len(of(e.Ready, bench.durable())) == 1
     assert bench.node.ready
@@ -192,7 +192,7 @@ def test_a_topology_that_the_disk_refused_is_written_again() -> None:
     lone = Lone()
     announce(lone, moved())
     lone.durable(failing="DiskFull")
-    assert [report.level for report in of(e.Report, lone.last)] == ["ERROR"]
+    assert [report.level for report in of(e.Report, lone.last)] == ["ERROR", "WARNING"]
     assert lone.state.stored_epoch == 1
     lone.after(UPKEEP_SECONDS)
     lone.durable()

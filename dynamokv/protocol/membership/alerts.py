@@ -1,0 +1,50 @@
+"""Alerts for operators: what a new record has cost, and why no record can be chosen."""
+
+from __future__ import annotations
+
+from dynamokv.protocol.effects import Effect, Report
+from dynamokv.protocol.membership.lost_owners import without_quorum
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record_parts import MemberState, undecidable
+
+
+def why_undecidable(state: ProcessState) -> str:
+    """Why the voters cannot choose a record, and what helps; empty if they can."""
+    assert state.topology is not None
+    voters = state.topology.voters
+    down = [state.address_of(voter) for voter in voters if voter not in state.up]
+    full = [state.address_of(voter) for voter in voters if voter in state.full & state.up]
+    return undecidable(down, len(voters), full)
+
+
+def losses(before: RingRecord | None, after: RingRecord) -> list[Effect]:
+    """Log lines if the ring went on without most voters, or without most copies of a partition."""
+    if before is None:
+        return []
+    forced = after.recoveries > before.recoveries
+    if not forced and after.epoch != before.epoch + 1:
+        # Members that are missing after several records may have left in good order.
+        return []
+    staying = {m.node_id for m in after.members if m.state is not MemberState.LOST}
+    named = {m.node_id for m in after.members}
+    lost = {
+        m.node_id: m.address
+        for m in before.members
+        if m.node_id not in staying and (m.node_id in named or m.state is not MemberState.LEAVING)
+    }
+    if not lost:
+        return []
+    names, texts = ", ".join(sorted(lost.values())), []
+    if forced:
+        texts.append(
+            f"the ring goes on without a majority of its voters, and has given up {names}: if they "
+            "still run behind a network cut, there are two rings now, so stop them"
+        )
+    if bereft := [p for p in without_quorum(before, lost) if before.owners[p] != after.owners[p]]:
+        texts.append(
+            f"the members at {names} are lost, and their data is gone: {len(bereft)} of "
+            f"{after.partitions} partitions go on with the copies that are left, and may lack "
+            "acknowledged writes, also of atomic keys and locks"
+        )
+    return [Report("ring", "WARNING", text) for text in texts]

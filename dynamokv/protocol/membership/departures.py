@@ -1,0 +1,120 @@
+"""Departures: which members in memory have ended, as opposed to being silent.
+
+A silent member may only be cut off, and serve on the other side of the cut. So the ring gives up a
+majority of its voters, or of the owners of a partition, only on evidence that they have ended. This
+module collects that evidence. It must not know what follows from it.
+
+Rules:
+    - A member has ended if it said goodbye, or if another process answers at its address. But a
+      process that knows a newer topology proves that the ring goes on elsewhere.
+    - It has probably ended if its host refuses connections at its address. That counts only soon
+      after the link broke. Later, the member may have handed the ring to others before it ended.
+    - A firewall that rejects looks the same. So a refusal is confirmed only when as many new
+      processes have asked for a place as members have ended.
+    - Evidence is confirmed after a moment. A new process may be about to join the other side.
+    - A member that answers again has not ended, whatever was seen before.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.protocol.effects import Connect, Disconnect, Effect
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.types import NodeId
+from dynamokv.wire.membership import VACANT, Identified
+
+CONFIRM_SECONDS: Final = 2.0
+"""Age at which evidence is confirmed. The process at a member's address is asked every second."""
+
+
+class Departures:
+    """What one node knows about the end of members in memory. Times are monotonic seconds."""
+
+    def __init__(self, state: ProcessState) -> None:
+        self.state = state
+        self._ticked_at = state.clock.monotonic()
+        self._linked_at: dict[NodeId, float] = {}
+        self._proved_at: dict[NodeId, float] = {}
+        self._refused: set[NodeId] = set()
+        # By the name of the link that watches its address.
+        self._watched: dict[bytes, NodeId] = {}
+        # By address: a new process, and when it asked first.
+        self._newcomers: dict[str, tuple[bytes, float]] = {}
+
+    def ended(self) -> set[NodeId]:
+        """The members that have ended, or probably have."""
+        return (self._refused | self._proved_at.keys()) - self.state.up
+
+    def confirmed(self) -> set[NodeId]:
+        """Those of them that may be given up even if data is lost with them."""
+        ended, before = self.ended(), self.state.clock.monotonic() - CONFIRM_SECONDS
+        since = min((self._linked_at[member] for member in ended), default=math.inf)
+        successors = sum(since <= asked <= before for _, asked in self._newcomers.values())
+        if successors >= len(ended):
+            return ended
+        return {member for member in ended if self._proved_at.get(member, math.inf) <= before}
+
+    def on_goodbye(self, member: NodeId) -> None:
+        """A member says that it closes, and does not return."""
+        self._prove(member)
+
+    def on_identified(self, peer: bytes, message: Identified) -> None:
+        """The process at the address of ``peer`` has told its id."""
+        member = NodeId(peer)
+        if message.node_id != member and message.epoch <= self.state.epoch:
+            self._prove(member)
+        else:
+            self._proved_at.pop(member, None)
+            self._refused.discard(member)
+
+    def on_link_up(self, link: bytes) -> None:
+        """A link works. If it watches the address of a member, nothing listens there."""
+        if link in self._watched:
+            self._refused.add(self._watched[link])
+
+    def on_newcomer(self, node_id: bytes, address: str) -> None:
+        """A process that is no member asks for a place."""
+        if self._newcomers.get(address, (b"",))[0] != node_id:
+            self._newcomers[address] = node_id, self.state.clock.monotonic()
+
+    def tick(self, now: float) -> list[Effect]:
+        """Watch the addresses of members whose links broke lately, and forget former members."""
+        state = self.state
+        members = state.topology.members if state.topology is not None else ()
+        # After a long pause of this process, its links may have broken at any time.
+        linked = state.linked if now - self._ticked_at < limits.REMOVE_SECONDS else set()
+        self._ticked_at = now
+        self._linked_at = {
+            m.node_id: now if m.node_id in linked else self._linked_at.get(m.node_id, now)
+            for m in members
+            if not m.durable
+        }
+        self._proved_at = {m: at for m, at in self._proved_at.items() if m in self._linked_at}
+        self._refused.intersection_update(self._linked_at)
+        ended = self.ended()
+        since = min([now - limits.REMOVE_SECONDS, *(self._linked_at[m] for m in ended)])
+        self._newcomers = {at: it for at, it in self._newcomers.items() if it[1] >= since}
+        before = self._watched
+        self._watched = {
+            VACANT.encode() + member: member
+            for member, at in self._linked_at.items()
+            if member not in state.linked and now - at < limits.REMOVE_SECONDS
+        }
+        return [
+            *(Disconnect(link) for link in before if link not in self._watched),
+            *(
+                Connect(link, VACANT + state.address_of(member))
+                for link, member in self._watched.items()
+                if link not in before
+            ),
+        ]
+
+    def _prove(self, member: NodeId) -> None:
+        known = self.state.topology.member(member) if self.state.topology is not None else None
+        if known is not None and not known.durable:
+            now = self.state.clock.monotonic()
+            self._linked_at.setdefault(member, now)
+            self._proved_at.setdefault(member, now)
