@@ -159,7 +159,7 @@ def increment_existing(scope: Scope, key: Key, delta: int) -> Call[int | None]:
     # An earlier version ignores ANY_VALUE, and counts from the default. It refuses a sum that
     # overflows, so this default keeps it from creating the key.
     overflowing = INTEGER_MAX if delta > 0 else -INTEGER_MAX - 1
-    options = (atomic.increment(delta, overflowing), ANY_VERSION, 0, True)
+    options = (atomic.increment(delta, overflowing), atomic.ANY_VALUE, 0, True)
     done = yield from ask(scope, key, None, Action.INCREMENT, *options)
     return atomic.integer_in(done.content) if done.applied else None
 

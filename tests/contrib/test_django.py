@@ -216,6 +216,8 @@ def test_an_integer_is_incremented_by_the_ring(opened, monkeypatch):
     cache.set("hits", 5)
     monkeypatch.setattr(dynamokv.AtomicBucket, "update", None)
     assert (cache.incr("hits"), cache.decr("hits", 10), cache.incr("hits", 0)) == (6, -4, -4)
+    with pytest.raises(ValueError, match="Key 'missing' not found"):
+        cache.incr("missing")
 
 
 @pytest.mark.parametrize("delta", [1, 0, -1, (1 << 63) - 1, 1 - (1 << 63), 0.5])
