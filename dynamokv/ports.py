@@ -10,14 +10,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final, NewType, Protocol, TypeAlias, runtime_checkable
+from typing import Final, Protocol, TypeAlias, runtime_checkable
 
 Row: TypeAlias = tuple[bytes, bytes | None]
 """A key and its new value; ``None`` deletes the row from the store. (Tombstones are a layer above:
 they are values.)"""
 
-Staged = NewType("Staged", list[Row])
-"""Rows that ``Reader.stage`` has made visible to the core. Only these can be written."""
+
+class Staged(list[Row]):
+    """Rows that ``Reader.stage`` has put into the next batch. The core writes no others."""
+
+    __slots__ = ()
+
 
 Stat: TypeAlias = int | float | list[str]
 """A number, or lines of text for an operator."""
@@ -53,10 +57,11 @@ class Reader(Protocol):
     """The protocol core's view of the local store, within one step."""
 
     def stage(self, rows: Iterable[Row]) -> Staged:
-        """Make rows the ``newest`` ones at once, for a ``Write`` that this step returns.
+        """Put rows into the next batch, for a ``Write`` that this step returns. They are the
+        ``newest`` ones at once, and reach the store in the order of these calls.
 
-        One step may continue several operations, and its writes are queued only after it. Without
-        staging, two operations would build on the same record, and one update would be lost.
+        One step may continue several operations, and its effects are carried out only after it.
+        Without staging, two of them would build on the same record, and one update would be lost.
         """
         ...
 

@@ -255,7 +255,7 @@ After: TypeAlias = (
 )
 
 
-NO_ROWS: Final = Staged([])
+NO_ROWS: Final = Staged()
 """Of a write that only waits for the writes before it."""
 
 

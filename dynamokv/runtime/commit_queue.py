@@ -11,7 +11,8 @@ event loops, disk latency. These belong to the derived classes: the real ``commi
 the simulator a virtual disk.
 
 Rules:
-    - Batches reach the engine in the order in which the core decided them.
+    - Rows reach the engine in the order in which the core staged them, whatever the order of its
+      effects.
     - Each write releases exactly one effect: ``then`` after its batch was applied, ``otherwise`` if
       the engine refused it.
     - Only one job runs at a time. A batch that needs no fsync is applied directly, if no job is
@@ -94,6 +95,8 @@ class CommitQueue:
         # Rows of staged and queued writes; None for a deleted one.
         self._newest: dict[bytes, bytes | None] = {}
         self._stored = _StoredRows(engine)
+        # The next batch: its rows in the order of staging, and the writes that wait for it.
+        self._rows: list[Row] = []
         self._queue: list[Write] = []
         self._sync_wanted = self.synced_always
         self._changes: Changes | None = None
@@ -123,10 +126,11 @@ class CommitQueue:
         return stored
 
     def stage(self, rows: Iterable[Row]) -> Staged:
-        """Let the rest of this step build on these rows. Their ``Write`` follows the step."""
-        staged = [*rows]
+        """Add rows to the next batch, and let the rest of this step build on them."""
+        staged = Staged(rows)
+        self._rows += staged
         self._newest.update(staged)
-        return staged  # type: ignore[return-value]  # (``Staged(...)`` would cost a call)
+        return staged
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The newest rows of a range, in key order."""
@@ -170,8 +174,9 @@ class CommitQueue:
     # --- writing ----------------------------------------------------------------------------------
 
     def write(self, effect: Write) -> None:
-        """Queue a write. ``commit`` starts it."""
-        self._newest.update(effect.rows)
+        """Queue a write. ``commit`` starts it. All writes of a step must be queued before that."""
+        if type(effect.rows) is not Staged:
+            self.stage(effect.rows)
         if effect.synced:
             self._sync_wanted = True
         self._queue.append(effect)
@@ -180,14 +185,11 @@ class CommitQueue:
         """Write the queued batch, unless a job is running. When that ends, it commits again."""
         if not self._queue:
             self._stored.clear()
-            if self._newest and not self._busy:
-                # A step that ended with an internal error has staged them.
-                self._newest.clear()
             return
         if self._busy or self._closed:
             return
         batch, self._queue = self._queue, []
-        rows = batch[0].rows if len(batch) == 1 else [row for write in batch for row in write.rows]
+        rows, self._rows = self._rows, []
         synced, self._sync_wanted = self._sync_wanted, self.synced_always
         self._note_changes(rows)
         self._stored.clear()
@@ -265,9 +267,7 @@ class CommitQueue:
         if not batch:
             # To lift a quarantine deletes rows.
             self._stored.clear()
-        waiting, self._queue = self._queue, []
-        for effect in waiting:
-            self.write(effect)
+        self._newest.update(self._rows)
         self._done(batch, error)
         actions, self._at_rest = self._at_rest, []
         for action in actions:

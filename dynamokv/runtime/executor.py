@@ -144,16 +144,20 @@ class Executor:
         log.error("internal error at %s; please report it", what, exc_info=error)
 
     def perform(self, effects: list[Effect]) -> None:
-        """Carry out effects, in order."""
+        """Carry out effects, in order. Writes are queued first: a reply may start another step, or
+        a commit, and the rows of this step are in the next batch already."""
         if self._tag is frames.NO_TAG:
             self._learn_tag()
+        for effect in effects:
+            if type(effect) is e.Write:
+                self._handlers[e.Write](effect)
         for effect in effects:
             if type(effect) is e.Send:
                 peer, message = effect
                 self._outbox.setdefault(peer, []).append(message)
             elif type(effect) is e.Reply:
                 self.listener.on_reply(*effect)
-            else:
+            elif type(effect) is not e.Write:
                 self._handlers[type(effect)](effect)
 
     def release(self, released: list[After]) -> None:

@@ -18,12 +18,12 @@ BOUNDS = {
     "core: put for a client": Cost(47, 1675),
     "client: get": Cost(37, 1392),
     "client: put": Cost(39, 1325),
-    "store: write": Cost(30, 982),
-    "store: write in company": Cost(14, 564),
-    "member: get": Cost(67, 2147),
-    "member: put": Cost(110, 3543),
-    "member: get in company": Cost(23, 726),
-    "member: put in company": Cost(36, 1218),
+    "store: write": Cost(31, 1004),
+    "store: write in company": Cost(15, 580),
+    "member: get": Cost(67, 2172),
+    "member: put": Cost(110, 3601),
+    "member: get in company": Cost(23, 727),
+    "member: put in company": Cost(36, 1220),
 }
 
 

@@ -7,6 +7,7 @@ from dynamokv.wire import atomic
 from dynamokv.wire.atomic import Outbid
 from tests.protocol.atomic.coordinating import OTHER, Coordinator, claim_in
 from tests.protocol.atomic.requests import increment
+from tests.protocol.fakes import Store
 from tests.protocol.lone import of
 
 
@@ -19,3 +20,15 @@ def test_increments_whose_timers_are_due_together_get_different_numbers():
     one.put(increment(1))
     written = [write.rows[0][1] for write in of(e.Write, one.after(RIVAL_SECONDS))]
     assert [atomic.integer_in(latest(record).content) for record in written] == [2, 3, 4, 5, 6]
+
+
+def test_rows_reach_the_store_in_the_order_of_staging():
+    """A touch returned its write before the read repair on which it had built."""
+    store = Store()
+    repair, touch = (e.Write(store.stage([(b"key", value)])) for value in (b"old", b"new"))
+    store.write(touch)
+    store.write(repair)
+    assert store.newest(b"key") == b"new"
+    assert store.begin()
+    store.finish()
+    assert store.visible(b"key") == b"new"

@@ -388,3 +388,18 @@ def test_a_stamp_does_not_make_a_frame_too_long() -> None:
     lengths = [len(frame) for frame in hands.wire.messages(PEER, stamps=True)]
     assert max(lengths) == limits.MESSAGES_PER_FRAME_MAX
     assert sum(lengths) == 5002
+
+
+@pytest.mark.asyncio
+async def test_a_reply_that_ends_the_round_does_not_part_rows_from_their_write() -> None:
+    """The rows would be in one batch, and the write would report the outcome of the next."""
+    committer = Committer(MemoryEngine(), Durability.OS, asyncio.get_running_loop())
+    try:
+        hands = Hands(committer=committer)
+        committer.release = hands.executor.release
+        hands.on_reply = lambda *_: hands.executor.flush()
+        write = e.Write(committer.stage([(KEY, b"value")]), e.Written(7))
+        hands.executor.perform([e.Reply(1, m.Replicated(1)), write])
+        assert hands.core.events == [e.Written(7)]
+    finally:
+        committer.close()

@@ -65,8 +65,8 @@ COMMITS: Final = (
         (
             Edit(
                 CommitQueue._committed,
-                "self.write(effect)",
-                "self._queue.append(effect)",
+                "self._newest.update(self._rows)",
+                "pass",
             ),
         ),
     ),

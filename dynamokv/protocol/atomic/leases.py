@@ -1,6 +1,6 @@
 """Lease timers: when the lease of a lock or an election expires, by this node's own clock.
 
-Other values expire at a wall time that one coordinator sets, and another may compare with its own
+Other values expire at a wall time set by one coordinator, which another may compare with its own
 clock. A lease that ended early for that reason would have two holders. So each owner counts the
 ``ttl`` on its monotonic clock, from the moment when it first sees a renewal. The holder counts from
 before it asked, so its time always ends first.

@@ -69,11 +69,11 @@ class TouchOp:
 
     def _went_on(self, state: NodeState, effects: list[Effect]) -> list[Effect]:
         """After the read follows the write, and after the write the answer."""
-        passed: list[Effect] = [effect for effect in effects if type(effect) is not Reply]
+        passed: list[Effect] = []
         for effect in effects:
             if type(effect) is not Reply:
-                continue
-            if type(effect.message) is GetDone:
+                passed.append(effect)
+            elif type(effect.message) is GetDone:
                 passed += self._extend(state, effect.message)
             elif type(effect.message) is Failed:
                 passed += self._end(effect.message)

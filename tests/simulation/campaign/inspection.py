@@ -71,15 +71,9 @@ class Noted:
         return found
 
     def end_step(self, writes: list[Write]) -> None:
-        """Forget the notes. The step must have returned its writes in the order of staging."""
-        written = [
-            (key, record)
-            for write in writes
-            for key, record in write.rows
-            if row_keys.is_data_row(key)
-        ]
-        staged = [row for rows, _ in self.staged for row in rows if row_keys.is_data_row(row[0])]
-        assert dict(written) == dict(staged), "the store gets other rows than the step built on"
+        """Forget the notes. The step must have returned a write for all rows that it staged."""
+        written = {id(write.rows) for write in writes}
+        assert all(id(rows) in written for rows, _ in self.staged), "staged, but not written"
         self.notes.clear()
         self.staged.clear()
 
