@@ -32,6 +32,7 @@ from tests.simulation.mutants_hints import HINTS
 from tests.simulation.mutants_listing import LISTINGS
 from tests.simulation.mutants_liveness import LIVENESS
 from tests.simulation.mutants_load import LOAD
+from tests.simulation.mutants_locks import LOCKS
 from tests.simulation.mutants_patch import Mutant, Trial
 from tests.simulation.mutants_protocol import PROTOCOL
 from tests.simulation.mutants_puts import PUTS
@@ -43,7 +44,7 @@ from tests.simulation.mutants_touch import TOUCHES
 
 KINDS: Final = (
     *(PROTOCOL, PUTS, LIVENESS, HINTS, REPAIR, RING),
-    *(COLLECTING, STOPPING, STORAGE, LOAD, BATCHES, LISTINGS, TOUCHES, ATOMIC),
+    *(COLLECTING, STOPPING, STORAGE, LOAD, BATCHES, LISTINGS, TOUCHES, ATOMIC, LOCKS),
 )
 MUTANTS: Final[dict[str, Mutant]] = {mutant.name: mutant for kind in KINDS for mutant in kind}
 

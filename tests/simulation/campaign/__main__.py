@@ -31,7 +31,7 @@ def main(arguments: list[str]) -> int:
         "--both-paths", type=int, default=BOTH_PATHS, help="one in so many without short path, too"
     )
     parser.add_argument(
-        "--atomic", action="store_true", help="short runs with users of atomic keys alone"
+        "--atomic", action="store_true", help="short runs of atomic keys and locks alone"
     )
     parser.add_argument("--folder", type=Path, default=Path("sim-findings"), help="for traces")
     parser.add_argument("--fingerprints", action="store_true", help="print one for each seed")

@@ -59,6 +59,7 @@ class Plan:
         sessions: users whose requests each go to another process than the last.
         gathers: applications that make many calls at one moment.
         atomic_users: users of atomic keys.
+        lock_users: users of locks and elections.
         listings: applications that list all keys, again and again.
         touches: applications that extend the expiry of values.
         both_paths: the chaos is played a second time without the short path of usual requests, and
@@ -95,6 +96,7 @@ class Plan:
     sessions: int = 0
     gathers: int = 0
     atomic_users: int = 0
+    lock_users: int = 0
     listings: int = 0
     touches: int = 0
     values_bytes: int = 32
@@ -120,7 +122,7 @@ class Plan:
     @property
     def for_atomic_keys(self) -> Plan:
         """The same faults and changes, as far as they spare what is acknowledged, but a short run
-        with users of atomic keys alone: many more of their histories in the same time."""
+        with users of atomic keys and locks alone: many more of their histories in the same time."""
         return replace(
             self,
             partitions=8,
@@ -192,6 +194,7 @@ def draw(
         sessions=Random(f"{seed} plan sessions").choice((0, 0, 2, 4)),
         gathers=Random(f"{seed} plan gathers").choice((0, 0, 1)),
         atomic_users=Random(f"{seed} plan atomic").choice((0, 1, 3)),
+        lock_users=Random(f"{seed} plan locks").choice((0, 0, 5)),
         listings=Random(f"{seed} plan listings").choice((0, 0, 1)),
         touches=Random(f"{seed} plan touches").choice((0, 0, 1)),
         values_bytes=random.choice((16, 64, 600)),

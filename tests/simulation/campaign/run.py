@@ -168,6 +168,7 @@ class _Run:
         for begin in (begin_sessions, begin_gathers, begin_listings, begin_touches):
             begin(world)
         world.atomic_users.begin()
+        world.lock_users.begin()
         ends_ns = world.now_ns + round(world.plan.seconds * 1e9)
         while world.now_ns < ends_ns and not self.history.findings:
             world.cluster.run(min(SLICE_SECONDS, (ends_ns - world.now_ns) / 1e9))
@@ -199,6 +200,7 @@ class _Run:
         self._calm_down()
         if not world.plan.aftermath:
             world.atomic_users.check()
+            world.lock_users.check()
             return
         for member in world.members():
             if not member.state.writable:
@@ -209,6 +211,7 @@ class _Run:
         quiet_phase.everybody_is_believed()
         quiet_phase.everybody_is_served()
         world.atomic_users.check()
+        world.lock_users.check()
         if quiet_phase.without_one():
             if not self._all_ready():
                 return

@@ -123,6 +123,7 @@ class Summary:
             f"atomic histories      {self.happened['atomic histories']:,} explained, "
             f"{undecided:,} with too many orders"
         )
+        yield f"locks granted         {self.happened['locks granted']:,}"
         slices = self.happened["slices on both paths"]
         yield f"on both paths         {slices * SLICE_SECONDS:,.0f} s of chaos were the same"
         reached = {name: self.happened[name] for name in coverage.STATES}

@@ -14,6 +14,7 @@ from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import NodeId
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults import FAMILIES
+from tests.simulation.campaign.lock_users import LockUsers
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.process_manager import CLONE_SECONDS
 from tests.simulation.campaign.ring_changes import (
@@ -45,6 +46,7 @@ class World(RingChanges):
 
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan)
+        self.lock_users = LockUsers(self)
         self.families: list[Family] = [
             FAMILIES[name](self, strength) for name, strength in plan.families
         ]
@@ -94,6 +96,7 @@ class World(RingChanges):
     def heal(self) -> None:
         """Nothing goes wrong any more, and all members are there."""
         self.chaos = False
+        self.lock_users.end()
         for machine in list(self.lent):
             self.give_back(machine)
         for family in self.families:
