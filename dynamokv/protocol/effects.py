@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from typing import Any, Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
-from dynamokv.ports import Range, Row, Staged
+from dynamokv.ports import Range, Staged
 from dynamokv.ring.record import RingRecord
 from dynamokv.wire.messages import ManageRequest, Message, Refused, RefusedReason
 from dynamokv.wire.votes import Prepare, VoteAnswer
@@ -266,7 +266,7 @@ class Write(NamedTuple):
     ``synced``: sync to disk first, whatever the node's durability setting.
     """
 
-    rows: Sequence[Row]
+    rows: Staged
     then: After | None = None
     otherwise: After | None = None
     synced: bool = False

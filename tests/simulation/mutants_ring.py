@@ -131,7 +131,7 @@ REQUESTS: Final = (
         (
             Edit(
                 Lifecycle.adopt,
-                "return [_store(topology, fields), *self._enter(topology)]",
+                "return [_store(self.state, topology, fields), *self._enter(topology)]",
                 "return self._enter(topology)",
             ),
         ),

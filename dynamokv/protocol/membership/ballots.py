@@ -142,7 +142,9 @@ class Ballots:
     def _write(self, votes: AcceptorState, then: BallotStored | Voted | Send) -> Write:
         row = codec.encode([VOTES_VERSION, *votes])
         refused = TopologyStored(0) if self.state.topology is not None else None
-        return Write([(row_keys.VOTES_ROW, row)], then, refused, synced=True)
+        return Write(
+            self.state.reader.stage([(row_keys.VOTES_ROW, row)]), then, refused, synced=True
+        )
 
 
 def read_votes(stored: bytes | None) -> AcceptorState | None:

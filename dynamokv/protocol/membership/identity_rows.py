@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
+from dynamokv.ports import Staged
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.identity import Identity
@@ -42,14 +43,15 @@ class IdentityRows:
             state.hybrid.last if clean else max(ceiling, state.hybrid.ceiling, state.hybrid.last)
         )
         row = (row_keys.IDENTITY_ROW, Identity(state.node_id, state.actor, clean, ceiling).encode())
-        return e.Write([row], e.IdentityStored(ceiling), e.IdentityStored(None), synced=True)
+        rows = state.reader.stage([row])
+        return e.Write(rows, e.IdentityStored(ceiling), e.IdentityStored(None), synced=True)
 
     def write_clean_shutdown(self, _: e.WriteCleanShutdown) -> list[Effect]:
         """Record the clean shutdown, and the state that the next run may reuse, in one batch."""
         identity = self.write(clean=True)
         assert type(identity) is e.Write
-        kept = self.state.trees.keep(self.state.actor)
-        return [identity._replace(rows=[*identity.rows, *kept])]
+        kept = self.state.reader.stage(self.state.trees.keep(self.state.actor))
+        return [identity._replace(rows=Staged([*identity.rows, *kept]))]
 
     def on_amnesia(self) -> list[Effect]:
         """Make a new actor id durable."""

@@ -127,7 +127,8 @@ class Seeker:
                 record = founding_topology(state, (this_member(state), *others))
                 row = (row_keys.TOPOLOGY_ROW, codec.encode(encode(record)))
                 done = TopologyStored(record.epoch, record)
-                return [Write([row], done, TopologyStored(0, record), synced=True)]
+                rows = state.reader.stage([row])
+                return [Write(rows, done, TopologyStored(0, record), synced=True)]
         return effects + [effect for seed in self.seeds for effect in self.ask(state, seed)]
 
     def on_elected(self, state: NodeState, winner: str) -> list[Effect]:

@@ -127,7 +127,7 @@ class Lifecycle:
             return effects + (self.seeker.tick(self.state, now) if self.identified else [])
         topology = self.state.topology
         if topology is not None and self.state.stored_epoch < topology.epoch:
-            effects.append(_store(topology))
+            effects.append(_store(self.state, topology))
         return (
             effects
             + self.places.tend_links()
@@ -213,7 +213,7 @@ class Lifecycle:
             return self._lost_place(topology)
         if not topology.context_key:
             return []
-        return [_store(topology, fields), *self._enter(topology)]
+        return [_store(self.state, topology, fields), *self._enter(topology)]
 
     def _lost_place(self, topology: RingRecord) -> list[Effect]:
         """Handle a topology without this node. One that never served has lost nothing that counted,
@@ -238,7 +238,7 @@ class Lifecycle:
                 f"epoch {topology.epoch} or before; its data directory is of no use any more: "
                 "start with an empty one"
             )
-        kept = _store(topology)._replace(then=None, otherwise=None)
+        kept = _store(self.state, topology)._replace(then=None, otherwise=None)
         gone: list[Effect] = [kept]
         return gone if left else [kept, e.JoinFailed(m.JoinReason.REPLACED, text)]
 
@@ -339,6 +339,7 @@ def _names(topology: RingRecord, node_id: NodeId) -> bool:
     return member is not None and member.state is not MemberState.LOST
 
 
-def _store(topology: RingRecord, encoded: list[Any] | None = None) -> e.Write:
+def _store(state: NodeState, topology: RingRecord, encoded: list[Any] | None = None) -> e.Write:
     row = (row_keys.TOPOLOGY_ROW, codec.encode(encoded or encode(topology)))
-    return e.Write([row], e.TopologyStored(topology.epoch), e.TopologyStored(0), synced=True)
+    rows = state.reader.stage([row])
+    return e.Write(rows, e.TopologyStored(topology.epoch), e.TopologyStored(0), synced=True)

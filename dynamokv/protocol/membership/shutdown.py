@@ -25,7 +25,7 @@ def begin(state: NodeState) -> list[Effect]:
     """Start the shutdown. The empty write returns when every earlier write has succeeded or
     failed."""
     state.closing = True
-    return [*_farewell(state), e.Write([], e.WriteCleanShutdown(), e.WriteCleanShutdown())]
+    return [*_farewell(state), e.Write(e.NO_ROWS, e.WriteCleanShutdown(), e.WriteCleanShutdown())]
 
 
 def _farewell(state: NodeState) -> list[Effect]:

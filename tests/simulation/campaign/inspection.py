@@ -72,8 +72,8 @@ class Noted:
 
     def end_step(self, writes: list[Write]) -> None:
         """Forget the notes. The step must have returned a write for all rows that it staged."""
-        written = {id(write.rows) for write in writes}
-        assert all(id(rows) in written for rows, _ in self.staged), "staged, but not written"
+        written = {key for write in writes for key, _ in write.rows}
+        assert all(key in written for rows, _ in self.staged for key, _ in rows), "only staged"
         self.notes.clear()
         self.staged.clear()
 
