@@ -10,6 +10,7 @@ from collections.abc import Callable
 from random import Random
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from dynamokv.protocol.failure_detector.reachability import FULL_SECONDS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -85,12 +86,13 @@ class QuietPhase:
     def everybody_is_believed(self) -> None:
         """Each member sends requests to each other one, and says so."""
         members = self.world.members()
+        # A member counts as slow for a while after its disk has refused a write.
+        was_full = any(member.state.node_id in member.state.full for member in members)
+        seconds = BELIEF_SECONDS + FULL_SECONDS * was_full
         try:
-            self.world.cluster.run_until(lambda: not doubts(members), BELIEF_SECONDS)
+            self.world.cluster.run_until(lambda: not doubts(members), seconds)
         except TimeoutError:
-            self._failed(
-                b"", f"not believed after {BELIEF_SECONDS} s: {'; '.join(doubts(members))}"
-            )
+            self._failed(b"", f"not believed after {seconds} s: {'; '.join(doubts(members))}")
 
     def with_one_held(self) -> None:
         """The application of a member holds the GIL: its links stand, and it does not answer. The
