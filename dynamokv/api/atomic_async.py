@@ -128,6 +128,7 @@ class AsyncAtomicBucket(Handle):
     ) -> bool:
         """Write a value if the key has this ``version`` of a ``read``, or 0 for no value. Returns
         whether it was written."""
+        version = atomic_calls.required_version(version)
         options: Any = {"version": version, "ttl": ttl, "request": request, "timeout": timeout}
         return (await self._run(atomic_calls.write(self._scope, key, value, **options))).applied
 
@@ -164,7 +165,7 @@ class AsyncAtomicBucket(Handle):
     ) -> int:
         """``incr`` by ``-delta``."""
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
-        return await self.incr(key, -delta, default, **options)
+        return await self.incr(key, atomic_calls.negated(delta), default, **options)
 
     async def touch(
         self, key: Key, ttl: float | None = None, *, timeout: float | None = None

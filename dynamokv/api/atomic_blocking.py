@@ -126,6 +126,7 @@ class AtomicBucket(Handle):
     ) -> bool:
         """Write a value if the key has this ``version`` of a ``read``, or 0 for no value. Returns
         whether it was written."""
+        version = atomic_calls.required_version(version)
         options: Any = {"version": version, "ttl": ttl, "request": request, "timeout": timeout}
         return (self._run(atomic_calls.write(self._scope, key, value, **options))).applied
 
@@ -162,7 +163,7 @@ class AtomicBucket(Handle):
     ) -> int:
         """``incr`` by ``-delta``."""
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
-        return self.incr(key, -delta, default, **options)
+        return self.incr(key, atomic_calls.negated(delta), default, **options)
 
     def touch(self, key: Key, ttl: float | None = None, *, timeout: float | None = None) -> bool:
         """Let a value end ``ttl`` seconds from now, or never without a ``ttl`` here and in the

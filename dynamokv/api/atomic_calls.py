@@ -206,9 +206,17 @@ def _token_of(scope: Scope, request: Key | None) -> bytes:
     return xxh3_128_digest(request.encode() if isinstance(request, str) else request)
 
 
+def negated(delta: int) -> int:
+    """The increment that subtracts ``delta``. What is no integer is left for it to refuse."""
+    return -delta if type(delta) is int else delta
+
+
 def _checked_version(version: int | None) -> int:
-    if version is None:
-        return ANY_VERSION
+    return ANY_VERSION if version is None else required_version(version)
+
+
+def required_version(version: int) -> int:
+    """The version of a conditional write. Raises ``UsageError`` for anything else, also None."""
     if type(version) is not int or not 0 <= version < ANY_VERSION:
         raise errors.UsageError(
             f"version must be that of a read(), or 0 for no value, not {version!r}"

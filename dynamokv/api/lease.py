@@ -28,7 +28,7 @@ from dynamokv.api import atomic_calls
 from dynamokv.api.calls import Call, Key, Scope, milliseconds
 from dynamokv.api.scheduler import Scheduler, Task, Timer, log
 from dynamokv.classes import NamedTuple
-from dynamokv.errors import ClosedError, DynamoKVError, Indeterminate, UsageError
+from dynamokv.errors import ClosedError, DynamoKVError, Indeterminate, InvalidKey, UsageError
 from dynamokv.runtime.thread import CLOSED
 from dynamokv.wire import atomic
 from dynamokv.wire.keys import LEASE_BUCKET
@@ -60,6 +60,8 @@ REQUEST_TIMEOUT: Final = 0.25
 WARNING_SECONDS: Final = 30.0
 """Time between two warnings of a caller that waits for an unreachable ring."""
 
+NOT_ACQUIRED: Final = "the lock %r was not acquired, because the ring could not decide in time: %s"
+
 _NO_SUCH_VERSION: Final = 1
 """Versions are timestamps, so a write that expects this one is always refused."""
 
@@ -86,6 +88,10 @@ class Terms(NamedTuple):
 
 def terms_of(scope: Scope, name: Key, ttl: float) -> Terms:
     """Check the arguments of a lock. Raises ``InvalidKey`` or ``UsageError``."""
+    if ttl == math.inf:
+        raise UsageError("ttl must be finite: it is how long the lock outlasts a crashed holder")
+    if not isinstance(name, (str, bytes)):
+        raise InvalidKey(f"the name of a lock is str or bytes, not {name!r}: pass str(name)")
     ttl = milliseconds("ttl", ttl) / 1000
     timeout = min(scope.budget_ms / 1000, max(REPLY_SECONDS, ttl * REQUEST_TIMEOUT))
     scope = scope.atomic(LEASE_BUCKET, ttl, timeout)
@@ -163,8 +169,8 @@ class Lease:
         return -math.inf < self._end <= self._now() or self._lost
 
     def acquire(self, timeout: float | None, future: Future) -> None:
-        """Take the lease, and renew it until ``release``. The future gets True, False if another
-        holder had it until the timeout, or an error."""
+        """Take the lease, and renew it until ``release``. The future gets True, False at the
+        timeout, or a ``UsageError``."""
         self._deadline = math.inf if timeout is None else self._now() + timeout
         self._acquiring = future
         self.scheduler.on_close[self._on_close] = None
@@ -260,13 +266,14 @@ class Lease:
             log.warning("cannot take the lock %r, and will try again: %s", self._name, error)
 
     def _time_out(self) -> None:
-        """The caller's timeout is over. False is the answer only if the ring was reachable."""
+        """The caller's timeout is over. Any reason but another holder is logged."""
         if self._active:
             first = self._queue[0]
             silent = self._now() - first._asked >= REPLY_SECONDS / 2
-            no_reply = Indeterminate(1, 0, (), f"no reply about the lock {self._name!r} in time")
             error = None if first.token else first._error
-            self._give_up(error or (no_reply if silent else False))
+            if error or silent:
+                log.warning(NOT_ACQUIRED, self._name, error or "no reply")
+            self._give_up(False)
 
     def _give_up(self, result: DynamoKVError | bool) -> None:
         self.wanted = False

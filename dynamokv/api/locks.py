@@ -81,10 +81,10 @@ class Lock(BlockingHolder):
                 gets one second to reply.
 
         Returns:
-            True if the lock is held now, False if another holder had it until the timeout.
+            True if the lock is held now. False at the timeout: another holder had the lock, or the
+            ring was unreachable, which is logged as a warning.
 
         Raises:
-            QuorumError, Overloaded: the ring could not decide by the timeout. Nothing is held.
             UsageError: the caller holds this lock already, and would wait for itself.
             HandleError: the handle is closed, or was opened before a fork.
         """

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from dynamokv import ClosedError, QuorumError, UsageError
+from dynamokv import ClosedError, UsageError
 from dynamokv.testing import Ring, ring_scheduler
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import LEASE_BUCKET
@@ -179,8 +179,7 @@ def test_leaving_the_block_of_a_lost_lock_logs_a_warning(ring, caplog):
 def test_an_acquire_that_ends_with_an_uncertain_attempt_leaves_no_lock(ring, mode):
     wire, lock = Wire(ring[0]), ring[0].lock("job", ttl=600)
     wire.mode = mode
-    with pytest.raises(QuorumError):
-        lock.acquire(timeout=0)
+    assert not lock.acquire(timeout=0)
     wire.mode = "pass"
     ring.advance(1)
     wire.deliver()
@@ -189,12 +188,13 @@ def test_an_acquire_that_ends_with_an_uncertain_attempt_leaves_no_lock(ring, mod
     assert not lock.locked()
 
 
-def test_acquire_raises_at_its_timeout_while_the_ring_is_unreachable(ring):
+def test_acquire_warns_and_fails_at_its_timeout_while_the_ring_is_unreachable(ring, caplog):
     ring.partition([ring[0]])
     for _ in ("before the cut is noticed", "afterwards"):
         began = ring.seconds
-        with pytest.raises(QuorumError):
-            ring[0].lock("job").acquire(timeout=1.5)
+        caplog.clear()
+        assert not ring[0].lock("job").acquire(timeout=1.5)
+        assert "'job' was not acquired, because the ring could not decide" in caplog.text
         assert ring.seconds - began == pytest.approx(1.5, abs=0.01)
 
 

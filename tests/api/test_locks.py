@@ -156,6 +156,7 @@ def test_a_wrong_name_raises_at_once(node, name):
         lambda kv: kv.lock("m").acquire(timeout=float("nan")),
         lambda kv: kv.lock("m").acquire(5, timeout=5),
         lambda kv: kv.lock("m").release(),
+        lambda kv: kv.lock("m", ttl=float("inf")),
         lambda kv: enter_twice(kv.lock("m")),
         lambda kv: enter_twice(kv.elect("m")),
     ],

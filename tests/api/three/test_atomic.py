@@ -12,6 +12,7 @@ import pytest
 
 import dynamokv
 from dynamokv import AsyncAtomicBucket, AtomicBucket, UsageError, ValueTooLarge
+from dynamokv.testing import Ring
 from tests import waiting
 from tests.test_readme import free_ports
 
@@ -186,3 +187,16 @@ def test_a_counter_goes_on_without_its_first_owner(tmp_path_factory: Any) -> Non
     finally:
         for node in nodes:
             node.close()
+
+
+def test_a_missing_version_or_a_wrong_delta_is_refused_and_writes_nothing():
+    """``compare_and_set`` with the version None wrote without a condition."""
+    with Ring(1) as ring:
+        stock = ring[0].atomic("stock")
+        stock.put("lamp", 5)
+        with pytest.raises(dynamokv.UsageError, match="version"):
+            stock.compare_and_set("lamp", 1, None)
+        for delta in ("2", True):
+            with pytest.raises(dynamokv.UsageError, match="delta"):
+                stock.decr("lamp", delta)
+        assert stock.get("lamp") == 5
