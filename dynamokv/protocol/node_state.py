@@ -17,6 +17,7 @@ from dynamokv.causality.vector_clock import Context, dominates
 from dynamokv.errors import StorageError
 from dynamokv.ports import Clock, Reader, Rng
 from dynamokv.protocol.anti_entropy.trees import MerkleTrees
+from dynamokv.protocol.atomic.late_attempts import LateAttempts
 from dynamokv.protocol.atomic.leases import LeaseTimers
 from dynamokv.protocol.atomic.terms import Terms
 from dynamokv.protocol.effects import Effect
@@ -93,6 +94,7 @@ class NodeState(ProcessState):
         self.horizons = Horizons(reader, clock, self.counters)
         self.terms = Terms(reader)
         self.leases = LeaseTimers(clock)
+        self.late_attempts = LateAttempts()
         self.calls: dict[int, Answered] = {}
         self.topology_listeners: list[TopologyListener] = []
         self.lags_ms: deque[int] = deque(maxlen=LAG_SAMPLES)

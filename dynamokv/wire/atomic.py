@@ -195,6 +195,11 @@ class Register(NamedTuple):
         _, version, number = _APPLIED.unpack_from(self.applied, at)
         return version, number
 
+    def youngest_ms(self) -> int:
+        """No request that was applied to the key began later than this."""
+        remembered = _APPLIED.iter_unpack(self.applied)
+        return max([self.crowded_ms, *(_began_ms(token, made) for token, made, _ in remembered)])
+
     def with_request(
         self, token: bytes, version: int, number: int, *, oldest: int, most: int
     ) -> Register:
@@ -206,9 +211,14 @@ class Register(NamedTuple):
             if made >= oldest and len(applied) < most * _APPLIED.size:
                 break
             applied = applied[_APPLIED.size :]
-            crowded_ms = max(crowded_ms, date_of(first) or wall_ms_of(made))
+            crowded_ms = max(crowded_ms, _began_ms(first, made))
         applied += _APPLIED.pack(token, version, number)
         return self._replace(applied=applied, crowded_ms=crowded_ms)
+
+
+def _began_ms(token: bytes, version: int) -> int:
+    """When a remembered request began. One without a date began before it made its version."""
+    return date_of(token) or wall_ms_of(version)
 
 
 def decode(value: bytes) -> Register:

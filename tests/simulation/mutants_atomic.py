@@ -12,6 +12,7 @@ from typing import Final
 
 from dynamokv.protocol.atomic import decision, leases, operation, replica, steps
 from dynamokv.protocol.atomic.batch import AtomicBatchOp
+from dynamokv.protocol.atomic.late_attempts import LateAttempts
 from dynamokv.protocol.atomic.leases import LeaseTimers
 from dynamokv.protocol.atomic.operation import AtomicOp
 from dynamokv.protocol.atomic.reads import AtomicReadsOp
@@ -23,6 +24,7 @@ from tests.protocol.atomic import (
     test_changed_owners,
     test_damaged_owner,
     test_decision,
+    test_late_attempts,
     test_leases,
     test_operation,
     test_reads,
@@ -123,9 +125,17 @@ _MUTANTS: Final = (
     Mutant(
         "a request that was crowded out is applied again",
         "a request is applied once",
-        (Edit(Register.with_request, "date_of(first) or wall_ms_of(made)", "0"),),
+        (Edit(Register.with_request, "_began_ms(first, made)", "0"),),
         trial=shown_by(
             test_decision.test_a_crowded_out_request_is_not_applied_twice_whatever_its_clock, 0
+        ),
+    ),
+    Mutant(
+        "a late first attempt is applied as new",
+        "a request is applied once",
+        (Edit(LateAttempts.took_over, "register.youngest_ms()", "0"),),
+        trial=shown_by(
+            test_late_attempts.test_a_call_that_waited_at_a_frozen_member_is_not_applied_as_new
         ),
     ),
     Mutant(

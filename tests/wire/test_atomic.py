@@ -89,3 +89,11 @@ def test_a_dated_token_carries_the_time_at_which_its_request_began():
     assert token.hex() == "da7ed00101a3185c500072616e646f6d"
     assert atomic.date_of(token) == 1_800_000_000_000
     assert atomic.date_of(bytes(range(atomic.TOKEN_BYTES))) is None
+
+
+def test_the_youngest_request_may_be_remembered_or_dropped():
+    assert REGISTER.youngest_ms() == REGISTER.crowded_ms
+    register = REGISTER.with_request(TOKENS[0], time_at(50), 0, oldest=0, most=2)
+    assert register.youngest_ms() == 50
+    dated = atomic.dated_token(70, b"random")
+    assert register.with_request(dated, time_at(60), 0, oldest=0, most=2).youngest_ms() == 70

@@ -15,7 +15,7 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.protocol.atomic.decision import Uncertain
-from dynamokv.protocol.atomic.operation import settle
+from dynamokv.protocol.atomic.operation import is_suspect, settle
 from dynamokv.protocol.atomic.replica import agrees, awaits_repair
 from dynamokv.protocol.atomic.steps import AtomicSteps, latest, own_term
 from dynamokv.protocol.coordinator.quorum import Verdict, lacks_copy
@@ -169,6 +169,9 @@ class AtomicBatchOp(AtomicSteps):
             register = self.registers[key] if record == self.records[key] else latest(record)
             if register is not None and register.term > term:
                 return self._repeat("another coordinator was faster")
+            if is_suspect(state, key, register, call, term):
+                outcomes.append(ALONE)
+                continue
             try:
                 outcome, following = settle(state, key, record, register, call, term)
             except (ValueError, Uncertain):

@@ -8,7 +8,8 @@ Rules:
     - A repeated request that is not among them is uncertain if one as young as itself was crowded
       out. A token carries the time at which its request began, and the register keeps the latest
       such time that it has dropped. So wrong clocks can make a request uncertain, but never apply
-      it twice. A token without a time counts as ``KEPT_MS`` old.
+      a repetition twice; ``late_attempts.py`` guards first attempts.
+      A token without a time counts as ``KEPT_MS`` old.
     - A request that was repeated, and does nothing, is remembered as well. Its first attempt may
       still be on its way, and find that it fits by then.
     - An expired value counts as none. Before a caller is told that, it has to be decided. So the
@@ -114,6 +115,17 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
     after = _remember(held, request.token, version, number, wall_ms)
     after = after._replace(version=version, expires_ms=expires_ms, content=content)
     return Decision(Outcome(True, version, content, expires_ms), after)
+
+
+def may_be_forgotten(
+    register: Register, request: AtomicRequest, until_ms: int, wall_ms: int
+) -> bool:
+    """Whether a write began by ``until_ms``, and may have been applied and crowded out."""
+    return (
+        request.action not in _HARMLESS
+        and _began_ms(request, wall_ms) <= min(until_ms, register.crowded_ms)
+        and register.outcome_of(request.token) is None
+    )
 
 
 def _began_ms(request: AtomicRequest, wall_ms: int) -> int:

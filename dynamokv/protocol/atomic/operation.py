@@ -10,7 +10,7 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Dot, KeyState, Version, update
 from dynamokv.errors import StorageError
 from dynamokv.protocol.atomic import leases
-from dynamokv.protocol.atomic.decision import Outcome, Uncertain, decide
+from dynamokv.protocol.atomic.decision import Outcome, Uncertain, decide, may_be_forgotten
 from dynamokv.protocol.atomic.replica import awaits_repair, promised_for, serve_claim
 from dynamokv.protocol.atomic.steps import AtomicSteps, latest, own_term
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, lacks_copy
@@ -43,6 +43,8 @@ from dynamokv.wire.messages import Failed, FailedCode, Message
 
 RIVAL_SECONDS: Final = 0.02
 """Two coordinators that outbid each other wait for a random part of this time."""
+
+MAYBE_APPLIED: Final = "the key has had too many writes since the first attempt to tell"
 
 
 def first_up(state: NodeState, name: bytes) -> NodeId | None:
@@ -96,6 +98,25 @@ def settle(
     return outcome, records.encode(update(KeyState((), context), None, written))
 
 
+def is_suspect(
+    state: NodeState, key: bytes, register: Register | None, request: AtomicRequest, term: bytes
+) -> bool:
+    """Whether a first attempt may have been applied already (``late_attempts.py``). It has to see
+    each register and request before ``settle`` does."""
+    late, partition = state.late_attempts, partition_of(key)
+    if register is not None and register.term != term:
+        late.took_over(partition, register)
+    if request.again:
+        if request.action != Action.READ:
+            late.saw_repetition(partition, request, state.clock.wall_ms())
+        return False
+    return (
+        register is not None
+        and register.crowded_ms > 0
+        and may_be_forgotten(register, request, late.youngest_ms(partition), state.clock.wall_ms())
+    )
+
+
 def _is_sole_writer(state: NodeState, key: bytes, register: Register, term: bytes) -> bool:
     """Whether this node is the only owner of a key, and was so when the register was written."""
     return len(state.owners[partition_of(key)]) == 1 and register.term[:8] == term[:8]
@@ -135,7 +156,10 @@ class AtomicOp(AtomicSteps):
         self.key, owners = state.locate(self.request.names[0])
         if state.node_id not in owners or lacks_copy(state, [self.key]):
             return self._end(FailedCode.REGROUP, "the key has other owners now")
-        self.term = own_term(state, self.key)
+        term, self.term = self.term, own_term(state, self.key)
+        if self.proposed and term == self.term:
+            # This term may have applied it. After another one, ``is_suspect`` finds that out.
+            self.request = self.request._replace(again=True)
         record = self._read(state)
         if record is None:
             return self._end(FailedCode.UNAVAILABLE, "the coordinator cannot read the key")
@@ -228,12 +252,19 @@ class AtomicOp(AtomicSteps):
         register = latest(record)
         if register is not None and register.term > self.term:
             return self._give_way(state, register.term)
+        token, late = self.request.token, state.late_attempts
+        if is_suspect(state, self.key, register, self.request, self.term):
+            if self.proposed:
+                return self._end(FailedCode.INDETERMINATE, MAYBE_APPLIED)
+            if not late.was_asked(token, self.term):
+                late.ask(token, self.term)
+                return self._end(FailedCode.REGROUP, "the request may be late: send it again")
         try:
             outcome, changed = settle(state, self.key, record, register, self.request, self.term)
         except ValueError as error:
             return self._end(FailedCode.USAGE, str(error))
         except Uncertain:
-            return self._end(FailedCode.INDETERMINATE, "it may have been applied before")
+            return self._end(FailedCode.INDETERMINATE, MAYBE_APPLIED)
         if changed:
             return self._propose(state, outcome, changed)
         if not sure:

@@ -88,14 +88,13 @@ def test_collection_waits_for_the_clock_of_the_coordinator():
     """The horizon of the others was ahead of the expiry at once."""
     with Ring(3, tombstone_grace=0.1) as ring:
         first, second, _ = owners(ring)
-        set_clock(ring, first, -9)
-        ring.advance(1)
-        for _ in range(3):
-            assert take(ring[second], ttl=5)
-            for _ in range(9):
-                ring.advance(0.5)
-                assert not take(ring[second], ttl=5)
-            ring.advance(1)
+        set_clock(ring, second, -9)
+        ring.crash(first)
+        assert take(ring[second], ttl=8)
+        taken = ring.seconds
+        ring.heal()
+        ring.advance(taken + 7.5 - ring.seconds)
+        assert not take(ring[first])
 
 
 def test_a_lease_whose_holder_is_gone_is_collected():
