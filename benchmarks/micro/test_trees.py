@@ -43,7 +43,7 @@ def test_change(benchmark: Benchmark) -> None:
 
 def test_write_without(benchmark: Benchmark) -> None:
     queue = _queue(None)
-    write = Write([(KEY, NEWER)])
+    write = Write([(KEY, NEWER)])  # type: ignore[arg-type]  # ``write`` stages them
 
     def put() -> None:
         queue.write(write)
@@ -58,7 +58,7 @@ def test_write(benchmark: Benchmark) -> None:
     trees.by_partition[0] = PartitionTree(Tree(7))
     trees.by_partition[0].change(KEY, None, PLAIN)
     queue = _queue(trees)
-    writes = [Write([(KEY, NEWER)]), Write([(KEY, PLAIN)])]
+    writes = [Write([(KEY, NEWER)]), Write([(KEY, PLAIN)])]  # type: ignore[arg-type]
 
     def put() -> None:
         writes.reverse()

@@ -1,6 +1,5 @@
 """A first attempt that arrives after its repetition was applied and crowded out."""
 
-
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.atomic import late_attempts
 from dynamokv.protocol.atomic.decision import REQUESTS_KEPT

@@ -90,10 +90,11 @@ def test_collection_waits_for_the_clock_of_the_coordinator():
         first, second, _ = owners(ring)
         set_clock(ring, second, -9)
         ring.crash(first)
-        assert take(ring[second], ttl=8)
+        ring.advance(3)
+        assert take(ring[second], ttl=30)
         taken = ring.seconds
         ring.heal()
-        ring.advance(taken + 7.5 - ring.seconds)
+        ring.advance(taken + 29 - ring.seconds)
         assert not take(ring[first])
 
 
