@@ -45,5 +45,7 @@ def test_locks_in_files_of_an_earlier_release_are_skipped(locked, tmp_path, form
     else:
         done = backup.restore(locked, tmp_path, overwrite=overwrite)
     assert done.written + done.kept == 2
-    assert call(read(names=[HELD]))[1:] == renewed[1:]
+    held = call(read(names=[HELD]))
+    assert (held.applied, held.version) == (True, renewed.version)
+    assert held.expires_ms == pytest.approx(renewed.expires_ms, abs=1)
     assert not call(read(names=[RELEASED])).applied

@@ -49,6 +49,7 @@ def test_a_campaign_plays_some_seeds_on_both() -> None:
 def test_a_difference_is_found_and_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # That plans are made small is shown by ``test_many``.
     monkeypatch.setattr(many, "shrink", lambda plan, *_: plan)
+    monkeypatch.setattr(many, "draw", lambda seed, seconds, _: Plan(seed=seed, seconds=seconds))
     out = io.StringIO()
     campaign = Campaign(first=33, seeds=1, seconds=SECONDS, folder=tmp_path, both_paths=1)
     with ANOTHER_PEER.applied():
