@@ -5,12 +5,16 @@ import pytest
 from dynamokv.causality.hlc import time_at
 from dynamokv.protocol.atomic import leases
 from dynamokv.protocol.atomic.leases import LeaseTimers
+from dynamokv.protocol.atomic.replica import serve_propose
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import SECOND, Schedule
 from dynamokv.wire import atomic
-from dynamokv.wire.atomic import Register
+from dynamokv.wire.atomic import Propose, Register
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, partition_of
+from dynamokv.wire.messages import Refused
+from tests.protocol.atomic.coordinating import Coordinator
+from tests.protocol.lone import sent
 
 TTL = 10
 NAME = atomic_name(LEASE_BUCKET.encode(), b"job")
@@ -146,3 +150,9 @@ def test_the_oldest_timer_is_dropped_and_its_lease_lasts_longer(monkeypatch):
 def test_a_lease_is_kept_by_the_later_of_wall_clock_and_hybrid_time():
     assert leases.kept_until_ms(lease(1, expires_ms=6_000), time_at(900), 10) == 6_010
     assert leases.kept_until_ms(lease(1, expires_ms=6_000), time_at(70_000), 10) == 75_010
+
+
+def test_a_malformed_proposal_for_a_lease_is_refused_and_not_timed():
+    one = Coordinator()
+    proposal = Propose(7, one.state.version, 1_000, b"", [one.state.locate(NAME)[0]], [b"junk"])
+    assert sent(Refused, serve_propose(one.state, one.peers[0], proposal))
