@@ -200,7 +200,7 @@ class CommitQueue:
             return
         error = _failure(self.engine.apply, rows, sync=False)
         self._newest.clear()
-        self._done(batch, error)
+        self.release(self._done(batch, error))
         if self._queue:
             # A released effect has queued further writes.
             self.commit()
@@ -268,18 +268,19 @@ class CommitQueue:
             # To lift a quarantine deletes rows.
             self._stored.clear()
         self._newest.update(self._rows)
-        self._done(batch, error)
+        released = self._done(batch, error)
+        # Before the release, which may start the next batch.
         actions, self._at_rest = self._at_rest, []
         for action in actions:
             action()
+        self.release(released)
         self._run_task()
         self.commit()
         if self._flush_wanted:
             self.flush_soon()
 
-    def _done(self, batch: list[Write], error: str) -> None:
-        """Account for a batch that was applied or refused, and release the effects that wait for
-        it."""
+    def _done(self, batch: list[Write], error: str) -> list[After]:
+        """Account for a batch that was applied or refused. Returns the effects that wait for it."""
         self.commits += 1
         changes, self._changes = self._changes, None
         lost_track, self._lost_track = self._lost_track, []
@@ -289,20 +290,17 @@ class CommitQueue:
                 self.change_listener.changed(changes)
                 for key in lost_track:
                     self.change_listener.lost_track(key)
-            self.release([effect.then for effect in batch if effect.then is not None])
-            return
+            return [effect.then for effect in batch if effect.then is not None]
         self.failures += 1
         if error != self.last_error:
             # Log a full disk once, not for every refused write.
             log.error("a write to the local store failed: %s", error)
         self.last_error = error
-        self.release(
-            [
-                _with_reason(effect.otherwise, error)
-                for effect in batch
-                if effect.otherwise is not None
-            ]
-        )
+        return [
+            _with_reason(effect.otherwise, error)
+            for effect in batch
+            if effect.otherwise is not None
+        ]
 
 
 def _failure(action: Callable[P, None], *args: P.args, **kwargs: P.kwargs) -> str:

@@ -10,6 +10,7 @@ from dynamokv.protocol.effects import Write, Written
 from dynamokv.runtime.commit_queue import CommitQueue, Job
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
+from tests.protocol.fakes import Store
 
 KEY = b"\x00\x00\x01k"
 
@@ -204,3 +205,20 @@ def test_rows_that_no_write_follows_are_not_kept() -> None:
     queue.newest(KEY)
     queue.commit()
     assert not queue._stored
+
+
+def test_an_action_at_rest_runs_before_a_released_effect_starts_the_next_batch():
+    """A tree took its snapshot while that batch was written, and missed its changes."""
+    store, was_busy = Store(), []
+
+    def write_again(_):
+        store.write(Write([(b"key", b"second")]))
+        store.commit()
+
+    store.write(Write([(b"key", b"first")]))
+    assert store.begin()
+    store.at_rest(lambda: was_busy.append(not store.idle))
+    store.release = write_again
+    apply, done = store._job
+    done(apply())
+    assert was_busy == [False]
