@@ -57,10 +57,12 @@ def main(arguments: list[str]) -> int:
     return run_campaign(campaign, sys.stdout)
 
 
+def _interrupted(*_: object) -> None:
+    """End at once, as the workers do. A ``KeyboardInterrupt`` inside the pool can hang its exit."""
+    os.write(sys.stdout.fileno(), b"\ninterrupted\n")
+    os._exit(128 + signal.SIGINT)
+
+
 if __name__ == "__main__":
-    try:
-        code = main(sys.argv[1:])
-    except KeyboardInterrupt:
-        sys.stdout.write("\ninterrupted\n")
-        code = 128 + signal.SIGINT
-    sys.exit(code)
+    signal.signal(signal.SIGINT, _interrupted)
+    sys.exit(main(sys.argv[1:]))
