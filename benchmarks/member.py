@@ -59,7 +59,7 @@ def rate(node: Node, count: int) -> float:
 
 
 def update_rate(node: Node, among: int, each: int) -> float:
-    """Atomic updates a second, from threads that share so many keys."""
+    """Atomic updates a second, from threads that share ``among`` keys."""
     return workload.blocking_update_rate(node.atomic("threads"), among, each)
 
 

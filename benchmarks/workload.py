@@ -118,7 +118,7 @@ def blocking_rate(call: Callable[[str], object], count: int) -> float:
 
 
 async def update_rate(bucket: AsyncAtomicBucket, among: int, each: int) -> float:
-    """Atomic updates a second while ``CALLERS`` tasks share so many keys."""
+    """Atomic updates a second while ``CALLERS`` tasks share ``among`` keys."""
 
     async def caller(number: int) -> None:
         for _ in range(each):

@@ -27,7 +27,7 @@ from dynamokv.threads import check_may_wait
 
 
 class Wait(NamedTuple):
-    """Pause for so many seconds. With a ``turn``, the wait ends when that has come."""
+    """A pause of ``seconds``. With a ``turn``, the wait ends when that has come."""
 
     seconds: float
     turn: Turn | None = None

@@ -150,7 +150,7 @@ def addresses_of(record: HasMembers | None) -> dict[NodeId, str]:
 
 
 def undecidable(down: Collection[str], voters: int, full: Collection[str] = ()) -> str:
-    """Why no change can be decided, if so many of the voters are down, or have a full disk."""
+    """Why no change can be decided, if too many voters are down, or have a full disk."""
     if 2 * (len(down) + len(full)) < voters:
         return ""
     if 2 * len(down) < voters:

@@ -35,7 +35,7 @@ from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire.probes import BOOT_MS_MAX, LivenessMessage, Probe
 
 FULL_SECONDS: Final = 10.0
-"""A disk counts as full for so long after it refused a write. One that is nearly full takes some
+"""How long a disk counts as full after it refused a write. One that is nearly full takes some
 writes, and another voter needs this time to take the lead and choose a record."""
 
 
