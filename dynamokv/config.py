@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 from dynamokv import limits
 from dynamokv.addresses import split_address as split_address
@@ -46,6 +46,7 @@ from dynamokv.parsing import (
     seconds,
     secrets,
     serializer,
+    sharing,
     within,
 )
 from dynamokv.ports import Serializer, StorageEngine
@@ -79,9 +80,10 @@ class NodeConfig(ByFields):
     """Directory of identity and data. Default: memory only, so that every start makes a new member,
     and the others replace the one before."""
 
-    shared: bool = False
+    shared: bool | Literal["attach"] = False
     """Whether the processes of this host that name the same ``data_dir`` or, without one, the same
-    address share one member. One of them runs it, and the others use it."""
+    address share one member. One of them runs it, and the others use it. With ``attach``, this
+    process uses it and never runs it, as a shell or a cron job should."""
 
     cluster: str = "dynamokv"
     """Name of the ring, checked at join. Use a different name for each ring of a network."""
@@ -361,7 +363,7 @@ _NODE_PARSERS: Final[dict[str, Parser]] = {
     "zone": optional(name),
     "weight": within(integer, 1, 100),
     "insecure": flag,
-    "shared": flag,
+    "shared": sharing,
     "durability": durability,
     "fsync_interval": within(seconds, 0.001, 60.0),
     "hedge_after": _REQUEST_SECONDS,

@@ -26,6 +26,8 @@ def keys_together(config: NodeConfig | ClientConfig) -> Iterator[tuple[list[str]
 
 def together(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
     """All others of a member."""
+    if config.shared == "attach":
+        return  # the process that runs the member has these settings
     levels = (Consistency.QUORUM, Consistency.ALL)
     if config.consistency not in levels and config.consistency > config.n:
         yield (

@@ -205,6 +205,15 @@ def flag(value: Any) -> bool:
     raise ValueError(f"must be true or false, not {value!r}")
 
 
+def sharing(value: Any) -> bool | str:
+    """True, false or ``attach``."""
+    if isinstance(value, str) and unquoted(value).lower() == "attach":
+        return "attach"
+    with suppress(ValueError):
+        return flag(value)
+    raise ValueError(f"must be true, false or 'attach', not {value!r}")
+
+
 def durability(value: Any) -> Durability:
     """A durability, or its name."""
     if isinstance(value, Durability):

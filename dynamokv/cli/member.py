@@ -42,6 +42,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="where to find the ring, the same on every member; the least address founds it",
     )
     parser.add_argument("--data-dir", metavar="DIR", help="identity and data; default: memory only")
+    parser.add_argument(
+        "--shared", action="store_true", default=None, help="let processes of this host use it"
+    )
     parser.add_argument("--cluster", metavar="NAME", help="name of the ring")
     parser.add_argument("--zone", metavar="NAME", help="failure domain of this member")
     parser.add_argument("--weight", type=int, help="relative share of the data, 1 to 100")
@@ -169,7 +172,7 @@ def _given(arguments: argparse.Namespace) -> dict[str, Any]:
     """Only the given arguments: the others come from the environment, the file and the defaults."""
     fields = (
         "seeds", "data_dir", "cluster", "zone", "weight", "durability", "expect_members",
-        "advertise", "insecure", "secret_file", "replace",
+        "advertise", "insecure", "secret_file", "replace", "shared",
     )  # fmt: skip
     given = {name: getattr(arguments, name) for name in fields}
     return {name: value for name, value in given.items() if value is not None}

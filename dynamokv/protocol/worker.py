@@ -80,6 +80,7 @@ class WorkerNode:
 
     Attributes:
         member: the id of the member, once it is known.
+        absence: why no member answers, and what to do about it, for error texts.
     """
 
     def __init__(self, state: ProcessState, place: str, on_member_lost: Callable[[], None]) -> None:
@@ -87,6 +88,7 @@ class WorkerNode:
         self._on_lost = on_member_lost
         self.member = NodeId(b"")
         self.ready = False
+        self.absence = "no process runs the shared member"
         self._place = place
         self._linked = False
         self._last_id = 0
@@ -116,7 +118,7 @@ class WorkerNode:
 
     def why_not_ready(self) -> str:
         """What this worker waits for, for error texts."""
-        return "no process runs the shared member: see the log of the first one that was started"
+        return self.absence
 
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
@@ -270,7 +272,7 @@ class WorkerNode:
                 code = code_without_answer(call.request)
                 if not call.sent and not call.lost:
                     code = m.FailedCode.UNAVAILABLE
-                text = "the shared member did not answer in time"
+                text = "the shared member did not answer in time" if self._linked else self.absence
                 effects += self._reply(id, call, m.Failed(0, code, 1, 0, [], text))
         deadlines = [call.deadline for call in self._calls.values()]
         self._next_deadline = min(deadlines, default=inf)

@@ -116,11 +116,14 @@ async def _listen(transport: ZeroMQTransport, address: str, timeout: float) -> s
 
 
 def compare(config: NodeConfig, topology: RingRecord | None) -> None:
-    """Refuse settings that differ from those that the ring was founded with."""
+    """Refuse settings that differ from those that the ring was founded with. A process that
+    attaches may leave them at their defaults."""
     if topology is None:
         return
     for name in ("cluster", *CLUSTER_WIDE):
         here, there = getattr(config, name), getattr(topology, name)
+        if config.shared == "attach" and here == getattr(NodeConfig(), name):
+            continue
         if not same_name(here, there):
             raise ClusterMismatch(
                 f"{name} is {there!r} in the ring that this process would belong to, and "

@@ -6,6 +6,8 @@ Rules:
     - Who has the lock runs the member. The kernel releases it however the process ends.
     - Without a data directory, the data is in memory, in a folder of a file system that has no
       disk. It outlives single processes, and is deleted by the first one that finds no other.
+    - A process that attaches creates nothing and locks nothing. So it may be of another user, such
+      as root, and leaves no file that the service could not open.
     - The path of a socket has 107 bytes at most. A longer one is replaced by a short one of this
       user.
 """
@@ -14,6 +16,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -44,14 +47,17 @@ class Place:
         config: the settings of the member, with the directory of its data.
         socket: the path of its local socket.
         in_memory: the data is lost with the host.
+        attaches: this process never runs the member.
     """
 
     def __init__(self, config: NodeConfig) -> None:
         self.in_memory = config.data_dir is None
+        self.attaches = config.shared == "attach"
         if config.data_dir is not None:
             folder = Path(os.path.realpath(config.data_dir))
         elif split_address(config.address)[1]:
-            folder = folder_of_user(IN_MEMORY) / _digest(f"{config.cluster} {config.address}")
+            ours = folder_of_user(IN_MEMORY, create=not self.attaches)
+            folder = ours / _digest(f"{config.cluster} {config.address}")
             config = replace(config, data_dir=folder, durability=Durability.OS)
         else:
             raise ConfigError(
@@ -60,16 +66,22 @@ class Place:
             )
         self.config = config
         self._folder = folder
-        self._create(folder)
+        if not self.attaches:
+            self._create(folder)
         self.socket = folder / SOCKET
         if len(os.fsencode(self.socket)) > SOCKET_BYTES_MAX:
-            self.socket = folder_of_user(Path("/tmp")) / _digest(str(folder))
+            user = _owner(folder / LOCK) if self.attaches else None
+            short = folder_of_user(Path("/tmp"), user, create=not self.attaches)
+            self.socket = short / _digest(str(folder))
         self._lock: _Lock | None = None
         self._presence = self._join_others()
 
+    def __str__(self) -> str:
+        return f"at {self.config.address}" if self.in_memory else f"of {self._folder}"
+
     def take(self) -> bool:
         """Take the lock. Returns whether this process may run the member now."""
-        if self._lock is None:
+        if self._lock is None and not self.attaches:
             self._lock = _locked(self._folder / LOCK, fcntl.LOCK_EX | fcntl.LOCK_NB)
         return self._lock is not None
 
@@ -117,7 +129,7 @@ class Place:
 
     def _join_others(self) -> _Lock | None:
         """Show that this process is there. Without others, the data in memory is deleted."""
-        if not self.in_memory:
+        if not self.in_memory or self.attaches:
             return None
         self._wipe_if_alone()
         return _locked(self._folder / PRESENCE, fcntl.LOCK_SH)
@@ -129,16 +141,26 @@ class Place:
             alone.release()
 
 
-def folder_of_user(parent: Path) -> Path:
-    """A folder that only this user may enter."""
+def folder_of_user(parent: Path, user: int | None = None, *, create: bool = True) -> Path:
+    """A folder that only one user may enter: by default, the user of this process."""
+    user = os.getuid() if user is None else user
     if not os.access(parent, os.W_OK):
         parent = Path(os.environ.get("TMPDIR") or "/tmp")
-    folder = parent / f"dynamokv-{os.getuid()}"
-    folder.mkdir(mode=0o700, exist_ok=True)
-    state = folder.stat(follow_symlinks=False)
-    if state.st_uid != os.getuid() or state.st_mode & 0o077:
-        raise ConfigError(f"{folder} is open to other users, or belongs to one: delete it")
+    folder = parent / f"dynamokv-{user}"
+    if create:
+        folder.mkdir(mode=0o700, exist_ok=True)
+    with suppress(FileNotFoundError):
+        state = folder.stat(follow_symlinks=False)
+        if state.st_uid != user or state.st_mode & 0o077:
+            raise ConfigError(f"{folder} is open to other users, or belongs to one: delete it")
     return folder
+
+
+def _owner(path: Path) -> int | None:
+    try:
+        return path.stat().st_uid
+    except OSError:
+        return None
 
 
 def _digest(text: str) -> str:

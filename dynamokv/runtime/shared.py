@@ -4,7 +4,7 @@ Rules:
     - Each process is a worker, also the one that runs the member. So nothing changes for its calls
       when another process takes over.
     - Whenever no process runs the member, the first one that notices does: under the same identity,
-      with the same data.
+      with the same data. A process that attaches never does: its calls wait for another one.
     - A process that closes lets the member answer what it has begun, and closes it completely
       before another one may open it.
 """
@@ -109,7 +109,8 @@ class Host:
     @property
     def starts_elsewhere(self) -> bool:
         """Whether another process is starting the member."""
-        return self._is_elsewhere and not self._place.socket.exists()
+        place = self._place
+        return self._is_elsewhere and not place.attaches and not place.socket.exists()
 
     async def _follow(self) -> None:
         while True:
@@ -281,6 +282,12 @@ async def open_shared(config: NodeConfig, timeout: float) -> Runtime:
 def _worker(config: NodeConfig, place: Place, host: Host) -> WorkerRuntime:
     loop = asyncio.get_running_loop()
     core = WorkerNode(client_state(config), f"{LOCAL}{place.socket}", host.look)
+    core.absence = f"no process runs the shared member {place}: " + (
+        "start the application that opens it with shared=True, or 'python -m dynamokv member "
+        "--shared'. With shared='attach', this process never runs it"
+        if place.attaches
+        else "see the log of the first one that was started"
+    )
     transport = ZeroMQTransport(loop)
     forked.watch(transport)
     runtime = WorkerRuntime(loop, core, transport, None, lambda _: b"")
