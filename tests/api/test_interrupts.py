@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -25,10 +26,24 @@ def interrupt() -> None:
 
 
 def call_until_interrupted(call: Callable[[], object], seconds: float) -> None:
-    """Again and again, with a Ctrl-C after so long."""
-    threading.Timer(seconds, interrupt).start()
-    while True:
-        call()
+    """Repeat a call until a Ctrl-C, which comes after ``seconds``, ends it.
+
+    Python drops an exception that is raised in a ``__del__`` method, or in a callback of a weak
+    reference or of the garbage collector. If the Ctrl-C arrives there, it is sent again. If
+    anything else swallows it, this function returns.
+    """
+    dropped, hook = [], sys.unraisablehook
+    deadline = time.monotonic() + 20.0
+    try:
+        sys.unraisablehook = dropped.append
+        threading.Timer(seconds, interrupt).start()
+        while time.monotonic() < deadline:
+            call()
+            if dropped:
+                assert dropped.pop().exc_type is KeyboardInterrupt
+                threading.Timer(seconds, interrupt).start()
+    finally:
+        sys.unraisablehook = hook
 
 
 def test_a_handle_survives_interrupts_at_any_moment() -> None:
