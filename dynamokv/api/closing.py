@@ -53,12 +53,15 @@ class ThreadHandle(Closing):
         """Open the session."""
         self._session, session.thread = session, LoopThread(thread)
         try:
-            self._thread.run(session.open)
+            self._open_session()
             _open_handles.add(self)
         except BaseException:
             # If a signal handler interrupted the call at its end, the session may be open.
             self._thread.end(session.close)
             raise
+
+    def _open_session(self) -> None:
+        self._thread.run(self._session.open)
 
     def close(self) -> None:
         """Close, within 2 s. A member stays in the ring, and returns when it is started on its data

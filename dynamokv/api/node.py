@@ -165,7 +165,7 @@ class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
 
 async def refresh(node: AsyncNode) -> None:
     """Make ``status()`` and ``metrics()`` new. Those of a shared member tell its last answer."""
-    if node.config.shared:
+    if node.config.shared and node._session.opened:
         await cast("WorkerRuntime", node._session.running()).refresh()
 
 

@@ -17,8 +17,16 @@ from typing import Any, TypeVar
 
 from dynamokv.api.replies import error_without_answer
 from dynamokv.api.scheduler import LoopScheduler, Scheduler
-from dynamokv.errors import ClosedDuringWrite, ClosedError, ForkedError, ReadFailed, UsageError
+from dynamokv.errors import (
+    ClosedDuringWrite,
+    ClosedError,
+    ForkedError,
+    ReadFailed,
+    Unavailable,
+    UsageError,
+)
 from dynamokv.protocol.coordinator.batch import group
+from dynamokv.runtime.joining import Joining
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.owners import Process
 from dynamokv.runtime.thread import CLOSED, LoopThread, ThreadFuture
@@ -104,6 +112,7 @@ class Session(Access):
 
     Attributes:
         thread: runs the event loop for the blocking API; None for the asyncio API.
+        join: the join that ``open_soon`` has begun, also after its end.
     """
 
     def __init__(
@@ -113,6 +122,7 @@ class Session(Access):
         again: Callable[[Runtime], Coroutine[Any, Any, Runtime]] | None = None,
     ) -> None:
         self.thread: LoopThread | None = None
+        self.join: Joining | None = None
         self._opener = opener
         self._hint = hint
         self._again = again
@@ -134,8 +144,17 @@ class Session(Access):
 
     @property
     def is_of_parent(self) -> bool:
-        """Whether it was opened before a fork."""
-        return self._runtime is not None and _pid != self._pid
+        """Whether it was opened, or began to join, before a fork."""
+        return _pid != self._pid and (self._runtime is not None or self._is_joining)
+
+    @property
+    def _is_joining(self) -> bool:
+        return self.join is not None and self._runtime is None and not self._closed
+
+    @property
+    def joining(self) -> Joining | None:
+        """The background join of this process, unless it has succeeded or was closed."""
+        return self.join if self._is_joining and _pid == self._pid else None
 
     def adopt(self, other: Session | None) -> None:
         """Go on with another session's runtime in a forked child; None closes this one."""
@@ -149,16 +168,19 @@ class Session(Access):
         """Called when the handle is closed in a forked child, which has nothing to close."""
 
     def running(self) -> Runtime:
-        """The runtime. Raises ``ForkedError`` or ``ClosedError`` if it cannot be used."""
-        if self._runtime is None:
-            raise ClosedError(CLOSED if self._closed else self._hint)
-        if _pid != self._pid:
+        """The runtime. Raises ``ForkedError`` or ``ClosedError`` if it cannot be used, and
+        ``Unavailable`` during a background join."""
+        if self._runtime is not None and _pid == self._pid:
+            return self._runtime
+        if self.is_of_parent:
             raise ForkedError(
                 "this handle was opened before fork(), and threads and sockets do not survive a "
                 "fork: open a new one in the child (with gunicorn --preload: in post_fork; with "
                 "multiprocessing: use 'spawn', or open it there)"
             )
-        return self._runtime
+        if self.join is not None and not self._closed:
+            raise self.join.refusal()
+        raise ClosedError(CLOSED if self._closed else self._hint)
 
     def scheduler(self) -> Scheduler:
         """What runs the leases of the process. Raises as ``running`` does."""
@@ -183,6 +205,15 @@ class Session(Access):
             if self._runtime is None and not self._closed:
                 await self._run(self._opener())
         return self.running()
+
+    async def open_soon(self, seconds: float | None) -> None:
+        """Begin to open the runtime, and wait at most so long. Raises the errors of that time."""
+        self.join, self._pid = Joining(self.open), _pid
+        try:
+            await self.join.wait(seconds)
+        except BaseException:
+            await self.close()
+            raise
 
     async def _run(self, opener: Coroutine[Any, Any, Runtime]) -> None:
         """Take the runtime that this opens, unless the session is closed meanwhile."""
@@ -217,9 +248,11 @@ class Session(Access):
     async def close(self) -> None:
         """Close, even if the session is just being opened. Every call returns when all is closed. A
         forked child has nothing to close."""
-        if self._runtime is not None and _pid != self._pid:
+        if self.is_of_parent:
             return
-        self._closed = True
+        joining, self._closed = self.joining, True
+        if joining is not None:
+            await joining.stop()
         if self._opener_task is not None and not self._opener_task.cancelling():
             # Cancel only once: a second time would interrupt its clean-up.
             self._opener_task.cancel()
@@ -329,6 +362,22 @@ class Session(Access):
         assert thread is not None, "only blocking faces call from other threads"
         try:
             return thread.call(function, runtime, *arguments, seconds=VIEW_SECONDS)
+        except TimeoutError:
+            raise ReadFailed(1, 0, (), STUCK) from None
+
+    def view_join(self, function: Callable[..., T], *arguments: Any) -> T | None:
+        """``view`` with the background join in place of the runtime. None if there is none."""
+        if self.is_of_parent:
+            with contextlib.suppress(Unavailable):
+                self.running()  # a shared member begins its own join in a child
+        if self.joining is None or self.thread is None:
+            return None
+
+        def look() -> T | None:
+            return None if self.joining is None else function(self.joining, *arguments)
+
+        try:
+            return self.thread.call(look, seconds=VIEW_SECONDS)
         except TimeoutError:
             raise ReadFailed(1, 0, (), STUCK) from None
 

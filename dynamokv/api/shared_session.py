@@ -12,12 +12,17 @@ from __future__ import annotations
 
 import os
 import threading
-from typing import Any
+from typing import Any, Final
 
 from dynamokv.api.session import Session
 from dynamokv.errors import UsageError
+from dynamokv.runtime.joining import Joining
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.thread import LoopThread
+
+CHILD_WAIT_SECONDS: Final = 1.0
+"""A child that was forked during a background join waits so long for its own. The member may serve
+by then, and attaching to it takes far less."""
 
 
 class _Opening:
@@ -58,10 +63,14 @@ class SharedSession(Session):
         thread = None
         try:
             thread = LoopThread("dynamokv-node")
-            fresh = Session(self._opener, self._hint)
-            thread.run(fresh.open)
-            self.thread = thread
-            self.adopt(fresh)
+            if self.opened:
+                fresh = Session(self._opener, self._hint)
+                thread.run(fresh.open)
+                self.thread = thread
+                self.adopt(fresh)
+            else:
+                self.thread = thread
+                thread.run(self._join_in_child)
         except BaseException:
             if thread is not None:
                 thread.end()
@@ -69,3 +78,18 @@ class SharedSession(Session):
         finally:
             del self._openings[process]
             ours.ended.set()
+
+    async def _join_in_child(self) -> None:
+        """Begin a background join in place of the parent's, which a fork does not copy."""
+        fresh = Session(self._opener, self._hint)
+
+        async def attempt() -> None:
+            await fresh.open()
+            self.adopt(fresh)
+
+        self.join = Joining(attempt)
+        try:
+            await self.join.wait(CHILD_WAIT_SECONDS)
+        finally:
+            if not fresh.opened:
+                self.adopt(fresh)

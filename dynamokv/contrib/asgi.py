@@ -19,6 +19,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mutabl
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
 from typing import Any, Final, TypeAlias
 
+from dynamokv.api.background import STARTUP_WAIT_SECONDS, BackgroundAsyncNode
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.node import AsyncNode, refresh
 from dynamokv.contrib import web
@@ -30,6 +31,8 @@ Send: TypeAlias = Callable[[Message], Awaitable[None]]
 
 _given: Final[list[Any]] = []
 """Stores that tests have put in the place of members."""
+
+NO_STORE: Final = "the application has no app.state.kv: give it the lifespan, or Monitor a store"
 
 
 class Monitor:
@@ -46,16 +49,22 @@ class Monitor:
         """Answer one request."""
         if scope["type"] != "http":
             return
-        path = scope["path"].removeprefix(scope.get("root_path", "")) or "/"
-        found = await self._answer(path, scope)
-        headers = [(b"content-type", found.kind.encode()), (b"cache-control", b"no-store")]
+        path = scope["path"].removeprefix(scope.get("root_path", ""))
+        found = await self._answer(path, scope) if path else web.with_slash(scope["path"].encode())
+        headers = [(name.lower().encode(), value.encode()) for name, value in found.headers]
         await send({"type": "http.response.start", "status": found.status, "headers": headers})
         await send({"type": "http.response.body", "body": found.body})
 
     async def _answer(self, path: str, scope: Message) -> web.Response:
         if path not in web.SHOWN:
             return web.absent(path)
-        store = self._store if self._store is not None else scope["app"].state.kv
+        store = self._store
+        if store is None:
+            store = getattr(getattr(scope.get("app"), "state", None), "kv", None)
+        if store is None and web.SHOWN[path]:
+            return web.failure(path, UsageError(NO_STORE))
+        if path == "/livez":
+            return web.liveness(store)
         try:
             found = {name: await _ask(store, name) for name in web.SHOWN[path]}
         except DynamoKVError as error:
@@ -73,17 +82,33 @@ async def _ask(store: Any, name: str) -> Any:
 
 
 def lifespan(
-    address: str | None = None, **settings: Any
+    address: str | None = None,
+    *,
+    startup_wait: float | None = STARTUP_WAIT_SECONDS,
+    **settings: Any,
 ) -> Callable[[Any], AbstractAsyncContextManager[None]]:
     """The ``lifespan`` of an application that is a member: its store is ``app.state.kv``.
 
+    The server opens its port when the member has joined, or after ``startup_wait``. The member then
+    goes on joining in the background: ``/readyz`` says what it waits for, and calls raise
+    ``Unavailable``. ``await app.state.kv.start()`` waits until it serves.
+
     Args:
         address, settings: as for ``join_async``.
+        startup_wait: in seconds. None keeps the port shut until the member has joined.
+
+    Raises:
+        ConfigError, JoinError, StorageError: as ``join_async`` does, within ``startup_wait``.
+            Later, a ``JoinTimeout`` begins another attempt, and any other error fails ``/livez``.
     """
 
     @asynccontextmanager
     async def run(app: Any) -> AsyncIterator[None]:
-        store = nullcontext(_given[-1]) if _given else AsyncNode(address, **settings)
+        store = (
+            nullcontext(_given[-1])
+            if _given
+            else BackgroundAsyncNode(address, startup_wait, **settings)
+        )
         async with store as app.state.kv:
             try:
                 yield

@@ -2,7 +2,7 @@
 to a server.
 
 ==============  ==============================================================================
-``/livez``      200 while the process answers
+``/livez``      200 while the process answers, also while it joins; 503 if its join has failed
 ``/readyz``     200 while requests would succeed here; else 503, and the reason as JSON
 ``/metrics``    for Prometheus (needs the extra ``metrics``)
 ``/status.json``  ``status()``, ``metrics()`` and ``ring()``
@@ -19,7 +19,9 @@ import json
 from collections.abc import Mapping
 from importlib.resources import files
 from typing import Any, Final
+from urllib.parse import quote
 
+from dynamokv.api.background import join_error
 from dynamokv.classes import NamedTuple
 
 JSON: Final = "application/json"
@@ -41,12 +43,24 @@ class Response(NamedTuple):
     status: int
     kind: str
     body: bytes
+    location: str = ""
+
+    @property
+    def headers(self) -> list[tuple[str, str]]:
+        """Its HTTP headers."""
+        headers = [("Content-Type", self.kind), ("Cache-Control", "no-store")]
+        return [*headers, ("Location", self.location)] if self.location else headers
+
+
+def liveness(store: object) -> Response:
+    """The answer for ``/livez``. It asks the member nothing, so it never waits for it."""
+    if (error := join_error(store)) is not None:
+        return _json(503, {"live": False, "reason": f"this member could not join: {error}"})
+    return _json(200, {"live": True})
 
 
 def answer(path: str, found: Mapping[str, Any]) -> Response:
     """The answer for a path of ``SHOWN``, made of what its methods have returned."""
-    if path == "/livez":
-        return _json(200, {"live": True})
     if path == "/readyz":
         status = found["status"]
         ready = status["healthy"]
@@ -54,8 +68,10 @@ def answer(path: str, found: Mapping[str, Any]) -> Response:
             200 if ready else 503, {"ready": ready, "reason": status.get("not_ready_because", "")}
         )
     if path == "/metrics":
-        from dynamokv.contrib import prometheus  # needs its extra
-
+        try:
+            from dynamokv.contrib import prometheus
+        except ImportError as error:
+            return Response(501, "text/plain; charset=utf-8", f"{error}\n".encode())
         return Response(200, *prometheus.exposition(found["status"], found["metrics"]))
     if path == "/status.json":
         return _json(200, found)
@@ -66,6 +82,12 @@ def answer(path: str, found: Mapping[str, Any]) -> Response:
 def failure(path: str, error: Exception) -> Response:
     """The answer if the member could not be asked."""
     return _json(503, {"ready": False, "reason": str(error)} if path == "/readyz" else str(error))
+
+
+def with_slash(mount: bytes) -> Response:
+    """The answer for the mount point without its slash, where the page's relative link would miss.
+    The redirect is relative too, because a proxy may have cut a prefix off the path."""
+    return Response(307, JSON, b"null", f"./{quote(mount.rpartition(b'/')[2])}/")
 
 
 def absent(path: str) -> Response:

@@ -1,9 +1,11 @@
-"""Probes, metrics and a live page as a WSGI application.
+"""Probes, metrics and a live page as a WSGI application, and a member that lets its server answer
+them while it joins.
 
 ::
 
-    from dynamokv.contrib.wsgi import Monitor
+    from dynamokv.contrib.wsgi import Monitor, join_in_background
 
+    kv = join_in_background(shared=True, data_dir="ring")
     app.wsgi_app = DispatcherMiddleware(app.wsgi_app, {"/ring": Monitor(kv)})  # Flask
 """
 
@@ -13,6 +15,8 @@ from collections.abc import Callable, Iterable
 from http import HTTPStatus
 from typing import Any
 
+from dynamokv.api.background import STARTUP_WAIT_SECONDS, BackgroundNode
+from dynamokv.api.node import Node
 from dynamokv.contrib import web
 from dynamokv.errors import DynamoKVError
 
@@ -29,16 +33,43 @@ class Monitor:
 
     def __call__(self, environ: dict[str, Any], start: Callable[..., object]) -> Iterable[bytes]:
         """Answer one request."""
-        found = self._answer(environ.get("PATH_INFO") or "/")
-        headers = [("Content-Type", found.kind), ("Cache-Control", "no-store")]
-        start(f"{found.status} {HTTPStatus(found.status).phrase}", headers)
+        path, mount = environ.get("PATH_INFO"), environ.get("SCRIPT_NAME", "")
+        if not path and mount.rpartition("/")[2]:
+            found = web.with_slash(mount.encode("latin-1"))
+        else:
+            found = self._answer(path or "/")
+        start(f"{found.status} {HTTPStatus(found.status).phrase}", found.headers)
         return [found.body]
 
     def _answer(self, path: str) -> web.Response:
         if path not in web.SHOWN:
             return web.absent(path)
+        if path == "/livez":
+            return web.liveness(self._store)
         try:
             found = {name: getattr(self._store, name)() for name in web.SHOWN[path]}
         except DynamoKVError as error:
             return web.failure(path, error)
         return web.answer(path, found)
+
+
+def join_in_background(
+    address: str | None = None,
+    *,
+    startup_wait: float | None = STARTUP_WAIT_SECONDS,
+    **settings: Any,
+) -> Node:
+    """``dynamokv.join`` for the import of an application: it does not hold up the server for long.
+
+    It returns when the member has joined, or after ``startup_wait``. The member then goes on
+    joining in the background: ``/readyz`` says what it waits for, and calls raise ``Unavailable``.
+
+    Args:
+        address, settings: as for ``join``.
+        startup_wait: in seconds. None waits until the member has joined.
+
+    Raises:
+        ConfigError, JoinError, StorageError: as ``join`` does, within ``startup_wait``. Later, a
+            ``JoinTimeout`` begins another attempt, and any other error fails ``/livez``.
+    """
+    return BackgroundNode(address, startup_wait, **settings)

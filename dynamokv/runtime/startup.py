@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Protocol
 
 from dynamokv.errors import AuthenticationError, ClusterMismatch, JoinRefused, JoinTimeout
@@ -31,6 +32,9 @@ REMIND_SECONDS = 30.0
 
 LOOK_SECONDS = 1.0
 """Time between two looks at the progress of a copy."""
+
+on_start: ContextVar[Callable[[Runtime], None] | None] = ContextVar("on_start", default=None)
+"""Is told of each process that the present task starts, before that process can serve."""
 
 
 def all_linked(state: ProcessState, *, member: bool) -> bool:
@@ -158,6 +162,8 @@ class Startup:
 async def arrived(runtime: Runtime, timeout: float) -> Runtime:
     """Start a process, and return it once it can serve. If anything fails, nothing is left open."""
     try:
+        if (tell := on_start.get()) is not None:
+            tell(runtime)
         await runtime.start(timeout)
     except BaseException:
         await runtime.close()
