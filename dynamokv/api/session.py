@@ -13,7 +13,7 @@ import contextlib
 import os
 from collections.abc import Callable, Coroutine
 from itertools import compress
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from dynamokv.api.replies import error_without_answer
 from dynamokv.api.scheduler import LoopScheduler, Scheduler
@@ -26,13 +26,15 @@ from dynamokv.errors import (
     UsageError,
 )
 from dynamokv.protocol.coordinator.batch import group
-from dynamokv.runtime.joining import Joining
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.owners import Process
 from dynamokv.runtime.thread import CLOSED, LoopThread, ThreadFuture
 from dynamokv.threads import check_may_wait
 from dynamokv.wire import messages as m
 from dynamokv.wire.requests import is_repeated_write, is_write
+
+if TYPE_CHECKING:
+    from dynamokv.runtime.joining import Joining
 
 T = TypeVar("T")
 
@@ -208,6 +210,8 @@ class Session(Access):
 
     async def open_soon(self, seconds: float | None) -> None:
         """Begin to open the runtime, and wait at most so long. Raises the errors of that time."""
+        from dynamokv.runtime.joining import Joining  # a client need not load a member's modules
+
         self.join, self._pid = Joining(self.open), _pid
         try:
             await self.join.wait(seconds)
