@@ -52,12 +52,17 @@ def readme(text: str, rows: Rows) -> str:
     """The README with its headline figures; as it was if Redis was not measured."""
     if any(f"{name}.ratio" not in rows for name in HEADLINES.values()):
         return text
-    lines = (
-        (label, *(shown(rows[f"{name}.{side}"].median) for side in (*SIDES, "ratio")))
-        for label, name in HEADLINES.items()
-    )
+    lines = ((label, *_compared(rows, name)) for label, name in HEADLINES.items())
     table = "\n".join(_table(("", "dynamokv", "Redis", "times as fast"), lines))
     return _replaced(text, "headline", f"{table}\n")
+
+
+def _compared(rows: Rows, prefix: str) -> tuple[str, str, str]:
+    """Our median, the other store's, and how many times as fast the first is as the second."""
+    ours, theirs = (rows[f"{prefix}.{side}"] for side in SIDES)
+    ratio = ours.median / theirs.median
+    is_duration = ours.figure.unit == "us"
+    return shown(ours.median), shown(theirs.median), shown(1 / ratio if is_duration else ratio)
 
 
 def _replaced(text: str, part: str, content: str) -> str:
@@ -85,9 +90,8 @@ def _peers(rows: Rows) -> Iterator[str]:
                 if f"{prefix}.ratio" not in rows or not duel.on_page:
                     continue
                 beside = f"{peer.title}, {peer.kept}" if duel is peer.duels[0] else ""
-                found = [rows[f"{prefix}.{side}"] for side in (*SIDES, "ratio")]
-                numbers = (shown(row.median) for row in found)
-                yield beside, f"{duel.label}, {found[0].figure.unit}", *numbers
+                unit = rows[f"{prefix}.ours"].figure.unit
+                yield beside, f"{duel.label}, {unit}", *_compared(rows, prefix)
 
     return _table(("beside", "", "dynamokv", "the other", "times as fast"), lines())
 

@@ -71,7 +71,7 @@ def document_of(what: str) -> dict[str, object]:
 def test_the_page_has_a_row_for_each_figure_and_no_more_than_it_may() -> None:
     peers = [Row(name, figure, (2.0, 3.0, 9.0)) for name, figure in FIGURES.items()]
     text = page.page(page.PAGE.read_text("utf-8"), document_of("peers"), peers)
-    assert "| get, 64 at once, ops/s | 3.00 | 3.00 | 3.00 |" in text
+    assert "| get, 64 at once, ops/s | 3.00 | 3.00 | 1.00 |" in text
     assert "redis 7.0" in text
     figures = latency.FIGURES
     latencies = [Row(name, figure, (5.0,)) for name, figure in figures.items()]
@@ -86,9 +86,11 @@ def test_the_page_has_a_row_for_each_figure_and_no_more_than_it_may() -> None:
 
 def test_the_readme_has_the_headline_figures() -> None:
     rows = {name: Row(name, figure, (2.0, 3.0, 9.0)) for name, figure in FIGURES.items()}
+    rows |= {name: Row(name, FIGURES[name], (6.0,)) for name in FIGURES if name.endswith(".ours")}
     before = page.README.read_text("utf-8")
     text = page.readme(before, rows)
-    assert all(f"| {label} | 3.00 | 3.00 | 3.00 |" in text for label in page.HEADLINES)
+    for label, ratio in zip(page.HEADLINES, ("2.00", "2.00", "0.50"), strict=True):
+        assert f"| {label} | 6.00 | 3.00 | {ratio} |" in text, "the ratio of the two figures"
     assert len(text.splitlines()) == len(before.splitlines())
     assert page.readme(before, {}) == before
 
