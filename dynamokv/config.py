@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, Final, Literal, TypeVar
 
 from dynamokv import limits
+from dynamokv.addresses import EVERYWHERE
 from dynamokv.addresses import split_address as split_address
 from dynamokv.classes import ByFields
 from dynamokv.config_checks import keys_together, together
@@ -301,11 +302,41 @@ def _load(
     if not isinstance(source, (str, Path, type(None))):
         kind = type(source).__name__
         raise ConfigError(f"config must be a {cls.__name__} or a TOML file's path, not {kind}")
-    file = config_file(source)
-    values: dict[str, Any] = {}
-    for found in (from_file(file, _ALL_FIELDS) if file else {}, from_environment(_ALL_FIELDS)):
-        values = _over(values, {name: given for name, given in found.items() if name in known})
+    values = {name: given for name, given in _found(source).items() if name in known}
     return cls(**_over(values, explicit))
+
+
+def _found(source: str | Path | None) -> dict[str, Given]:
+    """The settings in the file and the environment, not yet converted."""
+    file = config_file(source)
+    return _over(from_file(file, _ALL_FIELDS) if file else {}, from_environment(_ALL_FIELDS))
+
+
+def setting(name: str, source: str | Path | None = None) -> Any:
+    """One setting from the environment or the TOML file, converted. None if neither has it.
+
+    Raises:
+        ConfigError: its value is invalid, or the file cannot be read.
+    """
+    given = _found(source).get(name)
+    try:
+        return None if given is None else (_NODE_PARSERS | _CLIENT_PARSERS)[name](given.value)
+    except ValueError as error:
+        assert given is not None
+        raise ConfigError(masked(f"{given.place}: {name} {error}")) from None
+
+
+def ring_addresses(source: str | Path | None = None) -> tuple[str, ...]:
+    """Where the environment or the TOML file says that the ring is: ``nodes``, or else the address
+    and the seeds of the member that they describe. Empty if they name no address."""
+    if nodes := setting("nodes", source):
+        return tuple(nodes)
+    found = list(setting("seeds", source) or ())
+    if own := setting("advertise", source) or setting("address", source):
+        host, port = split_address(own)
+        if port and host not in EVERYWHERE:
+            found.insert(0, own)
+    return tuple(dict.fromkeys(found))
 
 
 def _over(values: dict[str, Any], later: Mapping[str, Any]) -> dict[str, Any]:
@@ -319,14 +350,14 @@ def _settle(config: NodeConfig | ClientConfig, parsers: Mapping[str, Parser]) ->
     """Convert and check every field. Returns the places of those that come from a file or the
     environment."""
     places: dict[str, str] = {}
-    for setting, parse in parsers.items():
-        value = getattr(config, setting)
+    for option, parse in parsers.items():
+        value = getattr(config, option)
         if type(value) is Given:
-            places[setting], value = value.place, value.value
+            places[option], value = value.place, value.value
         try:
-            object.__setattr__(config, setting, parse(value))
+            object.__setattr__(config, option, parse(value))
         except ValueError as error:
-            text = masked(f"{_at(places, [setting])}{setting} {error}")
+            text = masked(f"{_at(places, [option])}{option} {error}")
             raise ConfigError(text) from None
     return places
 

@@ -17,7 +17,7 @@ from typing import Any, Final, TextIO
 import dynamokv
 from dynamokv.cli import connection
 from dynamokv.cli.status import change_text
-from dynamokv.cli.text import show
+from dynamokv.cli.text import printable, show
 
 WIDTH: Final = 24
 LOOK_SECONDS: Final = 0.5
@@ -26,12 +26,12 @@ LOOK_SECONDS: Final = 0.5
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The arguments of all these commands."""
-    parser.add_argument("address", metavar="ADDRESS", help="host:port of a member that is up")
+    parser.add_argument("address", metavar="ADDRESS", help=connection.RING)
     connection.add_arguments(parser)
     parser.add_argument(
         "--timeout",
-        type=float,
-        metavar="SECONDS",
+        type=connection.seconds,
+        metavar="TIME",
         help="to wait for the change, which goes on afterwards; default: until it is done",
     )
 
@@ -74,7 +74,7 @@ class Bar:
                 status = self._look()
             except dynamokv.DynamoKVError:
                 continue
-            self._stream.write(f"\r{self.line(status)}\x1b[K")
+            self._stream.write(f"\r{printable(self.line(status))}\x1b[K")
             self._stream.flush()
 
     def line(self, status: dict[str, Any]) -> str:

@@ -4,13 +4,14 @@ Rules:
     - Each error is one line on stderr. The exit status is 2 for arguments and settings, 3 for a key
       that has no value, 1 for other errors.
     - Results go to stdout, which may be a pipe that the reader closes early.
-    - Commands use only public names of the library, so that an application can copy their code. The
-      exceptions are ``inspect`` and ``abandon``, whose subject no application needs to know.
+    - Commands act on a ring only through public names of the library, so that an application can do
+      the same. The exceptions are ``inspect`` and ``abandon``, which open a member's files.
 """
 
 from __future__ import annotations
 
 import argparse
+import io
 import os
 import sys
 from collections.abc import Callable, Sequence
@@ -39,6 +40,8 @@ from dynamokv.cli import (
     status,
     verify,
 )
+from dynamokv.cli.text import printable
+from dynamokv.security.secret import masked
 
 PROGRAM = "dynamokv"
 EXIT_FAILED = 1
@@ -63,11 +66,13 @@ class _Parser(argparse.ArgumentParser):
     """Prints errors in one line, with a hint to the help."""
 
     def error(self, message: str) -> NoReturn:
-        self.exit(EXIT_USAGE, f"{self.prog}: {message} (see {self.prog} --help)\n")
+        self.exit(EXIT_USAGE, f"{self.prog}: {_one_line(message)} (see {self.prog} --help)\n")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command. Returns its exit status."""
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(errors="backslashreplace")  # for names that the locale cannot show
     try:
         arguments = _parser().parse_args(argv)
         run: Callable[[argparse.Namespace], int] = arguments.run
@@ -83,7 +88,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return EXIT_INTERRUPTED
     except UsageError as error:
         return _failed(error, EXIT_USAGE)
-    except DynamoKVError as error:
+    except (DynamoKVError, OSError) as error:  # the latter: stdout is on a full disk
         return _failed(error, EXIT_FAILED)
 
 
@@ -104,9 +109,14 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _failed(error: DynamoKVError, code: int) -> int:
-    print(f"{PROGRAM}: {type(error).__name__}: {error}", file=sys.stderr)
+def _failed(error: Exception, code: int) -> int:
+    print(f"{PROGRAM}: {type(error).__name__}: {_one_line(str(error))}", file=sys.stderr)
     return code
+
+
+def _one_line(message: str) -> str:
+    """A message may repeat any argument, also a secret that was given in the wrong place."""
+    return printable(masked(message))
 
 
 def _close_stdout() -> None:

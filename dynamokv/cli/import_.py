@@ -29,8 +29,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(arguments: argparse.Namespace) -> int:
     """Print what became of the keys."""
     with (
-        _read(arguments.file) as file,
         task.connected(arguments) as client,
+        _read(arguments.file) as file,
         task.Meter(sys.stderr) as meter,
     ):
         done = backups.import_from(

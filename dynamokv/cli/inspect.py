@@ -6,6 +6,7 @@ import argparse
 import json
 from pathlib import Path
 
+from dynamokv.cli.text import printable
 from dynamokv.storage.lsm.inspect import DAMAGE, inspect
 
 HELP = "print a file of a data directory: a log, a table, a manifest"
@@ -25,13 +26,13 @@ def run(arguments: argparse.Namespace) -> int:
     for path in arguments.file:
         found[str(path)] = lines = []
         if not arguments.json:
-            print(f"{path}:")
+            print(printable(f"{path}:"))
         for line in inspect(path, rows=arguments.rows):
             damaged = damaged or line.startswith(DAMAGE)
             if arguments.json:
                 lines.append(line)
             else:
-                print(f"  {line}")
+                print(printable(f"  {line}"))
     if arguments.json:
         print(json.dumps(found))
     return EXIT_DAMAGED if damaged else 0

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import argparse
 
-from dynamokv.cli import change
+from dynamokv import UsageError
+from dynamokv.cli import change, connection
 
 HELP = "let a member leave the ring for good, after the others have its data"
 
@@ -19,6 +20,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(arguments: argparse.Namespace) -> int:
     """Return when the member has left."""
+    if not arguments.member and len(connection.addresses_in([arguments.address])) != 1:
+        raise UsageError(
+            f"{arguments.address} is not one member's address: add the MEMBER to leave"
+        )
     member = arguments.member or arguments.address
     return change.run(
         arguments,

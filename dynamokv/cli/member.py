@@ -19,7 +19,10 @@ from typing import Any
 
 import dynamokv
 from dynamokv.addresses import split_address
+from dynamokv.cli.connection import seconds
 from dynamokv.cli.http import serving
+from dynamokv.cli.text import printable
+from dynamokv.config import setting
 
 log = logging.getLogger("dynamokv.cli")
 
@@ -33,7 +36,10 @@ HTTP_SECONDS = 5.0
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The arguments of the command. Those that are not given come from the configuration."""
     parser.add_argument(
-        "address", metavar="ADDRESS", help="host:port to bind; port 0 picks a free one"
+        "address",
+        nargs="?",
+        metavar="ADDRESS",
+        help="host:port to bind, port 0 for a free one; default: from the settings",
     )
     parser.add_argument(
         "--seeds",
@@ -68,7 +74,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--config", metavar="FILE", help="TOML file with any setting")
     parser.add_argument(
-        "--timeout", type=float, default=30.0, metavar="SECONDS", help="to get in; default: 30"
+        "--timeout", type=seconds, default=30.0, metavar="TIME", help="to get in; default: 30"
     )
 
 
@@ -78,6 +84,10 @@ def run(arguments: argparse.Namespace) -> int:
     if level not in logging.getLevelNamesMapping():
         raise dynamokv.ConfigError(f"{ENV_LOG_LEVEL}={level} is no level of logging")
     logging.basicConfig(level=level, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+    if arguments.address is None:
+        arguments.address = setting("address", arguments.config)
+    if arguments.address is None:
+        raise dynamokv.ConfigError("give the ADDRESS to bind, as host:port, or set address")
     return asyncio.run(_serve(arguments))
 
 
@@ -104,7 +114,7 @@ async def _serve(arguments: argparse.Namespace) -> int:
             timeout=arguments.timeout,
             **_given(arguments),
         ) as node:
-            print(_greeting(node), flush=True)
+            print(printable(_greeting(node)), flush=True)
             loop.add_signal_handler(signal.SIGHUP, _reload, node, arguments)
             try:
                 with _http(node, arguments.http):
@@ -117,7 +127,7 @@ async def _serve(arguments: argparse.Namespace) -> int:
                     on_signal(lambda: None)
                     farewell = _farewell(node)
     except asyncio.CancelledError:
-        print(farewell, flush=True)
+        print(printable(farewell), flush=True)
     return 0
 
 

@@ -21,7 +21,7 @@ GREATEST = ("read_latency_p99", "write_latency_p99", "replication_lag", "loop_la
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The arguments of the command."""
     parser.add_argument(
-        "addresses", nargs="+", metavar="ADDRESS", help="host:port of the member to ask"
+        "addresses", nargs="*", metavar="ADDRESS", help=f"the member to ask: {connection.RING}"
     )
     connection.add_arguments(parser)
     parser.add_argument("--port", type=int, default=0, help="of the page; default: a free one")

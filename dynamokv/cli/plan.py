@@ -12,7 +12,13 @@ HELP = "show how many copies would move if members left or joined; changes nothi
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The arguments of the command."""
-    parser.add_argument("address", metavar="ADDRESS", help="host:port of a member that is up")
+    parser.add_argument(
+        "address",
+        nargs="?",
+        default=connection.FROM_SETTINGS,
+        metavar="ADDRESS",
+        help=connection.RING,
+    )
     connection.add_arguments(parser)
     parser.add_argument(
         "--leaving", nargs="+", default=[], metavar="MEMBER", help="members: addresses or ids"

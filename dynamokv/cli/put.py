@@ -7,7 +7,7 @@ import json
 import sys
 
 import dynamokv
-from dynamokv.cli import key, task
+from dynamokv.cli import connection, key, task
 
 HELP = "write the value of a key"
 STANDARD = "-"
@@ -18,7 +18,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     key.add_arguments(parser)
     parser.add_argument("--json", action="store_true", help="VALUE is JSON, not a text")
     parser.add_argument("value", metavar="VALUE", help="a text; '-' reads it from standard input")
-    parser.add_argument("--ttl", type=float, metavar="SECONDS", help="after which it expires")
+    parser.add_argument(
+        "--ttl",
+        type=connection.seconds,
+        metavar="TIME",
+        help="until it expires: 30, 500ms, 5min, 2h",
+    )
 
 
 def run(arguments: argparse.Namespace) -> int:

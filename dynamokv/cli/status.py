@@ -15,7 +15,6 @@ from typing import Any
 import dynamokv
 from dynamokv.cli import connection
 from dynamokv.cli.text import duration, milliseconds, show, size, table
-from dynamokv.parsing import addresses
 
 HELP = "show the members of a running ring, and how they do"
 HEADINGS = (
@@ -35,16 +34,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The arguments of the command."""
     parser.add_argument(
         "addresses",
-        nargs="+",
+        nargs="*",
         metavar="ADDRESS",
-        help="host:port of the member to ask; several: any of them",
+        help=f"the member to ask: {connection.RING}",
     )
     connection.add_arguments(parser)
     parser.add_argument(
         "--timeout",
-        type=float,
+        type=connection.seconds,
         default=5.0,
-        metavar="SECONDS",
+        metavar="TIME",
         help="to find the ring, and to wait for its answer; default: 5",
     )
     parser.add_argument("--all", action="store_true", help="also the figures of each member")
@@ -103,7 +102,7 @@ def status_of(client: dynamokv.Client, given: list[str], timeout: float) -> dict
     Raises:
         JoinTimeout: other members answer, but none of these in time.
     """
-    wanted, deadline = set(addresses(given)), time.monotonic() + timeout
+    wanted, deadline = set(connection.addresses_in(given)), time.monotonic() + timeout
     while True:
         status = client.status()
         members = status["members"]

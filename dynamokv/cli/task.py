@@ -24,9 +24,7 @@ PLACE: Final = "a directory, or s3://BUCKET/PATH with its credentials in AWS_...
 
 def add_ring(parser: argparse.ArgumentParser) -> None:
     """The arguments that say which ring is meant."""
-    parser.add_argument(
-        "ring", metavar="RING", help="host:port of members, with commas between them"
-    )
+    parser.add_argument("ring", metavar="RING", help=connection.RING)
     connection.add_arguments(parser)
 
 
@@ -52,7 +50,7 @@ def add_overwrite(parser: argparse.ArgumentParser) -> None:
 
 def connected(arguments: argparse.Namespace) -> dynamokv.Client:
     """A client of the ring."""
-    return connection.connected(arguments, arguments.ring.split(","))
+    return connection.connected(arguments, [arguments.ring])
 
 
 class Meter:

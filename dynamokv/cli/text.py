@@ -2,7 +2,8 @@
 
 Rules:
     - Colour is used only on a terminal, and not if ``NO_COLOR`` is set (https://no-color.org).
-    - Only ASCII is printed, so that any locale can show it.
+    - The commands' own text is ASCII, so that any locale can show it. Names from elsewhere pass
+      through ``printable``.
     - Each line is flushed at once, because the output may be a pipe that is read live.
 """
 
@@ -19,7 +20,16 @@ _BOLD, _GREEN, _RED = "1", "32", "31"
 
 def show(arguments: argparse.Namespace, text: str, result: object) -> None:
     """Print the result of a command: for people, or with ``--json`` for programs."""
-    print(json.dumps(result, default=str) if arguments.json else text)
+    print(json.dumps(result, default=str) if arguments.json else printable(text, keep="\n"))
+
+
+def printable(name: str | bytes, keep: str = "") -> str:
+    """A name with its control characters written as Python escapes, so that it can neither steer a
+    terminal nor begin a line of its own. The characters in ``keep`` stay as they are."""
+    text = name if isinstance(name, str) else name.decode(errors="backslashreplace")
+    if text.isprintable():
+        return text
+    return "".join(it if it.isprintable() or it in keep else ascii(it)[1:-1] for it in text)
 
 
 class NotAsStated(Exception):
@@ -51,6 +61,7 @@ def size(bytes_used: float) -> str:
 
 def table(rows: Sequence[Sequence[str]]) -> list[str]:
     """Rows as lines, with aligned columns."""
+    rows = [[printable(cell) for cell in row] for row in rows]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return [
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
