@@ -72,6 +72,7 @@ if _typing.TYPE_CHECKING:
         Node,
         Receipt,
         connect,
+        from_url,
         join,
         join_async,
         new_secret,
@@ -101,6 +102,7 @@ else:
         import queue as _queue  # noqa: F401
 
         from dynamokv.api.client import Client, DistributedKVStore, connect
+        from dynamokv.api.url import from_url
 
         if _sys.flags.dev_mode:
             # In dev mode, asyncio warns of a slow import on an event loop: import the rest now.
@@ -168,6 +170,7 @@ __all__ = [
     "UsageError",
     "ValueTooLarge",
     "connect",
+    "from_url",
     "join",
     "join_async",
     "new_secret",

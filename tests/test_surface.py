@@ -29,6 +29,7 @@ PROMISED: Final = frozenset(
         "NodeConfig",
         "Receipt",
         "connect",
+        "from_url",
         "join",
         "join_async",
     }

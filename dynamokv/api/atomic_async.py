@@ -135,7 +135,7 @@ class AsyncAtomicBucket(Handle):
     async def pop(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
         """Delete a key, and return the value that it had, or ``default``. It takes turns and times
         out as ``update`` does."""
-        steps = atomic_updates.pop(self._session, self._scope, key, default, timeout)
+        steps = atomic_updates.pop(self._session.connection, self._scope, key, default, timeout)
         return await run_steps_async(steps, self._run, self._session)
 
     async def incr(
@@ -197,7 +197,9 @@ class AsyncAtomicBucket(Handle):
             UsageError: not applied, because ``fn`` changed the value in place and returned None.
             Indeterminate, Unavailable: as for ``put``.
         """
-        steps = atomic_updates.update(self._session, self._scope, key, fn, default, ttl, timeout)
+        steps = atomic_updates.update(
+            self._session.connection, self._scope, key, fn, default, ttl, timeout
+        )
         return await run_steps_async(steps, self._run, self._session)
 
     async def batch_get(

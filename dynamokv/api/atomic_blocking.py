@@ -133,7 +133,7 @@ class AtomicBucket(Handle):
     def pop(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
         """Delete a key, and return the value that it had, or ``default``. It takes turns and times
         out as ``update`` does."""
-        steps = atomic_updates.pop(self._session, self._scope, key, default, timeout)
+        steps = atomic_updates.pop(self._session.connection, self._scope, key, default, timeout)
         return run_steps(steps, self._run, self._session)
 
     def incr(
@@ -193,7 +193,9 @@ class AtomicBucket(Handle):
             UsageError: not applied, because ``fn`` changed the value in place and returned None.
             Indeterminate, Unavailable: as for ``put``.
         """
-        steps = atomic_updates.update(self._session, self._scope, key, fn, default, ttl, timeout)
+        steps = atomic_updates.update(
+            self._session.connection, self._scope, key, fn, default, ttl, timeout
+        )
         return run_steps(steps, self._run, self._session)
 
     def batch_get(

@@ -6,10 +6,10 @@ Their start waits a moment, which is enough if the ring is there and has little 
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any, Final, Self
 
 from dynamokv.api import calls
+from dynamokv.api.lazy_session import LazySession
 from dynamokv.api.node import AsyncNode, Node
 from dynamokv.api.session import Session
 from dynamokv.runtime import metrics, owners
@@ -18,6 +18,10 @@ from dynamokv.runtime.joining import Joining
 STARTUP_WAIT_SECONDS: Final = 3.0
 """How long a start waits for the join. A ring refuses wrong settings sooner, and a liveness probe
 with the defaults of Kubernetes allows ten times as long."""
+
+CHILD_WAIT_SECONDS: Final = 1.0
+"""A child that was forked during a background join waits so long for its own. The member may serve
+by then, and attaching to it takes far less."""
 
 
 def _checked(startup_wait: float | None) -> float | None:
@@ -59,10 +63,17 @@ class BackgroundNode(Node):
 
     def __init__(self, address: str | None, startup_wait: float | None, **settings: Any) -> None:
         self._startup_wait = _checked(startup_wait)
+        self._first: Session | None = None
         super().__init__(address, **settings)
 
-    def _open_session(self) -> None:
-        self._thread.run(partial(self._session.open_soon, self._startup_wait))
+    def _new_session(self, seconds: float) -> Session:
+        session = super()._new_session(seconds)
+        if self._first is None:
+            self._first = session
+            session.startup_wait = self._startup_wait
+        elif not self._first.opened:
+            session.startup_wait = CHILD_WAIT_SECONDS
+        return session
 
     def status(self) -> dict[str, Any]:
         """The state of this member, also while it joins."""
@@ -84,5 +95,5 @@ def _metrics(join: Joining, node: AsyncNode | Node) -> dict[str, Any]:
 def join_error(store: object) -> Exception | None:
     """What has ended the background join of this store without success, or None."""
     session = getattr(store, "_session", None)
-    join = session.joining if isinstance(session, Session) else None
+    join = session.joining if isinstance(session, (Session, LazySession)) else None
     return None if join is None else join.error

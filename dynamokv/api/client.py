@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
 from dynamokv.api import calls
 from dynamokv.api.closing import AsyncClosing, ThreadHandle
 from dynamokv.api.defaults import DEFAULT_CLUSTER, NO_ADDRESSES, given
+from dynamokv.api.lazy_session import LazySession
 from dynamokv.api.management import AsyncManagement, BlockingManagement
 from dynamokv.api.session import Session
 from dynamokv.config import ClientConfig
@@ -17,6 +19,7 @@ from dynamokv.runtime.client import open_client
 from dynamokv.wire.messages import Management
 
 CONNECT_SECONDS = 10.0
+THREAD_NAME = "dynamokv-client"
 
 
 def load_config(
@@ -29,6 +32,10 @@ def load_config(
     and the defaults."""
     explicit = given({"nodes": nodes, "cluster": cluster})
     return ClientConfig.load(config, **explicit, **overrides)
+
+
+def _session(config: ClientConfig, seconds: float) -> Session:
+    return Session(lambda: open_client(config, seconds), "this client is not connected")
 
 
 class DistributedKVStore(AsyncManagement, AsyncClosing):
@@ -59,9 +66,7 @@ class DistributedKVStore(AsyncManagement, AsyncClosing):
         self.config = load_config(nodes, cluster, config, overrides)
         self._scope = calls.scope_of(self.config)
         seconds = calls.milliseconds("timeout", timeout) / 1000
-        self._session = Session(
-            lambda: open_client(self.config, seconds), "this client is not connected"
-        )
+        self._session = _session(self.config, seconds)
 
     async def start(self) -> Self:
         """Connect now instead of at the first call."""
@@ -108,7 +113,7 @@ class Client(BlockingManagement, ThreadHandle):
     Args: as for ``DistributedKVStore``. Unlike that class, it connects at once.
     """
 
-    _session: Session
+    _session: Session | LazySession
 
     def __init__(
         self,
@@ -122,8 +127,17 @@ class Client(BlockingManagement, ThreadHandle):
         self.config = load_config(nodes, cluster, config, overrides)
         self._scope = calls.scope_of(self.config)
         seconds = calls.milliseconds("timeout", timeout) / 1000
-        session = Session(lambda: open_client(self.config, seconds), "this client is not connected")
-        self._start(session, "dynamokv-client")
+        self._session = _session(self.config, seconds)
+        self._session.start(THREAD_NAME)
+
+    @classmethod
+    def _lazy(cls, config: ClientConfig, timeout: float, key: Hashable) -> Self:
+        """A client that connects at its first use. Those with equal keys share a connection."""
+        client = cls.__new__(cls)
+        client.config, client._scope = config, calls.scope_of(config)
+        seconds = calls.milliseconds("timeout", timeout) / 1000
+        client._session = LazySession(partial(_session, config, seconds), THREAD_NAME, key)
+        return client
 
     def leave(self, member: str, *, timeout: float | None = None) -> None:
         """Let a member leave the ring for good. Return when the others have all that it owns. It

@@ -2,21 +2,14 @@
 
 from __future__ import annotations
 
-import atexit
-import contextlib
 from abc import ABC, abstractmethod
 from types import TracebackType
 from typing import Self
 
 from dynamokv.api.handle import Handle
+from dynamokv.api.lazy_session import LazySession
 from dynamokv.api.session import Session
-from dynamokv.errors import DynamoKVError
 from dynamokv.runtime.thread import LoopThread
-
-_open_handles: set[ThreadHandle] = set()
-"""Closed at the end of the interpreter, so that the stores of members record a clean shutdown. The
-set also keeps members alive whose handle the application has dropped: a process may run a member
-and nothing else."""
 
 
 class Closing(Handle, ABC):
@@ -41,7 +34,7 @@ class Closing(Handle, ABC):
 class ThreadHandle(Closing):
     """A blocking handle, whose session runs on a thread of its own."""
 
-    _session: Session
+    _session: Session | LazySession
 
     @property
     def _thread(self) -> LoopThread:
@@ -49,38 +42,20 @@ class ThreadHandle(Closing):
         assert self._session.thread is not None
         return self._session.thread
 
-    def _start(self, session: Session, thread: str) -> None:
-        """Open the session."""
-        self._session, session.thread = session, LoopThread(thread)
-        try:
-            self._open_session()
-            _open_handles.add(self)
-        except BaseException:
-            # If a signal handler interrupted the call at its end, the session may be open.
-            self._thread.end(session.close)
-            raise
+    def start(self) -> Self:
+        """Open a handle of ``from_url`` now instead of at its first call. Others are open already.
 
-    def _open_session(self) -> None:
-        self._thread.run(self._session.open)
+        Raises:
+            JoinError, StorageError: as for ``connect`` and ``join``. The next call tries again.
+            HandleError: the handle is closed.
+        """
+        self._session.running()
+        return self
 
     def close(self) -> None:
         """Close, within 2 s. A member stays in the ring, and returns when it is started on its data
-        directory."""
-        if self._thread.alive:
-            self._thread.end(self._session.close)
-        if not self._thread.alive:
-            # Otherwise it is still closing, and the end of the interpreter waits for that.
-            self._session.drop_copy()
-            _open_handles.discard(self)
-
-
-@atexit.register
-def _close_open_handles() -> None:
-    for handle in list(_open_handles):
-        handle._session.note_exit()
-        # A handle that fails to close must not keep the others open.
-        with contextlib.suppress(DynamoKVError):
-            handle.close()
+        directory. Handles of ``from_url`` share their connection, which the last of them closes."""
+        self._session.end()
 
 
 class AsyncClosing(ABC):

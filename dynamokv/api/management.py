@@ -4,14 +4,13 @@ clients have them, buckets do not."""
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from typing import Any
 
 from dynamokv import limits
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import milliseconds
-from dynamokv.api.session import Session
+from dynamokv.api.session import BlockingAccess, Session
 from dynamokv.errors import UsageError
 from dynamokv.parsing import member
 from dynamokv.runtime.management import manage
@@ -82,7 +81,7 @@ class AsyncManagement(AsyncStore):
 class BlockingManagement(BlockingStore):
     """The calls, each of which waits for its result."""
 
-    _session: Session
+    _session: BlockingAccess
 
     def remove(self, member: str, *, timeout: float | None = None) -> None:
         """Give up a member that is down for good. Return when the others have copied its data from
@@ -132,9 +131,7 @@ class BlockingManagement(BlockingStore):
         self, action: Management, names: Sequence[str], timeout: float | None, **options: Any
     ) -> dict[str, Any]:
         names, seconds = checked(names, timeout, **options)
-        runtime, thread = self._session.running(), self._session.thread
-        assert thread is not None, "a blocking handle has a thread"
-        return thread.run(partial(manage, runtime, action, names, seconds, **options))
+        return self._session.run(lambda runtime: manage(runtime, action, names, seconds, **options))
 
 
 def checked(

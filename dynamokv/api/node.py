@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from dynamokv.api import calls
 from dynamokv.api.closing import AsyncClosing, ThreadHandle
 from dynamokv.api.defaults import DEFAULT_CLUSTER, DEFAULT_WEIGHT, NO_ADDRESSES, given
+from dynamokv.api.lazy_session import LazySession
 from dynamokv.api.limiting import Limiting
 from dynamokv.api.management import AsyncManagement, BlockingManagement
 from dynamokv.api.session import Session
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from dynamokv.runtime.shared import WorkerRuntime
 
 JOIN_SECONDS = 30.0
+THREAD_NAME = "dynamokv-node"
 
 
 def load_config(
@@ -56,10 +58,9 @@ def load_config(
 def _session(node: AsyncNode | Node, seconds: float, hint: str) -> Session:
     """The session of a member. Without a data directory, nothing ties it to its old place."""
     if node.config.shared:
-        from dynamokv.api.shared_session import SharedSession  # most members are not shared
-        from dynamokv.runtime.shared import open_shared
+        from dynamokv.runtime.shared import open_shared  # most members are not shared
 
-        return SharedSession(lambda: open_shared(node.config, seconds), hint)
+        return Session(lambda: open_shared(node.config, seconds), hint)
     in_memory = node.config.data_dir is None
     again = (lambda lost: rejoin(lost, node.config, seconds)) if in_memory else None
     return Session(lambda: open_node(node.config, seconds), hint, again)
@@ -175,7 +176,7 @@ class Node(BlockingManagement, Limiting, ThreadHandle):
     Args: as for ``join``. Unlike ``AsyncNode``, it joins at once.
     """
 
-    _session: Session
+    _session: Session | LazySession
 
     def __init__(
         self,
@@ -195,8 +196,25 @@ class Node(BlockingManagement, Limiting, ThreadHandle):
         )
         self._scope = calls.scope_of(self.config)
         seconds = calls.milliseconds("timeout", timeout) / 1000
-        session = _session(self, seconds, "this member was not started")
-        self._start(session, "dynamokv-node")
+        if self.config.shared:
+            # A forked child opens it again.
+            self._session = LazySession(lambda: self._new_session(seconds), THREAD_NAME)
+            self._session.open()
+        else:
+            self._session = self._new_session(seconds)
+            self._session.start(THREAD_NAME)
+
+    @classmethod
+    def _lazy(cls, config: NodeConfig, timeout: float, key: Hashable) -> Self:
+        """A member that joins at its first use. Those with equal keys share a connection."""
+        node = cls.__new__(cls)
+        node.config, node._scope = config, calls.scope_of(config)
+        seconds = calls.milliseconds("timeout", timeout) / 1000
+        node._session = LazySession(lambda: node._new_session(seconds), THREAD_NAME, key)
+        return node
+
+    def _new_session(self, seconds: float) -> Session:
+        return _session(self, seconds, "this member was not started")
 
     def leave(self, *, timeout: float | None = None) -> None:
         """Leave the ring for good. Return when the others have all that this member owns. Then

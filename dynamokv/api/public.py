@@ -14,6 +14,7 @@ from dynamokv.api.locks import Election, Lock
 from dynamokv.api.locks_async import AsyncElection, AsyncLock
 from dynamokv.api.node import AsyncNode, Node, join, join_async
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
+from dynamokv.api.url import from_url
 
 __all__ = [
     "AsyncAtomicBucket",
@@ -33,6 +34,7 @@ __all__ = [
     "Node",
     "Receipt",
     "connect",
+    "from_url",
     "join",
     "join_async",
     "new_secret",

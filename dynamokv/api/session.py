@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import abc
 import asyncio
+import atexit
 import contextlib
 import os
 from collections.abc import Callable, Coroutine
+from functools import partial
 from itertools import compress
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -20,9 +22,9 @@ from dynamokv.api.scheduler import LoopScheduler, Scheduler
 from dynamokv.errors import (
     ClosedDuringWrite,
     ClosedError,
+    DynamoKVError,
     ForkedError,
     ReadFailed,
-    Unavailable,
     UsageError,
 )
 from dynamokv.protocol.coordinator.batch import group
@@ -69,6 +71,11 @@ class Access(abc.ABC):
     def opened(self) -> bool:
         """Whether the process is open."""
 
+    @property
+    def connection(self) -> object:
+        """Equal for the handles that share a connection. Their atomic updates take turns."""
+        return self
+
     @abc.abstractmethod
     def running(self) -> Process:
         """The running process. Raises a ``HandleError`` if it is not open."""
@@ -104,7 +111,27 @@ class Access(abc.ABC):
         """Run requests concurrently, and wait for all of them."""
 
 
-class Session(Access):
+class BlockingAccess(Access):
+    """Access of a blocking handle to a real process, whose event loop runs on another thread."""
+
+    @abc.abstractmethod
+    def running(self) -> Runtime:
+        """The runtime. Raises a ``HandleError`` if it cannot be used."""
+
+    @abc.abstractmethod
+    def view(self, function: Callable[..., T], *arguments: Any) -> T:
+        """Call a function with the runtime on its loop, and wait for the result."""
+
+    @abc.abstractmethod
+    def run(self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
+        """Run a coroutine function with the runtime on its loop, and wait for the result."""
+
+    async def requests(self, messages: list[Any]) -> list[Any]:
+        """Not for blocking handles."""
+        raise NotImplementedError
+
+
+class Session(BlockingAccess):
     """The session of a real process.
 
     Args:
@@ -115,6 +142,7 @@ class Session(Access):
     Attributes:
         thread: runs the event loop for the blocking API; None for the asyncio API.
         join: the join that ``open_soon`` has begun, also after its end.
+        startup_wait: seconds after which ``start`` leaves the join to the background; None: never.
     """
 
     def __init__(
@@ -125,6 +153,7 @@ class Session(Access):
     ) -> None:
         self.thread: LoopThread | None = None
         self.join: Joining | None = None
+        self.startup_wait: float | None = None
         self._opener = opener
         self._hint = hint
         self._again = again
@@ -158,16 +187,26 @@ class Session(Access):
         """The background join of this process, unless it has succeeded or was closed."""
         return self.join if self._is_joining and _pid == self._pid else None
 
-    def adopt(self, other: Session | None) -> None:
-        """Go on with another session's runtime in a forked child; None closes this one."""
-        self._closed = other is None
-        self._runtime = None if other is None else other._runtime
-        self._scheduler = LoopScheduler(self._runtime, self.thread) if self._runtime else None
-        self._opening = self._opener_task = self._closing_task = None
-        self._pid = _pid  # last, because other threads look at it
+    def start(self, thread_name: str) -> None:
+        """Open on a thread of its own, for the blocking API."""
+        self.thread = thread = LoopThread(thread_name)
+        try:
+            wait = self.startup_wait
+            thread.run(self.open if wait is None else partial(self.open_soon, wait))
+            _started.add(self)
+        except BaseException:
+            # If a signal handler interrupted the call at its end, the session may be open.
+            thread.end(self.close)
+            raise
 
-    def drop_copy(self) -> None:
-        """Called when the handle is closed in a forked child, which has nothing to close."""
+    def end(self) -> None:
+        """Close what ``start`` has opened. A forked child has nothing to close."""
+        thread = self.thread
+        if thread is not None and thread.alive:
+            thread.end(self.close)
+        if thread is None or not thread.alive:
+            # Otherwise it is still closing, and the end of the interpreter waits for that.
+            _started.discard(self)
 
     def running(self) -> Runtime:
         """The runtime. Raises ``ForkedError`` or ``ClosedError`` if it cannot be used, and
@@ -292,7 +331,7 @@ class Session(Access):
             try:
                 runtime = self.here()
             except ClosedError as error:
-                raise _closed(error, [message], []) from None
+                raise closed_error(error, [message], []) from None
         future: asyncio.Future[m.Message] = runtime.loop.create_future()
         ticket = runtime.calls.submit(message, future)
         try:
@@ -301,14 +340,14 @@ class Session(Access):
             runtime.calls.forget(ticket)
             raise
         except ClosedError as error:
-            raise _closed(error, [message], [ticket]) from None
+            raise closed_error(error, [message], [ticket]) from None
 
     async def requests(self, messages: list[Any]) -> list[Any]:
         """Run requests concurrently. When all are done, the first error is raised."""
         try:
             runtime = self.here()
         except ClosedError as error:
-            raise _closed(error, messages, []) from None
+            raise closed_error(error, messages, []) from None
         futures: list[asyncio.Future[m.Message]] = [runtime.loop.create_future() for _ in messages]
         tickets = [runtime.calls.submit(*pair) for pair in zip(messages, futures, strict=True)]
         try:
@@ -319,7 +358,7 @@ class Session(Access):
             raise
         for reply in replies:
             if isinstance(reply, ClosedError):
-                raise _closed(reply, messages, tickets)
+                raise closed_error(reply, messages, tickets)
             if isinstance(reply, BaseException):
                 raise reply
         return replies
@@ -340,7 +379,7 @@ class Session(Access):
         try:
             runtime, thread = self.running(), self.thread
         except ClosedError as error:
-            raise _closed(error, messages, []) from None
+            raise closed_error(error, messages, []) from None
         assert thread is not None, "only blocking faces call from other threads"
         check_may_wait()
         thread_futures = [ThreadFuture() for _ in messages]
@@ -355,7 +394,7 @@ class Session(Access):
             with contextlib.suppress(ClosedError):
                 thread.post(_forget_all, runtime, thread_futures)
             if isinstance(error, ClosedError):
-                raise _closed(error, messages, [it.ticket for it in thread_futures]) from None
+                raise closed_error(error, messages, [it.ticket for it in thread_futures]) from None
             if type(error) is TimeoutError:
                 raise error_without_answer(messages, STUCK) from None
             raise
@@ -371,9 +410,6 @@ class Session(Access):
 
     def view_join(self, function: Callable[..., T], *arguments: Any) -> T | None:
         """``view`` with the background join in place of the runtime. None if there is none."""
-        if self.is_of_parent:
-            with contextlib.suppress(Unavailable):
-                self.running()  # a shared member begins its own join in a child
         if self.joining is None or self.thread is None:
             return None
 
@@ -385,8 +421,29 @@ class Session(Access):
         except TimeoutError:
             raise ReadFailed(1, 0, (), STUCK) from None
 
+    def run(self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
+        """Run a coroutine function with the runtime on its loop, and wait for the result."""
+        runtime, thread = self.running(), self.thread
+        assert thread is not None, "only blocking faces call from other threads"
+        return thread.run(partial(function, runtime))
 
-def _closed(error: ClosedError, messages: list[Any], tickets: list[int]) -> ClosedError:
+
+_started: set[Session] = set()
+"""Closed at the end of the interpreter, so that the stores of members record a clean shutdown. The
+set also keeps members alive whose handle the application has dropped: a process may run a member
+and nothing else."""
+
+
+@atexit.register
+def _end_started() -> None:
+    for session in list(_started):
+        session.note_exit()
+        # A session that fails to close must not keep the others open.
+        with contextlib.suppress(DynamoKVError):
+            session.end()
+
+
+def closed_error(error: ClosedError, messages: list[Any], tickets: list[int]) -> ClosedError:
     """The error for requests whose handle was closed. Only those with a ticket were started."""
     started = compress(messages, tickets)
     if any(map(is_write, started)) or any(map(is_repeated_write, messages)):

@@ -39,6 +39,7 @@ Steps: TypeAlias = Generator[Call[Any] | Wait, Any, Any]
 def run_steps(steps: Steps, run: Run, session: Access) -> Any:
     """The result of the steps, on this thread."""
     try:
+        session.running()  # Connecting has a timeout of its own.
         step = next(steps)
         while True:
             if not isinstance(step, Wait):

@@ -1,0 +1,245 @@
+"""``from_url``: its URLs, and the life of its handles."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import subprocess
+import sys
+import threading
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import quote, urlencode
+
+import pytest
+
+import dynamokv
+from dynamokv import ClosedError, ConfigError, from_url
+from dynamokv.api import client as clients
+from dynamokv.api import lazy_session
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.session import Session
+from dynamokv.api.url import parse
+from tests import waiting
+from tests.documents import ROOT
+
+SECRET = dynamokv.new_secret()
+CALLERS = 6
+
+# --- URLs -----------------------------------------------------------------------------------------
+
+
+def test_hosts_name_a_client():
+    kv = from_url("dynamokv://a:1,[::1]:2/?cluster=shop&request_timeout=500ms&timeout=2")
+    assert isinstance(kv, dynamokv.Client)
+    assert isinstance(kv, BlockingStore)
+    assert kv.config == dynamokv.ClientConfig(
+        nodes=("a:1", "[::1]:2"), cluster="shop", request_timeout=0.5
+    )
+
+
+def test_a_path_names_the_shared_member_of_a_directory(tmp_path):
+    kv = from_url(f"dynamokv://{tmp_path}/a%20b?address=127.0.0.1:1&seeds=127.0.0.1:1,127.0.0.1:2")
+    assert isinstance(kv, dynamokv.Node)
+    assert (kv.config.data_dir, kv.config.shared) == (tmp_path / "a b", True)
+    assert kv.config.seeds == ("127.0.0.1:1", "127.0.0.1:2")
+    assert not list(tmp_path.iterdir())
+
+
+def test_keywords_override_the_url_and_the_url_the_environment(monkeypatch):
+    monkeypatch.setenv("DYNAMOKV_CLUSTER", "environment")
+    assert from_url("dynamokv://a:1").config.cluster == "environment"
+    assert from_url("dynamokv://a:1?cluster=url").config.cluster == "url"
+    assert from_url("dynamokv://a:1?cluster=url", cluster="word").config.cluster == "word"
+    assert from_url("dynamokv://a:1?secret_file=/key", secret=SECRET).config.secret_file is None
+
+
+@pytest.mark.parametrize(
+    ("url", "cause"),
+    [
+        (None, "must be text"),
+        ("", "does not begin with dynamokv://"),
+        ("a:1", "does not begin with dynamokv://"),
+        ("redis://:hunter2@a:6379/0", "begins with redis://"),
+        ("dynamokv://", "neither a host nor a directory"),
+        ("dynamokv:///", "neither a host nor a directory"),
+        ("dynamokv://a", "host:port"),
+        ("dynamokv://a:1/0", "both a host and a path"),
+        ("dynamokv://me:hunter2@a:1", "no user or password"),
+        ("dynamokv://a:1#b", "%23"),
+        ("dynamokv://a:1?cluster", "name=value"),
+        ("dynamokv://a:1?cluster=%ff", "UTF-8"),
+        ("dynamokv://a:1?cluster=a&cluster=b", "cluster twice"),
+        ("dynamokv://a:1?clustre=a", "did you mean cluster"),
+        ("dynamokv://a:1?timeot=1", "did you mean timeout"),
+        ("dynamokv://a:1?data_dir=/a", "option of a client: data_dir"),
+        ("dynamokv://a:1?timeout=soon", "timeout must be"),
+        ("dynamokv://a:1?timeout=0", "timeout must be"),
+        ("dynamokv://a:1?timeout=nan", "timeout must be"),
+        ("dynamokv://a:1?secret=hunter2", "keygen"),
+        ("dynamokv://a:1&secret=hunter2", "outside of the parameter"),
+        ("dynamokv:///a?durability=some", "durability must be"),
+    ],
+)
+def test_a_bad_url_is_refused_with_its_cause(url, cause):
+    with pytest.raises(ConfigError, match=cause) as caught:
+        from_url(url)
+    assert "hunter2" not in str(caught.value)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_what_the_standard_library_encodes_is_parsed_back(seed):
+    rng = random.Random(seed)
+
+    def text():
+        return "".join(rng.choices("ab /?#&=+%@:,;[]é☃\n", k=rng.randint(1, 8)))
+
+    for _ in range(200):
+        settings = {text(): text() for _ in range(rng.randrange(4))}
+        path, query = f"/a{text()}", urlencode(settings)
+        assert parse(f"dynamokv://{quote(path)}?{query}") == (True, {"data_dir": path, **settings})
+        hosts = ",".join(rng.choices(["a:1", "10.0.0.1:7401", "[::1]:2"], k=rng.randint(1, 3)))
+        assert parse(f"dynamokv://{hosts}?{query}") == (False, {"nodes": hosts, **settings})
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_mistyped_url_is_taken_or_refused_and_never_shows_its_secret(seed):
+    rng, refused = random.Random(seed), 0
+    for _ in range(300):
+        head = list(rng.choice(["dynamokv://a:1,[::1]:2", "dynamokv:///a"]) + "?cluster=c&secret=")
+        for _ in range(rng.randrange(3)):
+            head[rng.randrange(len(head))] = rng.choice(["", *"/?#&=+%@:,;[] \0\ud800"])
+        try:
+            kv = from_url("".join(head) + SECRET)
+            shown = f"{kv!r} {kv.config!r}"
+        except ConfigError as error:
+            shown, refused = "".join(traceback.format_exception(error)), refused + 1
+        assert SECRET[-20:] not in shown
+    assert 0 < refused < 300
+
+
+# --- handles --------------------------------------------------------------------------------------
+
+
+class Attempts:
+    """Counts the attempts to connect. Each waits for ``go_on``, and raises the next error."""
+
+    def __init__(self, connect):
+        self.count = 0
+        self.errors = []
+        self.go_on = threading.Event()
+        self.go_on.set()
+        self._connect = connect
+
+    async def __call__(self, *arguments):
+        self.count += 1
+        while not self.go_on.is_set():  # noqa: ASYNC110
+            await asyncio.sleep(0.001)
+        if self.errors:
+            raise self.errors.pop(0)
+        return await self._connect(*arguments)
+
+
+@pytest.fixture
+def attempts(monkeypatch):
+    found = Attempts(clients.open_client)
+    monkeypatch.setattr(clients, "open_client", found)
+    return found
+
+
+@pytest.fixture
+def url(node):
+    return f"dynamokv://{node.address}"
+
+
+def test_only_a_call_opens_the_handle(url, attempts, key):
+    with from_url(url) as kv:
+        bucket, atomic, lock = kv.bucket("b"), kv.atomic("a"), kv.lock(key)
+        assert (lock.held, attempts.count) == (False, 0)
+        assert atomic.update(key, lambda count: count + 1, default=0)
+        with lock:
+            bucket[key] = atomic.get(key)
+        assert dict(bucket.items(key)) == {key: 1}
+        assert kv.status()["healthy"]
+        assert kv.metrics()
+        assert kv.plan()["moving"] == 0
+    assert attempts.count == 1
+
+
+def test_equal_settings_share_a_connection_that_the_last_handle_closes(url, attempts, key):
+    first, second = from_url(url).start(), from_url(url + "/", cluster="dynamokv").start()
+    thread, bucket = first._thread, first.bucket("b")
+    first.close()
+    first.close()
+    for closed in (first, bucket):
+        with pytest.raises(ClosedError):
+            closed.get(key)
+    second.put(key, 1)
+    assert attempts.count == 1
+    second.close()
+    assert not thread.alive
+    with from_url(url) as third, from_url(url, request_timeout=9) as other:
+        assert third.get(key) == other.get(key) == 1
+    assert attempts.count == 3
+
+
+def test_concurrent_callers_share_an_error_and_the_next_call_tries_again(
+    url, attempts, monkeypatch
+):
+    waiters, wait = [], lazy_session._Connection.wait
+    monkeypatch.setattr(lazy_session._Connection, "wait", lambda it: waiters.append(0) or wait(it))
+    lost = dynamokv.JoinTimeout("no member answered")
+    attempts.errors.append(lost)
+    attempts.go_on.clear()
+    with from_url(url) as kv, ThreadPoolExecutor(CALLERS) as pool:
+        calls = [pool.submit(kv.get, "k") for _ in range(CALLERS)]
+        waiting.until(lambda: len(waiters) == CALLERS - 1, "the others wait")
+        attempts.go_on.set()
+        assert [call.exception() for call in calls] == [lost] * CALLERS
+        assert attempts.count == 1
+        assert kv.get("k") is None
+
+
+def test_an_interrupted_opening_is_left_to_the_next_caller(url, monkeypatch):
+    with from_url(url) as kv:
+        with monkeypatch.context() as patch:
+            patch.setattr(Session, "start", lambda *_: sys.exit())
+            with pytest.raises(SystemExit):
+                kv.start()
+        assert kv.get("k") is None
+
+
+def test_close_ends_an_opening(url, attempts):
+    attempts.go_on.clear()
+    with ThreadPoolExecutor(1) as pool:
+        with from_url(url) as kv:
+            call = pool.submit(kv.get, "k")
+            waiting.until(lambda: attempts.count, "an attempt")
+        assert isinstance(call.exception(waiting.SECONDS), ClosedError)
+
+
+FORKING = """
+import os, sys, dynamokv
+
+member = dynamokv.from_url(f"dynamokv://{sys.argv[1]}?durability=os")
+for kv in (member, dynamokv.from_url(f"dynamokv://{member.address}")):
+    counters, bucket, lock = kv.atomic("counters"), kv.bucket("b"), kv.lock("l")
+    for _ in range(2):
+        pid = os.fork()
+        with lock:
+            bucket["last"] = counters.incr("number")
+        if pid == 0:
+            kv.close()
+            sys.exit(0)
+        assert os.waitpid(pid, 0)[1] == 0
+print(bucket["last"])
+"""
+
+
+def test_buckets_and_locks_work_in_forked_children(tmp_path):
+    quiet = ("-W", "ignore::DeprecationWarning")  # of forks beside a thread, from Python 3.12 on
+    command = [sys.executable, *quiet, "-c", FORKING, str(tmp_path)]
+    ended = subprocess.run(
+        command, cwd=ROOT, capture_output=True, text=True, timeout=50, check=False
+    )
+    assert (ended.stdout, ended.stderr) == ("8\n", "")
