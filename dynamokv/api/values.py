@@ -142,6 +142,20 @@ class CborSerializer:
 CBOR = CborSerializer()
 
 
+class Undecoded:
+    """A serializer for tools that lack the application's own: its values are the stored bytes."""
+
+    def dumps(self, value: object, /) -> bytes:
+        """The bytes without their mark, which ``encode_value`` adds again."""
+        if not isinstance(value, bytes) or not value.startswith(_OWN):
+            raise ValueError("these bytes were not stored by an application's own serializer")
+        return value[_MARK_BYTES:]
+
+    def loads(self, data: bytes, /) -> bytes:
+        """The bytes with their mark, which ``decode_value`` has removed."""
+        return _OWN + data
+
+
 def encode_value(value: object, serializer: Serializer) -> bytes:
     """The stored form of a value.
 
@@ -155,12 +169,12 @@ def encode_value(value: object, serializer: Serializer) -> bytes:
         Exception
     ) as error:  # an application's serializer may raise anything for a value it does not support
         raise SerializationError(
-            f"a value of type {type(value).__name__} cannot be stored: {error}; store None, bool, "
+            f"a value of type {_type_name(value)} cannot be stored: {error}; store None, bool, "
             "int, float, str, bytes, list, dict, set, datetime, date, Decimal or UUID, or pass "
             "serializer="
         ) from error
     if type(data) is not bytes:
-        raise SerializationError(f"the serializer returned {type(data).__name__}, bytes are needed")
+        raise SerializationError(f"the serializer returned {_type_name(data)}, bytes are needed")
     if serializer is not CBOR and len(data) <= _MARKED_BYTES_MAX:
         return _OWN + data
     if len(data) > limits.VALUE_BYTES_MAX:
@@ -213,13 +227,19 @@ def _check(value: object, depth: int, shape: list[str]) -> None:
     if depth == limits.VALUE_DEPTH_MAX:
         raise ValueError(f"nested deeper than {limits.VALUE_DEPTH_MAX}, or within itself")
     if isinstance(value, dict):
-        for key, item in value.items():
+        has_subclasses = False
+        # cbor2 encodes the underlying dict. The ``items`` of a subclass may have another order
+        # (OrderedDict) or other values (MultiDict), and the shape would then fit other arrays.
+        for key, item in dict.items(value):
             if type(key) not in PLAIN:
                 if not isinstance(key, _atoms()):
-                    raise TypeError(f"a dict key of type {type(key).__name__}")
+                    raise TypeError(f"a dict key of type {_type_name(key)}")
                 _check(key, depth, shape)
+                has_subclasses |= type(key) not in _atoms()
             if type(item) not in PLAIN:
                 _check(item, depth + 1, shape)
+        if has_subclasses and len(set(_loads(_dumps([*dict.keys(value)])))) < dict.__len__(value):
+            raise ValueError("two keys of a dict are equal as their base type")
     elif isinstance(value, (list, tuple)):
         shape.append("1" if isinstance(value, tuple) else "0")
         for item in value:
@@ -230,7 +250,13 @@ def _check(value: object, depth: int, shape: list[str]) -> None:
             if type(item) not in PLAIN:
                 _check(item, depth + 1, [])
     else:
-        raise TypeError(f"no encoding for {type(value).__name__}")
+        raise TypeError(f"no encoding for {_type_name(value)}")
+
+
+def _type_name(value: object) -> str:
+    """The name of a value's type, with its module: ``numpy.bool`` is not ``bool``."""
+    kind = type(value)
+    return kind.__name__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__name__}"
 
 
 def _check_atom(value: object) -> None:
@@ -250,6 +276,19 @@ def _check_atom(value: object) -> None:
         raise ValueError(
             "a datetime in an hour that its time zone skips or repeats: store value.astimezone(UTC)"
         )
+    # RFC 3339 has offsets of whole minutes only, and cbor2 reads just some of the others.
+    if (offset.seconds % 60 or offset.microseconds) and not _reads_back(value):
+        raise ValueError(
+            f"a datetime whose offset from UTC, {offset.total_seconds():g} s, is not whole "
+            "minutes: store value.astimezone(UTC)"
+        )
+
+
+def _reads_back(value: object) -> bool:
+    try:
+        return bool(_load_closed(_dumps(value)) == value)
+    except cbor2.CBORError:
+        return False
 
 
 def _packed(shape: list[str]) -> bytes:

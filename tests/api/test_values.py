@@ -339,3 +339,47 @@ def test_a_large_text_is_no_byte_string() -> None:
 def test_bytes_beyond_the_limit_are_refused(size: int) -> None:
     with pytest.raises(ValueTooLarge):
         encode_value(bytes(size), CBOR)
+
+
+@pytest.mark.parametrize("microseconds", [5_000_000, 3, -3, -5_000_000, 65_000_000, 60_000_001])
+def test_an_offset_of_seconds_is_refused_or_read_back(microseconds):
+    """An offset below a minute was stored, and the whole value could never be read again."""
+    zone = dt.timezone(dt.timedelta(microseconds=microseconds))
+    value = {"at": dt.datetime(2026, 1, 1, tzinfo=zone)}
+    try:
+        stored = encode_value(value, CBOR)
+    except SerializationError:
+        assert abs(microseconds) < 60_000_000
+    else:
+        assert decode_value(stored, CBOR) == value
+
+
+def test_tuples_stay_in_their_places_in_a_subclass_of_dict():
+    """After ``move_to_end``, the list came back as a tuple and the tuple as a list."""
+
+    class LastValues(dict):
+        def items(self):
+            return [(key, values[-1]) for key, values in super().items()]
+
+    moved = OrderedDict(a=(1,), b=[2])
+    moved.move_to_end("a")
+    for value in (moved, LastValues(a=[1, (2,)])):
+        assert decode_value(encode_value(value, CBOR), CBOR) == value
+    with pytest.raises(SerializationError, match="time zone"):
+        encode_value(LastValues(a=[dt.datetime.min, 1]), CBOR)
+
+
+def test_keys_that_differ_only_as_a_subclass_are_refused():
+    class Unique(str):
+        __hash__ = object.__hash__
+
+    with pytest.raises(SerializationError, match="two keys"):
+        encode_value({Unique("a"): 1, Unique("a"): 2}, CBOR)
+
+
+@pytest.mark.parametrize("wrap", [lambda it: it, lambda it: [it], lambda it: {it: 1}])
+def test_a_refused_type_is_named_with_its_module(wrap):
+    """The message for ``numpy.bool`` said that a bool cannot be stored, and to store a bool."""
+    foreign = type("bool", (), {"__module__": "numpy"})
+    with pytest.raises(SerializationError, match=r"numpy\.bool"):
+        encode_value(wrap(foreign()), CBOR)
