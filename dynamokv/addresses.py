@@ -10,6 +10,7 @@ could choose different founders.
 from __future__ import annotations
 
 import re
+import socket
 from ipaddress import ip_address
 from typing import Final
 
@@ -19,6 +20,9 @@ EVERYWHERE: Final = frozenset({"0.0.0.0", "::", "*"})
 
 LOCALHOST: Final = "localhost"
 _LOOPBACK: Final = "127.0.0.1"
+_NUMBERS: Final = re.compile(r"(\d+|0x[0-9a-f]+)(\.(\d+|0x[0-9a-f]+))*")
+"""Resolvers read these as IPv4 addresses: ``0`` and ``0x0`` are 0.0.0.0."""
+
 _NAME: Final = re.compile(r"\*|[\w-]+(\.[\w-]+)*")
 
 
@@ -49,7 +53,7 @@ def _spelled_host(host: str, text: str) -> str:
         number = ip_address(host[1:-1] if bracketed else host)
     except ValueError:
         name = host.removesuffix(".").lower()
-        if not _NAME.fullmatch(name) or re.fullmatch(r"[\d.]+", name):
+        if not _NAME.fullmatch(name) or _NUMBERS.fullmatch(name):
             raise ValueError(
                 f"must be 'host:port', with a name, an IPv4 address, or an IPv6 address in "
                 f"brackets, not {text!r}"
@@ -57,6 +61,8 @@ def _spelled_host(host: str, text: str) -> str:
         return name
     if number.version == 4:
         return str(number)
+    if number.is_unspecified:
+        return "[::]"  # also with a scope, which changes nothing
     mapped = number.ipv4_mapped
     return f"[{number}]" if mapped is None else str(mapped)
 
@@ -69,4 +75,15 @@ def split_address(address: str) -> tuple[str, int]:
 
 def is_loopback(host: str) -> bool:
     """Whether the host is reachable from this machine only."""
-    return host in ("localhost", "::1") or (host.startswith("127.") and host.count(".") == 3)
+    return host in ("localhost", "::1") or re.fullmatch(r"127(\.\d+){3}", host) is not None
+
+
+def is_only_for_binding(host: str) -> bool:
+    """Whether libzmq can bind this host although peers cannot connect to it: a wildcard, or the
+    name of a network interface of this machine, such as ``eth0``."""
+    if host in EVERYWHERE:
+        return True
+    try:
+        return bool(socket.if_nametoindex(host)) and host != socket.gethostname().lower()
+    except OSError:
+        return False

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, Final, Literal, TypeVar
 
 from dynamokv import limits
-from dynamokv.addresses import EVERYWHERE
+from dynamokv.addresses import is_only_for_binding
 from dynamokv.addresses import split_address as split_address
 from dynamokv.classes import ByFields
 from dynamokv.config_checks import keys_together, together
@@ -334,7 +334,7 @@ def ring_addresses(source: str | Path | None = None) -> tuple[str, ...]:
     found = list(setting("seeds", source) or ())
     if own := setting("advertise", source) or setting("address", source):
         host, port = split_address(own)
-        if port and host not in EVERYWHERE:
+        if port and not is_only_for_binding(host):
             found.insert(0, own)
     return tuple(dict.fromkeys(found))
 

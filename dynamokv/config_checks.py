@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from dynamokv.addresses import EVERYWHERE, is_loopback, split_address
+from dynamokv.addresses import is_loopback, is_only_for_binding, split_address
 from dynamokv.types import Consistency
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ def together(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
         )
     if config.engine is not None and config.data_dir is None:
         yield ["engine"], "engine needs data_dir: your engine is called with this directory"
-    if config.advertise is None and host in EVERYWHERE:
+    if config.advertise is None and is_only_for_binding(host):
         yield (
             ["address"],
             f"address {config.address} is not one that peers can reach: pass advertise='host:port'",

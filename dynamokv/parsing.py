@@ -21,7 +21,7 @@ from types import ModuleType
 from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
-from dynamokv.addresses import EVERYWHERE, spelled, split_address
+from dynamokv.addresses import is_only_for_binding, spelled, split_address
 from dynamokv.errors import UsageError
 from dynamokv.security.secret import NOT_OURS, SECRET_PREFIX, Secret
 from dynamokv.types import Consistency, Durability, RateLimit
@@ -247,7 +247,7 @@ def address(value: Any) -> str:
 def reachable(value: Any) -> str:
     """An address that peers can connect to."""
     found = spelled(unquoted(text(value)))
-    if split_address(found)[0] in EVERYWHERE:
+    if is_only_for_binding(split_address(found)[0]):
         raise ValueError(f"must be an address that peers can reach, not {value!r}")
     return found
 

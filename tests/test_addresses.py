@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import socket
 from random import Random
 
 import pytest
 
 from dynamokv.addresses import is_loopback, spelled, split_address
+from dynamokv.config import NodeConfig
+from dynamokv.errors import ConfigError
 
 SAME = [
     ("127.0.0.1:7401", ["localhost:7401", "LocalHost:7401", "localhost.:07401",
@@ -61,3 +64,16 @@ def test_loopback() -> None:
         assert is_loopback(host)
     for host in ("10.0.0.1", "127.example", "0.0.0.0", "::", "h"):
         assert not is_loopback(host)
+
+
+@pytest.mark.parametrize("host", ["0x0", "0.0x0", "[::%1]", socket.if_nameindex()[0][1]])
+def test_a_host_that_only_binds_is_never_advertised(host):
+    """Peers were told an address that led nowhere, or to themselves."""
+    with pytest.raises(ConfigError, match="address"):
+        NodeConfig(address=f"{host}:7401", insecure=True)
+    with pytest.raises(ConfigError, match="advertise"):
+        NodeConfig(advertise=f"{host}:7401")
+
+
+def test_a_name_that_begins_with_127_is_not_loopback():
+    assert not is_loopback("127.members.example.org")
