@@ -330,7 +330,7 @@ class DirectoryLock:
         try:
             fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
-            held = os.pread(self._descriptor, LABEL_BYTES, 0).decode("ascii", "replace").split()
+            held = self._holder()
             process = f"process {held[0]}" if held else "another process"
             # Another boot id: another machine, or container, on a shared file system.
             elsewhere = " on another machine" if held[1:] not in ([], [boot_id()]) else ""
@@ -343,6 +343,15 @@ class DirectoryLock:
                 f"data directory {directory}: cannot be locked: {error.strerror}; use a file "
                 "system that supports flock, such as that of a local disk"
             ) from error
+
+    def _holder(self) -> list[str]:
+        """The pid and boot id in the label. Empty if it cannot be read, as on SMB, whose locks are
+        mandatory, or if the file belongs to another program."""
+        try:
+            words = os.pread(self._descriptor, LABEL_BYTES, 0).decode("ascii", "replace").split()
+        except OSError:
+            return []
+        return words if words and words[0].isdigit() else []
 
     def _label(self, directory: Path) -> None:
         try:

@@ -331,3 +331,16 @@ def test_no_descriptor_is_left_open(tmp_path: Path) -> None:
         with pytest.raises(StorageError):
             LSMEngine(tmp_path / "store" / "LOCK")
     assert len(list(Path("/proc/self/fd").iterdir())) == before
+
+
+def test_a_lock_whose_label_cannot_be_read_is_still_reported(tmp_path, monkeypatch):
+    """Locks on SMB are mandatory, so reading the holder's pid raised a raw PermissionError."""
+
+    def refuse(*_):
+        raise PermissionError(13, "Permission denied")
+
+    held = DirectoryLock(tmp_path)
+    monkeypatch.setattr("os.pread", refuse)
+    with pytest.raises(DataDirLocked, match="another process"):
+        DirectoryLock(tmp_path)
+    held.release()
