@@ -83,7 +83,10 @@ class Scope(NamedTuple):
             except UnicodeEncodeError:
                 raise errors.InvalidKey(f"the key {key!r} is not valid text: pass bytes") from None
         elif not isinstance(key, bytes):
-            raise errors.InvalidKey(f"a key is str or bytes, not {type(key).__name__}")
+            raise errors.InvalidKey(
+                f"a key is str or bytes, not {type(key).__name__}: convert it or, if the arguments "
+                "are swapped, pass the key first"
+            )
         if not 0 < len(key) <= limits.KEY_BYTES_MAX:
             if not key:
                 raise errors.InvalidKey("the key is empty: 1 to 1,024 bytes are needed")

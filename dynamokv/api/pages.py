@@ -12,6 +12,8 @@ Rules:
 
 from __future__ import annotations
 
+import sys
+import warnings
 from typing import Any, Final
 
 from dynamokv.api import batches
@@ -24,6 +26,9 @@ from dynamokv.wire import messages as m
 COUNTED: Final = 4096
 """Keys from which the number of all keys is estimated. Its standard error is then 1.6 %."""
 
+WILDCARD: Final = "*"
+"""What users of Redis put into the argument of ``keys``. Here it is an ordinary character."""
+
 _GONE: Final = object()
 
 _ATOMIC: Final = row_keys.atomic_name(b"", b"")[0]
@@ -34,7 +39,8 @@ class Pages:
     """One listing, and how far it is.
 
     Args:
-        prefix: of the keys. If it is bytes, all keys are shown as bytes.
+        prefix: of the keys. If it is bytes, all keys are shown as bytes. Text with a ``*`` that
+            no key begins with gives a ``UserWarning``, because it was probably meant as a pattern.
         after: a key; those up to it are left out.
 
     Attributes:
@@ -56,6 +62,9 @@ class Pages:
         self._prefix = scope.prefix if everything else scope.name(prefix)
         self._after = None if after is None else scope.name(after)
         self._width = 1
+        self._pattern = prefix if isinstance(prefix, str) and WILDCARD in prefix else None
+        if after is not None:
+            self._pattern = None  # the listing may have found its keys earlier
 
     def rows(self, session: Access) -> Call[list[tuple[bytes, bytes]]]:
         """The next page of row keys, with their records, which are without values."""
@@ -85,6 +94,11 @@ class Pages:
     def keys(self, session: Access) -> Call[list[Key]]:
         """The next page of keys."""
         names = yield from self.names(session)
+        if names:
+            self._pattern = None
+        elif self.over and self._pattern:
+            # Not an error: an application may have keys with this character, and none just now.
+            warnings.warn(not_a_pattern(self._pattern), stacklevel=_depth_in_library())
         return [self._key(name[len(self._scope.prefix) :]) for name in names]
 
     def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
@@ -96,6 +110,23 @@ class Pages:
 
     def _key(self, key: bytes) -> Key:
         return shown(key) if self._text else key
+
+
+def not_a_pattern(prefix: str) -> str:
+    """The hint for a prefix with a wildcard that no key begins with."""
+    meant = prefix.partition(WILDCARD)[0]
+    cure = f"use the prefix {meant!r}" if meant else "leave it out to list all keys"
+    if prefix.rstrip(WILDCARD) != meant:
+        cure += ", and filter the result"
+    return f"no key begins with {prefix!r}: this is a prefix, not a pattern; {cure}"
+
+
+def _depth_in_library() -> int:
+    """The ``stacklevel`` at which a warning of the caller names a line of the application."""
+    depth, frame = 1, sys._getframe(1)
+    while frame.f_back and frame.f_globals.get("__name__", "").startswith("dynamokv."):
+        depth, frame = depth + 1, frame.f_back
+    return depth
 
 
 def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
