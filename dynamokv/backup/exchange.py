@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import io
 import json
-from base64 import b64decode, b64encode
+import re
 from collections.abc import Callable, Generator
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
@@ -37,7 +37,7 @@ from dynamokv.api.pages import shown
 from dynamokv.api.values import decode_value, encode_value
 from dynamokv.backup.creation import SHARE, Progress, Report
 from dynamokv.backup.pace import Pace
-from dynamokv.backup.plain_values import CBOR_TYPES, JSON_TYPES, plain, value_of
+from dynamokv.backup.plain_values import CBOR_TYPES, JSON_TYPES, plain, stored, stored_in, value_of
 from dynamokv.backup.restoration import KEYS_A_REPORT, Restored
 from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows, single_version, split_name
 from dynamokv.backup.ring_writes import RingWrites
@@ -47,10 +47,11 @@ from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_name
 
 FORMATS: Final = ("jsonl", "cbor")
 
-STORED: Final = "$stored"
-
 _FAULTS: Final = (ValueError, TypeError, ArithmeticError, RecursionError, cbor2.CBORError)
 """What the libraries raise for objects that they cannot read, among them those nested too deep."""
+
+_CONTROLS: Final = re.compile(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+"""Control characters that JSON allows unescaped, but that steer a terminal or end a line."""
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
@@ -152,7 +153,7 @@ def _object_of(
         value = atomic_calls.decode if atomic else _decoded
         found["value"] = plain(value(scope, newest.value), types)
     except (SerializationError, TypeError):
-        found["value"] = {STORED: b64encode(newest.value).decode()}
+        found["value"] = stored(newest.value)
     if newest.expires_ms:
         expires = _EPOCH + newest.expires_ms * _MILLISECOND
         found["expires"] = expires.isoformat(timespec="milliseconds")
@@ -166,7 +167,8 @@ def _decoded(scope: Scope, data: bytes) -> Any:
 
 
 def _json_line(found: dict[str, Any]) -> bytes:
-    return json.dumps(found, ensure_ascii=False).encode() + b"\n"
+    line = json.dumps(found, ensure_ascii=False)
+    return _CONTROLS.sub(lambda it: f"\\u{ord(it[0]):04x}", line).encode() + b"\n"
 
 
 # --- into the ring --------------------------------------------------------------------------------
@@ -226,13 +228,14 @@ def _row_of(scope: Scope, found: Any) -> tuple[bytes, bytes]:
     elif bucket:
         scope = scope.within(bucket, None, None, None, None)
     name, value = scope.name(value_of(found["key"])), found["value"]
-    if type(value) is dict and list(value) == [STORED]:
-        data = b64decode(value[STORED], validate=True)
-    elif atomic:
-        data = atomic_calls.encode(scope, value_of(value))
-    else:
-        data = encode_value(value_of(value), scope.serializer)
+    data = stored_in(value)
+    if data is None:
+        data = (atomic_calls.encode if atomic else _encoded)(scope, value_of(value))
     return name, single_version(1, data, _expires_ms(found.get("expires")))
+
+
+def _encoded(scope: Scope, value: Any) -> bytes:
+    return encode_value(value, scope.serializer)
 
 
 def _expires_ms(expires: Any) -> int:

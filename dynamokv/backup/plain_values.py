@@ -8,8 +8,14 @@ CBOR as well. Anything else becomes a map with one key that names its type::
     {"$dict": [[1, "one"]]}               a map whose keys are no text, or look like these names
     {"$datetime": "2026-12-20T12:00:00+00:00"}  {"$date": "2026-12-20"}
     {"$decimal": "1.50"}  {"$uuid": "..."}  {"$float": "nan"}
+    {"$int": "0x1f..."}                   beyond the 4,300 digits that Python converts to decimal
+    {"$stored": "/zzn..."}                a whole value of another serializer, as stored, in base64
 
-Rule: ``value_of(plain(value, ...))`` equals the value, and has the same types.
+Rules:
+    - ``value_of(plain(value, ...))`` equals the value, and has the same types.
+    - In files, every map with one key that begins with ``$`` is a mark, so that a misspelt one is
+      refused. On the command line (``lenient``) only those above are, so that ordinary JSON such as
+      ``{"$ref": "a"}`` stays what it is.
 """
 
 from __future__ import annotations
@@ -19,30 +25,38 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable
 from datetime import date, datetime
 from decimal import Decimal
+from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
 MARK: Final = "$"
+STORED: Final = "$stored"
+
+_DECIMAL_BELOW: Final = 10**4300
+"""``json`` neither writes nor reads integers from this one on."""
 
 JSON_TYPES: Final = frozenset({type(None), bool, int, str})
 CBOR_TYPES: Final = JSON_TYPES | {float, bytes, set, datetime, date, Decimal, UUID}
 """Types that stay as they are. A set has no lists in it, so it needs no look at its items."""
 
 
-def plain(value: Any, types: frozenset[type]) -> Any:
+def plain(value: Any, types: frozenset[type], *, lenient: bool = False) -> Any:
     """The value in these types, lists, and maps.
 
     Raises:
         TypeError: it has parts of another type than a store keeps.
     """
     kind = type(value)
+    if kind is int and abs(value) >= _DECIMAL_BELOW and bytes not in types:  # CBOR has any size
+        return {"$int": hex(value)}
     if kind in types:
         return value
+    part = partial(plain, types=types, lenient=lenient)
     if kind is list:
-        return [plain(item, types) for item in value]
+        return [part(item) for item in value]
     if kind is dict:
-        pairs = [[plain(key, types), plain(item, types)] for key, item in value.items()]
-        if all(type(key) is str for key in value) and not _looks_marked(value):
+        pairs = [[part(key), part(item)] for key, item in value.items()]
+        if all(type(key) is str for key in value) and not _is_mark(dict(pairs), lenient):
             return dict(pairs)
         return {"$dict": pairs}
     if kind is float and math.isfinite(value):
@@ -51,38 +65,59 @@ def plain(value: Any, types: frozenset[type]) -> Any:
         kind = set
     for mark, (known, write, _) in _MARKED.items():
         if kind is known:
-            return {mark: [plain(it, types) for it in value] if write is list else write(value)}
+            return {mark: [part(it) for it in value] if write is list else write(value)}
     raise TypeError(f"a value of type {kind.__name__}")
 
 
-def value_of(found: Any) -> Any:
+def value_of(found: Any, *, lenient: bool = False) -> Any:
     """The value of its plain form.
 
     Raises:
         ValueError: a marked part is not as ``plain`` makes it.
     """
+    part = partial(value_of, lenient=lenient)
     if type(found) is list:
-        return [value_of(item) for item in found]
+        return [part(item) for item in found]
     if type(found) is not dict:
         return found
-    if not _looks_marked(found):
-        return {key: value_of(item) for key, item in found.items()}
+    if not _is_mark(found, lenient):
+        return {key: part(item) for key, item in found.items()}
     ((mark, content),) = found.items()
     if mark == "$dict":
-        return {_hashable(value_of(key)): value_of(item) for key, item in _pairs(content)}
+        return {_hashable(part(key)): part(item) for key, item in _pairs(content)}
+    if mark == STORED:
+        raise ValueError(f"{STORED} is text in base64, and stands for a whole value")
     if mark not in _MARKED:
         raise ValueError(f"{mark!r} is no type; a map with such a key is written as $dict")
     _, write, read = _MARKED[mark]
     if type(content) is not (list if write is list else str):
         raise ValueError(f"{mark} has {type(content).__name__} as its content")
     try:
-        return read(value_of(content))
+        return read(part(content))
     except (ArithmeticError, TypeError, ValueError) as error:
         raise ValueError(f"{mark} cannot be read: {str(error) or type(error).__name__}") from error
 
 
-def _looks_marked(value: dict[Any, Any]) -> bool:
-    return len(value) == 1 and str(next(iter(value))).startswith(MARK)
+def stored(data: bytes) -> dict[str, str]:
+    """The plain form of a value that only another serializer can decode."""
+    return {STORED: _bytes_text(data)}
+
+
+def stored_in(found: Any) -> bytes | None:
+    """The bytes in such a form; None for any other form. Raises ``ValueError`` for bad base64."""
+    if type(found) is dict and list(found) == [STORED] and type(found[STORED]) is str:
+        return _bytes_of(found[STORED])
+    return None
+
+
+def _is_mark(found: dict[Any, Any], lenient: bool) -> bool:
+    if len(found) != 1:
+        return False
+    ((key, content),) = found.items()
+    if not lenient:
+        return type(key) is str and key.startswith(MARK)
+    is_known = key in _MARKED or key in ("$dict", STORED)
+    return is_known and type(content) is (list if key in ("$dict", "$tuple", "$set") else str)
 
 
 def _pairs(content: Any) -> list[list[Any]]:
@@ -121,6 +156,7 @@ _MARKED: Final[dict[str, tuple[type, Callable[[Any], Any], Callable[[Any], Any]]
     "$decimal": (Decimal, str, Decimal),
     "$uuid": (UUID, str, UUID),
     "$float": (float, repr, float),
+    "$int": (int, hex, partial(int, base=0)),
 }
 """By mark: the type, what writes it, and what reads it. ``list`` writes the items in their plain
 forms."""

@@ -29,6 +29,7 @@ from dynamokv.cli import (
     import_,
     inspect,
     keygen,
+    keys,
     leave,
     member,
     page,
@@ -51,15 +52,15 @@ EXIT_INTERRUPTED = 130
 
 
 COMMANDS: Final = (
-    *(demo, member, get, put, delete, status, page),
+    *(demo, member, get, put, delete, keys, status, page),
     *(plan, leave, remove, recover),
     *(backup, backups, verify, restore, export, import_),
     *(keygen, inspect, abandon),
 )
 
 
-_WITHOUT_JSON: Final = (demo, member, put, delete, page, export)
-"""Commands without a result to print."""
+_WITHOUT_JSON: Final = (demo, member, get, put, delete, page, export)
+"""Commands without a result to print, or with a ``--json`` of their own."""
 
 
 class _Parser(argparse.ArgumentParser):

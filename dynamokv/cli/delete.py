@@ -17,5 +17,5 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(arguments: argparse.Namespace) -> int:
     """Delete it, and print nothing."""
     with task.connected(arguments) as client:
-        key.within(client, arguments).delete(arguments.key)
+        key.within(client, arguments).delete(key.name(arguments))
     return 0

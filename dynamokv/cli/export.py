@@ -1,15 +1,20 @@
 """``dynamokv export``: write the keys of a ring to a file that people and other systems can read.
 
-Rule: a file appears under its name once it is complete. Until then it has a random name, so that no
-other file is overwritten.
+Rules:
+    - A file appears under its name once it is complete. Until then it has a random name, so that no
+      other file is overwritten.
+    - A file that is replaced keeps its permissions, and a symbolic link keeps leading to it.
+      Otherwise an export would show all data to users who could not read the previous one.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
+import stat
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from secrets import token_hex
 from typing import BinaryIO
@@ -67,17 +72,41 @@ def _written(name: str) -> Iterator[BinaryIO]:
         yield sys.stdout.buffer
         return
     path = Path(name)
-    special = path.exists() and not path.is_file()
-    part = path if special else path.with_name(f"{path.name}.{token_hex(4)}.part")
     try:
-        with part.open("wb") as file:
+        is_special = path.exists() and not path.is_file()
+        with path.open("wb") if is_special else _replaced(Path(os.path.realpath(path))) as file:
             yield file
-        if not special:
-            part.replace(path)
-    except BaseException as error:
-        if not special:
-            part.unlink(missing_ok=True)
-        # Some errors of the ring are timeouts, and so an OSError as well.
-        if isinstance(error, OSError) and not isinstance(error, DynamoKVError):
-            raise BackupError(f"{name} cannot be written: {error.strerror}") from error
+    except DynamoKVError:
+        raise  # some errors of the ring are timeouts, and so an OSError as well
+    except OSError as error:
+        raise BackupError(f"{name} cannot be written: {error.strerror}") from error
+
+
+@contextmanager
+def _replaced(path: Path) -> Iterator[BinaryIO]:
+    """A new file, which takes this path when the block ends without an error."""
+    old = path.stat() if path.exists() else None
+    part = path.with_name(f"{path.name}.{token_hex(4)}.part")
+    descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if old else 0o666)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            if old:
+                _copy_permissions(old, descriptor)
+            yield file
+        part.replace(path)
+    except BaseException:
+        part.unlink(missing_ok=True)
         raise
+
+
+def _copy_permissions(old: os.stat_result, descriptor: int) -> None:
+    """Give a file the owner, group and mode of another, as far as this user and the file system
+    allow. A group that differs from the old one gets no rights."""
+    for owner, group in ((-1, old.st_gid), (old.st_uid, -1)):
+        with suppress(OSError):
+            os.fchown(descriptor, owner, group)
+    mode = stat.S_IMODE(old.st_mode)
+    if os.fstat(descriptor).st_gid != old.st_gid:
+        mode &= ~stat.S_IRWXG
+    with suppress(OSError):
+        os.fchmod(descriptor, mode)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import argparse
 import time
-from typing import Final, TextIO
+from typing import Any, Final, TextIO
 
 import dynamokv
 from dynamokv.backup import Progress
@@ -48,9 +48,9 @@ def add_overwrite(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def connected(arguments: argparse.Namespace) -> dynamokv.Client:
+def connected(arguments: argparse.Namespace, **settings: Any) -> dynamokv.Client:
     """A client of the ring."""
-    return connection.connected(arguments, [arguments.ring])
+    return connection.connected(arguments, [arguments.ring], **settings)
 
 
 class Meter:

@@ -149,7 +149,7 @@ def test_files_are_read_as_people_save_them(kv: Any, data: bytes) -> None:
         ('{"key": "x", "value": {"$decimal": "?"}}', r"\$decimal cannot be read"),
         ('{"key": "x", "value": {"$dict": [1]}}', r"\$dict has a list of pairs"),
         ('{"key": "x", "value": {"$list": []}}', r"'\$list' is no type"),
-        ('{"key": "x", "value": {"$stored": 5}}', "bytes-like|argument"),
+        ('{"key": "x", "value": {"$stored": 5}}', r"\$stored is text in base64"),
         ('{"key": "é", "value": 1}', "it is not UTF-8: save the file as UTF-8"),
     ],
 )

@@ -1,4 +1,4 @@
-"""Single keys from a shell, results as JSON, and the page."""
+"""Keys from a shell, results as JSON, and the page."""
 
 from __future__ import annotations
 
@@ -93,3 +93,32 @@ def test_the_page(kv: dynamokv.Node, tmp_path_factory: pytest.TempPathFactory) -
             assert found["metrics"]["requests"] >= 0
         finally:
             process.terminate()
+
+
+def test_keys_are_listed_one_a_line_or_as_json(kv, capsys):
+    names = ["user:1", "user:\x1b[31m\n2", b"user:\xff", "other"]
+    kv.bucket("listed").batch_put(dict.fromkeys(names, 1))
+    words = ["keys", kv.address, "user:", "--bucket", "listed"]
+    assert main(words) == 0
+    lines = capsys.readouterr().out.splitlines()
+    assert sorted(lines) == ["user:1", r"user:\x1b[31m\n2", r"user:\xff"]
+    assert main([*words, "--json"]) == 0
+    found = json.loads(capsys.readouterr().out)
+    assert sorted(found, key=str) == [names[1], names[0], {"$bytes": "dXNlcjr/"}]
+    assert main([*words, "--limit", "2"]) == 0
+    assert capsys.readouterr().out.splitlines() == lines[:2]
+
+
+def test_a_pattern_gets_a_hint_unless_keys_begin_with_it(kv, capsys):
+    words = ["keys", kv.address, "user:*", "--bucket", "patterns", "--atomic"]
+    assert main(words) == 0
+    said = capsys.readouterr()
+    assert (said.out, "use the prefix 'user:'" in said.err) == ("", True)
+    kv.atomic("patterns")["user:*:name"] = 1
+    assert main(words) == 0
+    assert capsys.readouterr() == ("user:*:name\n", "")
+
+
+def test_a_ttl_takes_a_unit(kv):
+    assert main(["put", kv.address, "brief", "value", "--ttl", "5min"]) == 0
+    assert 200 < kv.read("brief").ttl <= 300
