@@ -40,6 +40,8 @@ MEMBER: Final = b"member"
 PAUSE_SECONDS: Final = 0.1
 """Time until a request is sent again that a new member could not serve yet."""
 
+_LATE: Final = "the shared member did not answer in time"
+
 _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
 
 
@@ -77,18 +79,24 @@ class WorkerNode:
     Args:
         place: the address of the member's local socket.
         on_member_lost: called when the member closes, or is gone.
+        why_absent: why no member answers, and what to do about it, for error texts.
 
     Attributes:
         member: the id of the member, once it is known.
-        absence: why no member answers, and what to do about it, for error texts.
     """
 
-    def __init__(self, state: ProcessState, place: str, on_member_lost: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        state: ProcessState,
+        place: str,
+        on_member_lost: Callable[[], None],
+        why_absent: Callable[[], str],
+    ) -> None:
         self.state = state
+        self._why_absent = why_absent
         self._on_lost = on_member_lost
         self.member = NodeId(b"")
         self.ready = False
-        self.absence = "no process runs the shared member"
         self._place = place
         self._linked = False
         self._last_id = 0
@@ -118,7 +126,7 @@ class WorkerNode:
 
     def why_not_ready(self) -> str:
         """What this worker waits for, for error texts."""
-        return self.absence
+        return self._why_absent()
 
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
@@ -272,7 +280,7 @@ class WorkerNode:
                 code = code_without_answer(call.request)
                 if not call.sent and not call.lost:
                     code = m.FailedCode.UNAVAILABLE
-                text = "the shared member did not answer in time" if self._linked else self.absence
+                text = _LATE if self._linked else self._why_absent()
                 effects += self._reply(id, call, m.Failed(0, code, 1, 0, [], text))
         deadlines = [call.deadline for call in self._calls.values()]
         self._next_deadline = min(deadlines, default=inf)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -40,9 +41,15 @@ def open_engine(config: NodeConfig) -> StorageEngine:
     return LSMEngine(Path(config.data_dir), options)
 
 
-async def open_node(config: NodeConfig, timeout: float, *, in_memory: bool = False) -> Runtime:
+async def open_node(
+    config: NodeConfig,
+    timeout: float,
+    *,
+    in_memory: bool = False,
+    on_built: Callable[[Runtime], None] = lambda member: None,
+) -> Runtime:
     """A member that is ready to serve. If anything fails, nothing is left open. ``in_memory``: its
-    directory is lost with the host.
+    directory is lost with the host. ``on_built``: gets the member before it starts.
 
     Raises:
         JoinError: no ring, another ring, or a refusal.
@@ -51,7 +58,9 @@ async def open_node(config: NodeConfig, timeout: float, *, in_memory: bool = Fal
     """
     with resources.explained():
         resources.require(resources.START - resources.LOOP)
-        return await arrived(await _member(config, timeout, in_memory), timeout)
+        member = await _member(config, timeout, in_memory)
+        on_built(member)
+        return await arrived(member, timeout)
 
 
 async def _member(config: NodeConfig, timeout: float, in_memory: bool) -> Runtime:

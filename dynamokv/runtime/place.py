@@ -4,6 +4,8 @@ Rules:
     - The processes find each other by the data directory or, without one, by the address, which
       must then be fixed.
     - Who has the lock runs the member. The kernel releases it however the process ends.
+    - Processes with a fixed address go first. Otherwise a shell that names only the directory would
+      keep the member at a random port, where no peer or client looks for it.
     - Without a data directory, the data is in memory, in a folder of a file system that has no
       disk. It outlives single processes, and is deleted by the first one that finds no other.
     - A process that attaches creates nothing and locks nothing. So it may be of another user, such
@@ -23,21 +25,34 @@ from typing import Final
 
 from xxhash import xxh3_64_hexdigest
 
-from dynamokv.addresses import split_address
+from dynamokv.classes import NamedTuple
 from dynamokv.config import NodeConfig
-from dynamokv.errors import ConfigError, StorageError
+from dynamokv.errors import ConfigError, DiskFull, StorageError
+from dynamokv.runtime.shared_settings import is_fixed
+from dynamokv.storage.files import FULL
+from dynamokv.storage.ownership import open_private, owner_of, whose
 from dynamokv.types import Durability
 
 SOCKET_BYTES_MAX: Final = 107
 SOCKET: Final = "MEMBER.sock"
+DATA_DIR_BYTES_MAX: Final = SOCKET_BYTES_MAX - len(f"/{SOCKET}")
 LOCK: Final = "MEMBER.lock"
 PRESENCE: Final = "WORKERS.lock"
+CLAIM: Final = "ADDRESS.lock"
 
 IN_MEMORY: Final = Path("/dev/shm")
 """A file system without a disk, on Linux."""
 
 descriptors: Final[set[int]] = set()
 """The open locks of this process. A forked child closes its copies."""
+
+
+class Start(NamedTuple):
+    """How far the start of the member is. ``progress`` differs whenever it has copied more, and is
+    empty before that."""
+
+    progress: str
+    waits_for: str
 
 
 class Place:
@@ -48,6 +63,10 @@ class Place:
         socket: the path of its local socket.
         in_memory: the data is lost with the host.
         attaches: this process never runs the member.
+
+    Raises:
+        ConfigError: the settings name no place.
+        StorageError: the files cannot be made, or belong to another user.
     """
 
     def __init__(self, config: NodeConfig) -> None:
@@ -55,7 +74,7 @@ class Place:
         self.attaches = config.shared == "attach"
         if config.data_dir is not None:
             folder = Path(os.path.realpath(config.data_dir))
-        elif split_address(config.address)[1]:
+        elif is_fixed(config.address):
             ours = folder_of_user(IN_MEMORY, create=not self.attaches)
             folder = ours / _digest(f"{config.cluster} {config.address}")
             config = replace(config, data_dir=folder, durability=Durability.OS)
@@ -66,30 +85,85 @@ class Place:
             )
         self.config = config
         self._folder = folder
+        self._lock: _Lock | None = None
+        self._claim: _Lock | None = None
         if not self.attaches:
             self._create(folder)
-        self.socket = folder / SOCKET
-        if len(os.fsencode(self.socket)) > SOCKET_BYTES_MAX:
-            user = _owner(folder / LOCK) if self.attaches else None
-            short = folder_of_user(Path("/tmp"), user, create=not self.attaches)
-            self.socket = short / _digest(str(folder))
-        self._lock: _Lock | None = None
+            if is_fixed(config.address) and not self.in_memory:
+                self._claim = _locked(folder / CLAIM, fcntl.LOCK_SH)
+        self.socket = self.find_socket()
+        self._check_access()
         self._presence = self._join_others()
 
     def __str__(self) -> str:
         return f"at {self.config.address}" if self.in_memory else f"of {self._folder}"
 
+    def find_socket(self) -> Path:
+        """The path of the socket. Its folder is created, unless this process attaches."""
+        socket = self._folder / SOCKET
+        if len(os.fsencode(socket)) <= SOCKET_BYTES_MAX:
+            return socket
+        user = None
+        if os.geteuid() == 0:  # it may use the member of any user
+            owners = map(owner_of, (self._folder / LOCK, self._folder))
+            user = next((owner for owner in owners if owner is not None), None)
+        short = folder_of_user(Path("/tmp"), user, create=not self.attaches)
+        return short / _digest(str(self._folder))
+
+    def has_socket(self) -> bool:
+        """Whether this process sees the file of the socket."""
+        return owner_of(self.socket) is not None
+
+    def _check_access(self) -> None:
+        """Refuse the member of another user at once: its socket would just never answer."""
+        path = self._folder / LOCK
+        try:
+            os.close(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
+        except FileNotFoundError:
+            pass
+        except OSError as error:
+            raise _cannot_open(path, error) from error
+
     def take(self) -> bool:
         """Take the lock. Returns whether this process may run the member now."""
         if self._lock is None and not self.attaches:
             self._lock = _locked(self._folder / LOCK, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if self.must_yield():
+                self.give_back()
         return self._lock is not None
+
+    def must_yield(self) -> bool:
+        """Whether this process has the lock and no fixed address, and another process has one."""
+        if self._lock is None or is_fixed(self.config.address):
+            return False
+        # Only the holder of the lock asks, so two that ask never take each other for a claim.
+        return _is_locked(self._folder / CLAIM, fcntl.LOCK_EX)
 
     def give_back(self) -> None:
         """Let another process run the member."""
         if self._lock is not None:
+            self.tell(None)
             self._lock.release()
             self._lock = None
+
+    def is_taken(self) -> bool:
+        """Whether any process has the lock."""
+        return _is_locked(self._folder / LOCK, fcntl.LOCK_SH)
+
+    def tell(self, start: Start | None) -> None:
+        """Tell the processes that wait how far the start is; None: it is over."""
+        if self._lock is not None:
+            text = "" if start is None else f"{start.progress}\n{start.waits_for}"
+            self._lock.label(text.encode(errors="replace"))
+
+    def start(self) -> Start | None:
+        """What the process that starts the member has told last."""
+        try:
+            told = (self._folder / LOCK).read_bytes().decode(errors="replace")
+        except OSError:
+            return None
+        progress, is_told, waits_for = told.partition("\n")
+        return Start(progress, waits_for) if is_told else None
 
     def is_last(self) -> bool:
         """Whether no other process shares a member in memory."""
@@ -105,6 +179,8 @@ class Place:
 
     def leave(self) -> None:
         """This process shares the member no more."""
+        if self._claim is not None:
+            self._claim.release()
         self.give_back()
         if self._presence is not None:
             self._leave_others()
@@ -125,7 +201,8 @@ class Place:
         try:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
-            raise StorageError(f"{folder} cannot be created: {error.strerror}") from error
+            text = f"{folder} cannot be created: {error.strerror}{whose(error)}"
+            raise StorageError(text) from error
 
     def _join_others(self) -> _Lock | None:
         """Show that this process is there. Without others, the data in memory is deleted."""
@@ -148,19 +225,15 @@ def folder_of_user(parent: Path, user: int | None = None, *, create: bool = True
         parent = Path(os.environ.get("TMPDIR") or "/tmp")
     folder = parent / f"dynamokv-{user}"
     if create:
-        folder.mkdir(mode=0o700, exist_ok=True)
+        with suppress(FileExistsError):
+            folder.mkdir(mode=0o700)
+            if user != os.getuid():
+                os.lchown(folder, user, -1)
     with suppress(FileNotFoundError):
         state = folder.stat(follow_symlinks=False)
         if state.st_uid != user or state.st_mode & 0o077:
             raise ConfigError(f"{folder} is open to other users, or belongs to one: delete it")
     return folder
-
-
-def _owner(path: Path) -> int | None:
-    try:
-        return path.stat().st_uid
-    except OSError:
-        return None
 
 
 def _digest(text: str) -> str:
@@ -175,6 +248,11 @@ class _Lock:
         self._descriptor = descriptor
         descriptors.add(descriptor)
 
+    def label(self, text: bytes) -> None:
+        """Replace the content of the file, if there is room for it."""
+        with suppress(OSError):
+            os.ftruncate(self._descriptor, os.pwrite(self._descriptor, text, 0))
+
     def release(self) -> None:
         """End it."""
         if self._descriptor >= 0:
@@ -188,12 +266,24 @@ class _Lock:
 def _locked(path: Path, kind: int) -> _Lock | None:
     """A lock on this file; None if another process has one."""
     try:
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        return _lock_on(open_private(path, os.O_RDWR), kind)
     except OSError as error:
-        raise StorageError(
-            f"{path} cannot be opened: {error.strerror}. All processes that share a member have to "
-            "run as the same user"
-        ) from error
+        raise _cannot_open(path, error) from error
+
+
+def _is_locked(path: Path, kind: int) -> bool:
+    """Whether this kind of lock would have to wait. Nothing is created."""
+    try:
+        access = os.O_RDWR if kind == fcntl.LOCK_EX else os.O_RDONLY  # as NFS requires
+        lock = _lock_on(os.open(path, access | os.O_CLOEXEC), kind | fcntl.LOCK_NB)
+    except OSError:
+        return False
+    if lock is not None:
+        lock.release()
+    return lock is None
+
+
+def _lock_on(descriptor: int, kind: int) -> _Lock | None:
     lock = _Lock(descriptor)  # before the call, during which another thread may fork
     try:
         fcntl.flock(descriptor, kind)
@@ -201,3 +291,8 @@ def _locked(path: Path, kind: int) -> _Lock | None:
         lock.release()
         return None
     return lock
+
+
+def _cannot_open(path: Path, error: OSError) -> StorageError:
+    kind = DiskFull if error.errno in FULL else StorageError
+    return kind(f"{path} cannot be opened and locked: {error.strerror}{whose(error)}")

@@ -7,25 +7,28 @@ Rules:
       with the same data. A process that attaches never does: its calls wait for another one.
     - A process that closes lets the member answer what it has begun, and closes it completely
       before another one may open it.
+    - A process that opens waits for as long as the member copies its share, and otherwise no longer
+      than its timeout. The error says what it found.
 """
 
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import suppress
-from itertools import count
 from typing import Any, Final
 
 from dynamokv import resources
 from dynamokv.config import NodeConfig
-from dynamokv.errors import DataDirLocked, DynamoKVError
+from dynamokv.errors import DataDirLocked, DynamoKVError, JoinTimeout
 from dynamokv.logs import get_logger
 from dynamokv.protocol.worker import WorkerNode
 from dynamokv.runtime import forked
 from dynamokv.runtime.client import client_state
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.open import compare, open_node
-from dynamokv.runtime.place import Place
+from dynamokv.runtime.place import DATA_DIR_BYTES_MAX, SOCKET, Place, Start
+from dynamokv.runtime.shared_settings import differences, is_fixed
 from dynamokv.runtime.startup import arrived
 from dynamokv.runtime.workers import Workers
 from dynamokv.transport.links import LOCAL
@@ -42,6 +45,9 @@ LOOK_SECONDS: Final = 0.25
 ASK_MS: Final = 2000
 """Time for the member to tell about itself."""
 
+HAND_OVER_LOOK_SECONDS: Final = 0.05
+"""Time between two questions whether the member has moved to its fixed address."""
+
 PAUSE_SECONDS: Final = 1.0
 """Time between two attempts to run the member after one has failed."""
 
@@ -51,6 +57,7 @@ class Host:
 
     Attributes:
         member: the member, while this process runs it.
+        failure: why this process could not run it, at its last attempt.
     """
 
     def __init__(self, place: Place, timeout: float) -> None:
@@ -58,10 +65,11 @@ class Host:
         self._place = place
         self._timeout = timeout
         self._workers: Workers | None = None
-        self._is_elsewhere = False
+        self.failure: DynamoKVError | None = None
+        self._progress = ""
         self._wake = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
-        self._beginning_anew: asyncio.Task[None] | None = None
+        self._ending: asyncio.Task[None] | None = None
         # While the member is opened or closed.
         self._changing = asyncio.Lock()
 
@@ -83,8 +91,7 @@ class Host:
         async with self._changing:
             if self.member is not None:
                 return True
-            self._is_elsewhere = not place.take()
-            if self._is_elsewhere:
+            if not place.take():
                 return False
             try:
                 await self._run_member(place)
@@ -94,60 +101,122 @@ class Host:
         return True
 
     async def _run_member(self, place: Place) -> None:
+        place.tell(Start("", "it opens its store"))
         with suppress(OSError):
             place.socket.unlink()  # left by a process that was killed
-        member = await open_node(place.config, self._timeout, in_memory=place.in_memory)
+        member = await open_node(
+            place.config, self._timeout, in_memory=place.in_memory, on_built=self._tell_progress
+        )
         try:
+            place.find_socket()
             self._workers = Workers(member, place.socket, place.config)
         except BaseException:
             await member.close()
             raise
+        place.tell(None)
         if place.in_memory:
             member.on_place_lost = self._on_place_lost
         self.member = member
 
-    @property
-    def starts_elsewhere(self) -> bool:
-        """Whether another process is starting the member."""
+    def _tell_progress(self, member: Runtime) -> None:
+        """Whenever the start looks at its own progress, the other processes learn it, too."""
+        copied = member.startup.progress
+        last, changed_at = copied(), ""
+
+        def progress() -> object:
+            nonlocal last, changed_at
+            if last != (last := copied()):
+                changed_at = str(time.monotonic_ns())
+            self._place.tell(Start(changed_at, member.core.why_not_ready()))
+            return last
+
+        member.startup.progress = progress
+
+    def progress(self) -> str:
+        """Differs whenever the member has copied more of its share, in whichever process."""
+        start = self._place.start()
+        if start is not None and start.progress:
+            self._progress = start.progress
+        return self._progress
+
+    def why_absent(self) -> str:
+        """Why no member answers, and what to do about it."""
         place = self._place
-        return self._is_elsewhere and not place.attaches and not place.socket.exists()
+        member = f"the shared member {place}"
+        if not place.is_taken():
+            if place.attaches:
+                return (
+                    f"no process runs {member}: start the application that opens it with "
+                    "shared=True, or 'python -m dynamokv member --shared'. With shared='attach', "
+                    "this process never runs it"
+                )
+            return f"no process runs {member}: {self.failure or 'another one is taking over'}"
+        if (start := place.start()) is not None:
+            before = f"; the last attempt failed: {self.failure}" if self.failure else ""
+            return f"{member} is still starting: {start.waits_for}{before}"
+        if place.has_socket():
+            return (
+                f"{member} does not answer at {place.socket}: the process that runs it is "
+                "stopping, is frozen, or is on another host"
+            )
+        text = f"a process runs {member}, and this one cannot see its socket {place.socket}"
+        if place.socket.name == SOCKET:
+            return text
+        return (
+            f"{text}: give both the same /tmp (no PrivateTmp), or use a data_dir of at most "
+            f"{DATA_DIR_BYTES_MAX} bytes, which then holds the socket"
+        )
 
     async def _follow(self) -> None:
         while True:
             pause = LOOK_SECONDS
-            if self.member is None:
-                try:
-                    if await self.run_if_free():
-                        log.info("this process runs the shared member now")
-                except DynamoKVError as error:
-                    pause = PAUSE_SECONDS
-                    log.warning("the shared member cannot be opened, and is tried again: %s", error)
-                except Exception:  # an internal error must not end the watch
-                    pause = PAUSE_SECONDS
-                    log.exception("internal error at the shared member; please report it")
+            try:
+                await self._look()
+                self.failure = None
+            except DynamoKVError as error:
+                pause, self.failure = PAUSE_SECONDS, error
+                log.warning("the shared member cannot be opened, and is tried again: %s", error)
+            except Exception:  # an internal error must not end the watch
+                pause = PAUSE_SECONDS
+                log.exception("internal error at the shared member; please report it")
             self._wake.clear()
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause):
                     await self._wake.wait()
 
+    async def _look(self) -> None:
+        place = self._place
+        if self.member is None:
+            if await self.run_if_free():
+                log.info("this process runs the shared member now")
+        elif place.must_yield():
+            log.info("a process with a fixed address takes over the shared member")
+            self._ending = asyncio.create_task(self._end_and_give_back(wipe=False))
+            await asyncio.shield(self._ending)
+        elif self._workers and not self._changing.locked() and not place.has_socket():
+            place.find_socket()  # a cleaner of /tmp has deleted it, and perhaps its folder
+            self._workers.bind_again()
+
     def _on_place_lost(self) -> None:
         """The ring has given up a member in memory. It joins again as a new one."""
-        self._beginning_anew = asyncio.create_task(self._begin_anew())
+        self._ending = asyncio.create_task(self._end_and_give_back(wipe=True))
 
-    async def _begin_anew(self) -> None:
+    async def _end_and_give_back(self, *, wipe: bool) -> None:
         async with self._changing:
             await self._end()
-            self._place.wipe()
+            if wipe:
+                self._place.wipe()
             self._place.give_back()
         self.look()
 
     async def close(self) -> None:
         """Let another process run the member."""
-        for task in (self._task, self._beginning_anew):
-            if task is not None:
-                task.cancel()
-                with suppress(asyncio.CancelledError):
-                    await task
+        if self._task is not None:
+            self._task.cancel()
+            with suppress(asyncio.CancelledError):
+                await self._task
+        if self._ending is not None:
+            await asyncio.wait([self._ending])
         async with self._changing:
             await self._end()
             self._place.leave()
@@ -270,6 +339,9 @@ async def open_shared(config: NodeConfig, timeout: float) -> Runtime:
             try:
                 compare(config, worker.state.topology)
                 await worker.refresh()
+                if is_fixed(config.address) and not place.attaches:
+                    await _until_at_fixed_address(worker, timeout)
+                _warn_of_differences(place, worker)
             except BaseException:
                 await worker.close()
                 raise
@@ -279,21 +351,47 @@ async def open_shared(config: NodeConfig, timeout: float) -> Runtime:
         raise
 
 
+async def _until_at_fixed_address(worker: WorkerRuntime, timeout: float) -> None:
+    """Wait until a process that runs the member at a random port has handed it over."""
+    deadline = worker.loop.time() + timeout
+    while "settings" in worker.document and not is_fixed(worker.document["settings"]["address"]):
+        if worker.host.failure is not None:
+            raise worker.host.failure
+        if worker.loop.time() > deadline:
+            raise JoinTimeout(f"not ready within {timeout} s: {worker.host.why_absent()}")
+        await asyncio.sleep(HAND_OVER_LOOK_SECONDS)
+        await worker.refresh()
+
+
+def _warn_of_differences(place: Place, worker: WorkerRuntime) -> None:
+    config = place.config
+    running = worker.document.get("settings")
+    if running is None:
+        # An earlier release tells no settings, but its address is known.
+        is_comparable = is_fixed(config.address) and config.advertise is None
+        running = {"address": worker.address} if is_comparable else {}
+    if found := differences(config, running):
+        cure = (
+            "The member's own apply"
+            if place.attaches
+            else "They apply once this process runs the member. If it never should, as a shell or "
+            "a cron job, pass shared='attach'"
+        )
+        log.warning(
+            "the shared member %s runs with other settings than those of this process: %s. %s",
+            place,
+            "; ".join(found),
+            cure,
+        )
+
+
 def _worker(config: NodeConfig, place: Place, host: Host) -> WorkerRuntime:
     loop = asyncio.get_running_loop()
-    core = WorkerNode(client_state(config), f"{LOCAL}{place.socket}", host.look)
-    core.absence = f"no process runs the shared member {place}: " + (
-        "start the application that opens it with shared=True, or 'python -m dynamokv member "
-        "--shared'. With shared='attach', this process never runs it"
-        if place.attaches
-        else "see the log of the first one that was started"
-    )
+    core = WorkerNode(client_state(config), f"{LOCAL}{place.socket}", host.look, host.why_absent)
     transport = ZeroMQTransport(loop)
     forked.watch(transport)
     runtime = WorkerRuntime(loop, core, transport, None, lambda _: b"")
     runtime.host, runtime.document, runtime.limits = host, {}, {}
     host.follow()
-    looks = count()
-    # As long as another process copies the member's share of the data, this one waits.
-    runtime.startup.progress = lambda: next(looks) if host.starts_elsewhere else None
+    runtime.startup.progress = host.progress
     return runtime

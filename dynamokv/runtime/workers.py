@@ -17,6 +17,8 @@ from dynamokv.config import NodeConfig
 from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
 from dynamokv.runtime.rate_limits import apply_limits, changed
+from dynamokv.runtime.shared_settings import described
+from dynamokv.storage.ownership import PRIVATE, pass_on
 from dynamokv.transport import parts
 from dynamokv.transport.links import RCVMORE
 from dynamokv.transport.parts import NOBLOCK, PART_BYTES
@@ -82,6 +84,7 @@ class Workers(Watched):
     def __init__(self, runtime: Runtime, path: Path, config: NodeConfig) -> None:
         self.waiting = 0
         self._config = config
+        self._settings = described(config)
         self._runtime = runtime
         self._path = path
         self._reader = frames.FrameReader()
@@ -95,13 +98,17 @@ class Workers(Watched):
         socket = runtime.transport.new_socket(zmq.ROUTER)
         socket.setsockopt(zmq.ZAP_DOMAIN, LOCAL_DOMAIN)
         try:
-            socket.bind(f"ipc://{path}")
-            path.chmod(0o600)
-        except (OSError, zmq.ZMQError) as error:
+            _bind(socket, path)
+        except StorageError:
             runtime.transport.sockets.discard(socket)
             socket.close(0)
-            raise StorageError(f"{path} cannot be used as a socket: {error.strerror}") from error
+            raise
         super().__init__(runtime.loop, socket)
+
+    def bind_again(self) -> None:
+        """Make the file of the socket anew. Workers that are connected stay so."""
+        _bind(self.socket, self._path)
+        self.look_again()
 
     def take(self) -> None:
         """Take one frame of a worker."""
@@ -140,7 +147,8 @@ class Workers(Watched):
         elif self._closing:
             self._send(route, m.Refused(message.id, m.RefusedReason.NOT_READY, m.CLOSING))
         elif type(message) is m.StatusRequest:
-            self._send(route, m.StatusReply(message.id, runtime.describe()))
+            document = {**codec.decode(runtime.describe()), "settings": self._settings}
+            self._send(route, m.StatusReply(message.id, codec.encode(document)))
         else:
             self.waiting += 1
             answer = Answer(lambda reply: self._answer(route, reply), message.id)
@@ -202,3 +210,12 @@ class Workers(Watched):
             if not self.waiting and self.loop.time() - self._heard_at >= QUIET_SECONDS:
                 break
         self._flush()
+
+
+def _bind(socket: zmq.Socket[bytes], path: Path) -> None:
+    try:
+        socket.bind(f"ipc://{path}")
+        path.chmod(PRIVATE)
+    except (OSError, zmq.ZMQError) as error:
+        raise StorageError(f"{path} cannot be used as a socket: {error.strerror}") from error
+    pass_on(path)

@@ -25,6 +25,7 @@ from typing import Final
 
 from dynamokv.errors import DataDirLocked, DiskFull, StorageError
 from dynamokv.resources import NO_DESCRIPTOR
+from dynamokv.storage.ownership import open_private, whose
 
 LOCK_NAME: Final = "LOCK"
 
@@ -34,10 +35,6 @@ LABEL_BYTES: Final = 64
 locked_directories: set[str] = set()
 """Data directories that engines of this process use or have used. A forked child closes its copies
 of their files (``runtime.forked``)."""
-
-_PRIVATE: Final = 0o600
-"""Mode of new files: stored data is readable by its owner only."""
-
 
 FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 """The disk, or this user's quota on it, has no room."""
@@ -192,8 +189,7 @@ class RealAppendFile:
     records."""
 
     def __init__(self, path: Path) -> None:
-        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
-        self._descriptor = os.open(path, flags, _PRIVATE)
+        self._descriptor = open_private(path, os.O_WRONLY | os.O_APPEND)
         self._writes_through: bool | None = None
 
     def append(self, data: bytes) -> None:
@@ -309,13 +305,13 @@ class DirectoryLock:
         self._owner = os.getpid()
         locked_directories.add(os.path.realpath(directory))
         try:
-            self._descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, _PRIVATE)
+            self._descriptor = open_private(path, os.O_RDWR)
         except OSError as error:
             if error.errno in NO_DESCRIPTOR:
                 raise  # a shortage of this process, not a fault of the directory
             kind = DiskFull if error.errno in FULL else StorageError
             raise kind(
-                f"data directory {directory} cannot be written: {error.strerror}; "
+                f"data directory {directory} cannot be written: {error.strerror}{whose(error)}; "
                 "give this process a writable directory of its own"
             ) from error
         try:

@@ -6,7 +6,6 @@ import asyncio
 import gc
 import multiprocessing
 import os
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from multiprocessing.connection import Connection
@@ -288,12 +287,3 @@ def test_a_socket_that_cannot_be_made_is_tried_again(tmp_path: Path) -> None:
     taken.rmdir()
     with dynamokv.join(shared=True, data_dir=tmp_path) as again:
         assert again.get("key") == 1
-
-
-def test_a_process_waits_for_the_one_that_starts_the_member(tmp_path: Path) -> None:
-    """Its time to wait begins when the other one has given up."""
-    place = Place(NodeConfig(data_dir=tmp_path))
-    assert place.take()
-    threading.Timer(3, place.give_back).start()
-    with dynamokv.join(shared=True, data_dir=tmp_path, timeout=2) as kv:
-        kv.put("key", 1)

@@ -49,7 +49,9 @@ class Worker:
         self.schedule = Schedule()
         state = ProcessState(Settings(cluster="test"), NodeClock(self.schedule), Random(0))
         self.losses = 0
-        self.node = WorkerNode(state, "ipc:/place", self._on_lost)
+        self.node = WorkerNode(
+            state, "ipc:/place", self._on_lost, lambda: "no process runs the shared member"
+        )
         self.links = self.node.start()
         if linked:
             self.link()

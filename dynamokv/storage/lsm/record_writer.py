@@ -26,6 +26,7 @@ from dynamokv.ports import AppendFile, WritesThrough
 from dynamokv.resources import NO_DESCRIPTOR
 from dynamokv.storage.files import FULL
 from dynamokv.storage.lsm.framing import RecordType, encode_record, salt_seed
+from dynamokv.storage.ownership import whose
 
 CLOSED: Final = "it was closed"
 
@@ -35,7 +36,7 @@ _logger = get_logger("dynamokv.storage")
 def storage_error(doing: str, error: OSError) -> StorageError:
     """Convert an ``OSError`` to ``StorageError``, or to ``DiskFull`` if the disk is full."""
     kind = DiskFull if error.errno in FULL else StorageError
-    cure = " (raise ulimit -n, or close some)" if error.errno in NO_DESCRIPTOR else ""
+    cure = " (raise ulimit -n, or close some)" if error.errno in NO_DESCRIPTOR else whose(error)
     return kind(f"{doing}: {error.strerror or error}{cure}")
 
 
