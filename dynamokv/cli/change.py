@@ -37,7 +37,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(
-    arguments: argparse.Namespace, change: Callable[[dynamokv.Client], object], done: str
+    arguments: argparse.Namespace, change: Callable[[connection.Store], object], done: str
 ) -> int:
     """Make a change, show its progress, and print ``done`` at its end."""
     with connection.connected(arguments, [arguments.address]) as client:

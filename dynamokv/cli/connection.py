@@ -4,18 +4,27 @@ Rules:
     - An option that is not given is not passed on, so the environment and the settings file apply
       exactly as they do in the library.
     - The settings of a member are enough to find its ring.
+    - A command only attaches to a shared member. A member that it ran would stop with it.
 """
 
 from __future__ import annotations
 
 import argparse
 from collections.abc import Sequence
-from typing import Any, Final
+from os import fsencode
+from pathlib import Path
+from typing import Any, Final, TypeAlias
+from urllib.parse import quote
 
 import dynamokv
 from dynamokv import parsing
 from dynamokv.addresses import split_address
-from dynamokv.config import ring_addresses
+from dynamokv.api.client import CONNECT_SECONDS
+from dynamokv.api.url import parse
+from dynamokv.config import ring_addresses, setting
+
+Store: TypeAlias = "dynamokv.Client | dynamokv.Node"
+"""A client, or a process that is attached to a shared member."""
 
 FROM_SETTINGS: Final = "-"
 RING: Final = (
@@ -53,10 +62,8 @@ def seconds(word: str) -> float:
     return found
 
 
-def connected(
-    arguments: argparse.Namespace, ring: Sequence[str], **settings: Any
-) -> dynamokv.Client:
-    """A client of the ring that these words name."""
+def connected(arguments: argparse.Namespace, ring: Sequence[str], **settings: Any) -> Store:
+    """An open handle of the ring that these words name."""
     for name in ("config", "cluster", "secret_file"):
         if getattr(arguments, name) is not None:
             settings[name] = getattr(arguments, name)
@@ -80,15 +87,42 @@ def addresses_in(ring: Sequence[str]) -> tuple[str, ...]:
         return ()
 
 
-def _opened(ring: Sequence[str], settings: dict[str, Any]) -> dynamokv.Client:
+def _opened(ring: Sequence[str], settings: dict[str, Any]) -> Store:
     if list(ring) in ([], [FROM_SETTINGS]):
-        ring = ring_addresses(settings.get("config"))
-        if not ring:
-            raise dynamokv.ConfigError(
-                "no ring is named: give the ADDRESS of a member, as host:port, or set nodes or "
-                "seeds in the environment or in the file of --config"
-            )
-    return dynamokv.connect(ring, **settings)
+        ring = _from_settings(settings.get("config"))
+    url = _url_of(ring)
+    if url is None:
+        return dynamokv.connect(ring, **settings)
+    is_member, in_url = parse(url)
+    if is_member:
+        settings["shared"] = "attach"
+        settings.setdefault("timeout", in_url.get("timeout", CONNECT_SECONDS))
+    return dynamokv.from_url(url, **settings).start()
+
+
+def _from_settings(file: str | None) -> Sequence[str]:
+    if found := ring_addresses(file):
+        return found
+    if setting("shared", file) and (directory := setting("data_dir", file)):
+        return [str(directory.absolute())]
+    raise dynamokv.ConfigError(
+        "no ring is named: give the ADDRESS of a member, as host:port, or set nodes or seeds in "
+        "the environment or in the file of --config"
+    )
+
+
+def _url_of(ring: Sequence[str]) -> str | None:
+    """The URL of a ring that is named by one, or by a directory. None for addresses."""
+    if len(ring) != 1 or addresses_in(ring):
+        return None
+    [word] = ring
+    if word.strip().lower().startswith("dynamokv://"):
+        return word
+    if word and Path(word).is_dir():
+        return f"dynamokv://{quote(fsencode(Path(word).absolute()))}"
+    if "/" in word and ":" not in word:
+        raise dynamokv.ConfigError(f"{word} is neither host:port nor an existing directory")
+    return None
 
 
 def _misplaced_ring(arguments: argparse.Namespace, ring: Sequence[str]) -> str | None:

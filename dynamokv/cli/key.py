@@ -9,8 +9,7 @@ import argparse
 from os import fsencode
 from typing import Any
 
-import dynamokv
-from dynamokv.cli import task
+from dynamokv.cli import connection, task
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -31,7 +30,7 @@ def name(arguments: argparse.Namespace) -> bytes:
     return fsencode(arguments.key)
 
 
-def within(client: dynamokv.Client, arguments: argparse.Namespace) -> Any:
+def within(client: connection.Store, arguments: argparse.Namespace) -> Any:
     """What the key is in: the store, one of its buckets, or an atomic bucket."""
     bucket = fsencode(arguments.bucket)
     if arguments.atomic:

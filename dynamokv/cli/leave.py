@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 
-from dynamokv import UsageError
+import dynamokv
 from dynamokv.cli import change, connection
 
 HELP = "let a member leave the ring for good, after the others have its data"
@@ -20,13 +20,23 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(arguments: argparse.Namespace) -> int:
     """Return when the member has left."""
-    if not arguments.member and len(connection.addresses_in([arguments.address])) != 1:
-        raise UsageError(
-            f"{arguments.address} is not one member's address: add the MEMBER to leave"
-        )
     member = arguments.member or arguments.address
+
+    def leave(store: connection.Store) -> None:
+        if not isinstance(store, dynamokv.Client):
+            if arguments.member:
+                raise dynamokv.UsageError(
+                    "through a directory, only its own member can leave: leave MEMBER out, or "
+                    "give a host:port as ADDRESS"
+                )
+            store.leave(timeout=arguments.timeout)
+        elif arguments.member or len(connection.addresses_in([member])) == 1:
+            store.leave(member, timeout=arguments.timeout)
+        else:
+            raise dynamokv.UsageError("ADDRESS is not a single host:port: add the MEMBER to leave")
+
+    # A URL may hold a secret, so it is not repeated.
+    name = "the member" if "://" in member else member
     return change.run(
-        arguments,
-        lambda client: client.leave(member, timeout=arguments.timeout),
-        f"{member} has left the ring: stop it, and delete its data directory",
+        arguments, leave, f"{name} has left the ring: stop it, and delete its data directory"
     )

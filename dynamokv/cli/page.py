@@ -6,7 +6,6 @@ import argparse
 import threading
 from typing import Any
 
-import dynamokv
 from dynamokv.cli import connection
 from dynamokv.cli.http import serving
 from dynamokv.cli.status import metrics_of_members, status_of
@@ -41,7 +40,7 @@ def run(arguments: argparse.Namespace) -> int:
 class Ring:
     """A whole ring as one store: the status of one member, and the metrics of all."""
 
-    def __init__(self, client: dynamokv.Client, addresses: list[str]) -> None:
+    def __init__(self, client: connection.Store, addresses: list[str]) -> None:
         self._client = client
         self._addresses = addresses
 

@@ -95,7 +95,7 @@ def _everything(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> l
     ]
 
 
-def status_of(client: dynamokv.Client, given: list[str], timeout: float) -> dict[str, Any]:
+def status_of(client: connection.Store, given: list[str], timeout: float) -> dict[str, Any]:
     """The status of a member at one of these addresses. If the ring has no member there, because
     its members advertise other addresses, the status of any member.
 
@@ -120,7 +120,7 @@ def status_of(client: dynamokv.Client, given: list[str], timeout: float) -> dict
 
 
 def metrics_of_members(
-    client: dynamokv.Client, status: dict[str, Any]
+    client: connection.Store, status: dict[str, Any]
 ) -> dict[str, dict[str, Any]]:
     """The metrics of every member that answers, by its id."""
     up = {node_id for node_id, member in status["members"].items() if member["state"] != "down"}

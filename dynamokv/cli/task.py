@@ -10,7 +10,6 @@ import argparse
 import time
 from typing import Any, Final, TextIO
 
-import dynamokv
 from dynamokv.backup import Progress
 from dynamokv.cli import connection
 from dynamokv.cli.change import WIDTH
@@ -48,7 +47,7 @@ def add_overwrite(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def connected(arguments: argparse.Namespace, **settings: Any) -> dynamokv.Client:
+def connected(arguments: argparse.Namespace, **settings: Any) -> connection.Store:
     """A client of the ring."""
     return connection.connected(arguments, [arguments.ring], **settings)
 
