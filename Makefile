@@ -29,11 +29,12 @@ CORES = $(shell $(PY) -c 'import os; print(os.cpu_count() or 1)')
 # The source. Tests need no annotations.
 TYPED := dynamokv examples benchmarks
 
-# What meets the packages underneath: bytes, values, sockets, engines.
+# What meets the packages underneath: bytes, values, sockets, engines, Flask's sessions.
 VERSIONS_SLICE = .venv-$@/bin/python -m pytest -q --benchmark-disable \
     $(addprefix tests/wire/test_,codec.py frame.py golden.py) tests/transport/test_zeromq.py \
     tests/storage/test_conformance.py tests/api/test_values.py tests/api/test_serializers.py \
-    tests/api/three/test_keys.py tests/api/test_interrupts.py tests/test_surface.py
+    tests/api/three/test_keys.py tests/api/test_interrupts.py tests/test_surface.py \
+    tests/contrib/test_flask_side_by_side.py
 
 # The caller's own Python settings stay out of the environment, and pip does not advertise. Without
 # the bytecode of the last run, each of the many processes of the tests compiles all that it imports.

@@ -14,6 +14,7 @@ def test_every_package_has_a_lowest_version() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     lowest, newest = requirements(project, "lowest"), requirements(project, "newest")
     assert len(lowest) == len(newest) > 5
+    assert "flask==3" in lowest
     assert not [text for text in lowest if ">" in text.partition(";")[0]]
     assert not [text for text in newest if "==" in text.partition(";")[0]]
 

@@ -29,9 +29,12 @@ _LOWEST: Final = re.compile(r">=\s*([\w.]+)(\s*,\s*<\s*[\w.]+)?")
 
 def requirements(project: dict[str, Any], end: End) -> list[str]:
     """What the library and its tests need, with exact versions for ``lowest``."""
-    needed = [*project["dependencies"], *project["optional-dependencies"]["test"]]
+    extras = project["optional-dependencies"]
+    needed = [*project["dependencies"], *extras["test"]]
     if end == "newest":
         return needed
+    # Users may have an older Flask than the other tests need, and its sessions behave differently.
+    needed = [text for text in needed if not text.startswith("flask>")] + extras.get("flask", [])
     exact = [_LOWEST.sub(r"==\1", text, count=1) for text in needed]
     unbound = [text for text in exact if "==" not in text]
     if unbound:

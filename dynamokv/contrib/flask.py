@@ -1,117 +1,231 @@
-"""Sessions of Flask in a ring (the extra ``flask``).
+"""Server-side sessions for Flask (the extra ``flask``). The manual is ``docs/flask.md``.
 
 ::
 
     kv = dynamokv.join(shared=True, data_dir="ring")
     app.session_interface = Sessions(kv)
 
+This module knows Flask: cookies, headers and value types, which are those of its own sessions.
+``flask_store.py`` decides what happens when requests of one browser overlap.
+
 Rules:
-    - The cookie has a random id only. The content stays in the ring, until the session ends
-      (``PERMANENT_SESSION_LIFETIME``).
-    - Two requests of one browser may run at once. Each saves only the entries that it changed, so
-      that neither undoes the other.
-    - After a login, call ``session.renew()``. An id from before it may be known to an attacker.
+    - The cookie has a random id only, and an id that the browser made up is never adopted.
+    - ``clear()``, ``renew()`` and a change of user give a new id. An id from before a login may be
+      known to an attacker (session fixation).
+    - A session that cannot be read raises the error when it is used. It never looks empty, because
+      the application would then replace the cookie, and the user would be logged out for good.
 """
 
 from __future__ import annotations
 
 import copy
-import secrets
-from typing import Any, Final
+import inspect
+from collections.abc import Iterable
+from typing import Any, Final, NoReturn
 
 from flask import Flask, Request, Response
-from flask.sessions import SessionInterface, SessionMixin
-from werkzeug.datastructures import CallbackDict
+from flask.sessions import (
+    SecureCookieSession,
+    SessionInterface,
+    SessionMixin,
+    session_json_serializer,
+)
 
+from dynamokv import errors
 from dynamokv.api.blocking import BlockingStore
+from dynamokv.contrib.flask_edits import Edit, Entries
+from dynamokv.contrib.flask_store import Record, SessionStore
 
-ID_BYTES: Final = 32
+FLASK_LOGIN_USER: Final = "_user_id"
+FLASK_LOGIN_FRESH: Final = "_fresh"
+FLASK_LOGIN_BROWSER: Final = "_id"
+"""The entries of Flask-Login: the user, whether they gave a password, and a hash of the browser.
+``login_user`` sets all three, and a "remember me" cookie only the first two."""
 
 
-class Session(CallbackDict[str, Any], SessionMixin):
-    """The session of one browser.
+class Session(SecureCookieSession):
+    """The session of one request: a dict, like Flask's own, with ``renew()``.
 
     Attributes:
-        id: what the cookie has; empty until the session is saved.
-        found: the content that was read, to see what has changed.
+        id: what the cookie has; empty until a new session is saved.
     """
 
     def __init__(self, id: str, found: dict[str, Any]) -> None:
-        def on_change(session: CallbackDict[str, Any]) -> None:
-            self.modified = self.accessed = True
-
-        self.id = self.ended = id
-        self.found = found
+        super().__init__(found)
+        self.id = id
         self.new = not id
-        # A nested value may be changed without a call of this dict.
-        super().__init__(copy.deepcopy(found), on_change)
-        self.modified = self.accessed = False
+        self._record = Record(id)
+        # The same entries encoded again, which is what an unchanged value is equal to at the end.
+        self._unchanged: Entries = {}
+        self._renewed = self._cleared = self._failed = False
+        # Whether another request has just ended the id in the cookie, and has given a new one.
+        self._just_ended = self._replaced = False
 
     def renew(self) -> None:
-        """Give the session a new id, and end the old one."""
-        self.id = ""
-        self.modified = True
+        """Move the session to a new id when the request ends. Call it at a login."""
+        self._renewed = self.modified = self.accessed = True
+
+    def clear(self) -> None:
+        """Remove all entries and end the id. Entries that are set afterwards get a new id."""
+        super().clear()
+        self._cleared = True
+        self.renew()
+
+    def __setitem__(self, name: str, value: Any) -> None:
+        """Set an entry. Flask-Login's ``login_user`` and ``confirm_login`` are recognised here."""
+        if name == FLASK_LOGIN_USER or (
+            name == FLASK_LOGIN_FRESH and value and not self.get(FLASK_LOGIN_FRESH)
+        ):
+            self.renew()
+        super().__setitem__(name, value)
+
+
+class _UnreadSession(SessionMixin):
+    """Stands for a session that could not be read. Each use raises the error of that read, so pages
+    that need no session go on working, and the application's error handlers see the error."""
+
+    def __init__(self, error: errors.DynamoKVError) -> None:
+        self._error = error
+
+    def _fail(self, *_: Any) -> NoReturn:
+        raise self._error
+
+    __getitem__ = __setitem__ = __delitem__ = __iter__ = __len__ = renew = _fail
 
 
 class Sessions(SessionInterface):
-    """The sessions of an application.
+    """Keeps the sessions of an application in a ring: ``app.session_interface = Sessions(kv)``.
 
     Args:
-        kv: a ``Node`` or a ``Client``.
-        bucket: where the sessions are.
+        kv: a blocking handle, such as a ``Node`` or a ``Client``. The first request uses it first.
+        bucket: the name of the atomic bucket that holds the sessions.
+        login_keys: entries that say who is logged in. When one of them is set, changed or removed,
+            the session gets a new id. Flask-Login's entry always counts.
+
+    Raises:
+        UsageError: ``kv`` is an asyncio handle, or ``login_keys`` is a single string.
     """
 
-    def __init__(self, kv: BlockingStore, bucket: str = "flask-sessions") -> None:
-        self._sessions = kv.bucket(bucket)
+    serializer = session_json_serializer
+    """Flask's own serializer. Tags that an application registers with it apply here too."""
 
-    def open_session(self, app: Flask, request: Request) -> Session:
+    def __init__(
+        self, kv: BlockingStore, bucket: str = "flask-sessions", *, login_keys: Iterable[str] = ()
+    ) -> None:
+        if inspect.iscoroutinefunction(getattr(type(kv), "get", None)):
+            raise errors.UsageError(
+                "Flask cannot await an asyncio handle: give Sessions the result of "
+                "dynamokv.join() or dynamokv.connect()"
+            )
+        if isinstance(login_keys, str):
+            raise errors.UsageError(f"login_keys is a list of names: write [{login_keys!r}]")
+        self._kv = kv
+        self._bucket = bucket
+        self._login_keys = (FLASK_LOGIN_USER, *login_keys)
+
+    def open_session(self, app: Flask, request: Request) -> SessionMixin:
         """The session that the browser's cookie names, or a new one."""
-        id = request.cookies.get(self.get_cookie_name(app), "")
-        found = self._sessions.get(id) if id and len(id.encode()) <= 4 * ID_BYTES else None
-        return Session(id, found) if isinstance(found, dict) else Session("", {})
+        id = request.cookies.get(self.get_cookie_name(app))
+        if not id:
+            return Session("", {})
+        try:
+            record = self._store(app).read(id)
+        except errors.DynamoKVError as error:
+            return _UnreadSession(error)
+        values = {name: self._decode(stored) for name, stored in record.entries.items()}
+        session = Session(id if values else "", values)
+        session._record = record
+        session._unchanged = {name: self._encode(value) for name, value in values.items()}
+        session._just_ended = record.just_ended
+        session._replaced = record.just_ended and bool(record.successor)
+        return session
 
     def save_session(self, app: Flask, session: SessionMixin, response: Response) -> None:
-        """Save what has changed, and set the cookie."""
-        assert isinstance(session, Session)
-        name, domain = self.get_cookie_name(app), self.get_cookie_domain(app)
-        path = self.get_cookie_path(app)
-        if session.accessed:
+        """Save what the request has changed, and set or delete the cookie.
+
+        Raises:
+            DynamoKVError: the ring did not confirm the change. The cookie is left as it is.
+        """
+        # Flask before 3.1.3 passes None if open_session has raised.
+        if getattr(session, "accessed", False):
             response.vary.add("Cookie")
-        changed = dict(session) != session.found or session.id != session.ended
-        if session.ended and (session.id != session.ended or not session):
-            self._sessions.delete(session.ended)
-        if not session:
-            if session.ended:
-                response.delete_cookie(name, domain=domain, path=path)
+        # After an error here, Flask calls again with its error page. That must not wait again.
+        if not isinstance(session, Session) or session._failed:
             return
-        ttl = app.permanent_session_lifetime.total_seconds()
-        if changed:
-            self._save(session, ttl)
-        elif self.should_set_cookie(app, session):
-            self._sessions.touch(session.id, ttl)
-        if changed or self.should_set_cookie(app, session):
-            response.set_cookie(
-                name,
-                session.id,
-                expires=self.get_expiration_time(app, session),
-                httponly=self.get_cookie_httponly(app),
-                domain=domain,
-                path=path,
-                secure=self.get_cookie_secure(app),
-                samesite=self.get_cookie_samesite(app),
-            )
-            response.vary.add("Cookie")
-
-    def _save(self, session: Session, ttl: float) -> None:
-        now = dict(session)
-        if not session.id:
-            session.id = secrets.token_urlsafe(ID_BYTES)
-            self._sessions.put(session.id, now, ttl=ttl)
+        session._failed = True
+        id = self._save(app, session)
+        session._failed = False
+        if id is None:
             return
-        changed = {key: now[key] for key in now if session.found.get(key, session) != now[key]}
-        gone = session.found.keys() - now.keys()
+        name, attributes = self.get_cookie_name(app), self._cookie_attributes(app)
+        if id:
+            expires = self.get_expiration_time(app, session)
+            response.set_cookie(name, id, expires=expires, **attributes)
+        else:
+            response.delete_cookie(name, **attributes)
+        response.vary.add("Cookie")
 
-        def merged(held: dict[str, Any]) -> dict[str, Any]:
-            return {**{key: held[key] for key in held if key not in gone}, **changed}
+    def _save(self, app: Flask, session: Session) -> str | None:
+        """Returns the id for the cookie, ``""`` to delete the cookie, or None to leave it alone."""
+        encoded = {str(name): self._encode(value) for name, value in session.items()}
+        edit = self._edit(session, encoded)
+        due = self.should_set_cookie(app, session) if session else session.modified
+        if not due and edit.after == edit.before:
+            return None
+        if session._just_ended and edit.remembered:
+            return None  # the request left the browser before a logout deleted "remember me"
+        if session._replaced and not (edit.renewed and edit.after):
+            return None  # a cookie from here would replace the newer one
+        if session.id:
+            id = self._store(app).save(session._record, edit)
+        else:
+            id = self._store(app).create(edit.after) if edit.after else ""
+        # If a later step of the request fails, Flask saves the session a second time.
+        session._record, session._unchanged = Record(id or "", entries=edit.after), encoded
+        session._renewed = session._cleared = False
+        session._replaced = id is None
+        session.id = id or ""
+        return id
 
-        self._sessions.update(session.id, merged, default={}, ttl=ttl)
+    def _edit(self, session: Session, encoded: Entries) -> Edit:
+        """What the request did. Comparing encoded values also finds changes inside of a value."""
+        before = session._record.entries
+        after = {
+            name: before[name] if session._unchanged.get(name) == value else value
+            for name, value in encoded.items()
+        }
+        other_user = any(before.get(name) != after.get(name) for name in self._login_keys)
+        remembered = (
+            after.get(FLASK_LOGIN_FRESH) == self._encode(False)
+            and FLASK_LOGIN_USER in after.keys() - before.keys()
+            and after.get(FLASK_LOGIN_BROWSER) == before.get(FLASK_LOGIN_BROWSER)
+        )
+        return Edit(before, after, session._renewed or other_user, session._cleared, remembered)
+
+    def _encode(self, value: Any) -> str | list[Any]:
+        """Flask's tagged JSON. What that refuses, such as a set, is left to the handle's
+        serializer, in a list of one item."""
+        try:
+            return self.serializer.dumps(value)
+        except TypeError:
+            return [copy.deepcopy(value)]
+
+    def _decode(self, stored: str | list[Any]) -> Any:
+        if isinstance(stored, str):
+            return self.serializer.loads(stored)
+        return copy.deepcopy(stored[0])
+
+    def _store(self, app: Flask) -> SessionStore:
+        return SessionStore(self._kv, self._bucket, app.permanent_session_lifetime.total_seconds())
+
+    def _cookie_attributes(self, app: Flask) -> dict[str, Any]:
+        attributes = {
+            "domain": self.get_cookie_domain(app),
+            "path": self.get_cookie_path(app),
+            "secure": self.get_cookie_secure(app),
+            "samesite": self.get_cookie_samesite(app),
+            "httponly": self.get_cookie_httponly(app),
+        }
+        if hasattr(self, "get_cookie_partitioned"):  # since Flask 3.1
+            attributes["partitioned"] = self.get_cookie_partitioned(app)
+        return attributes

@@ -11,7 +11,7 @@ from dynamokv.contrib.flask import Sessions
 kv = dynamokv.join(shared=True)  # reads DYNAMOKV_ADDRESS, _SEEDS and _DATA_DIR
 
 app = flask.Flask(__name__)
-app.session_interface = Sessions(kv)
+app.session_interface = Sessions(kv, login_keys=["name"])  # a login gives a new id
 app.permanent_session_lifetime = timedelta(minutes=30)
 
 
@@ -20,7 +20,6 @@ def login(name: str) -> str:
     flask.session.permanent = True
     flask.session["name"] = name
     flask.session["visits"] = 0
-    flask.session.renew()  # type: ignore[attr-defined]
     return "welcome"
 
 

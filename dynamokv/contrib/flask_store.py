@@ -1,0 +1,260 @@
+"""Sessions as atomic keys, changed by compare-and-set. Format: ``docs/formats/flask-session.md``.
+
+Rules:
+    - An id is live, and then ended for good. Only a new random id is ever written without a version
+      of a live record, so no slow or repeated write can bring a session back.
+    - An ended id leaves a tombstone, which tells slow requests how it ended and what replaced it.
+      The id of the successor is never sent to them: an attacker may know the old id.
+    - A successor is stored before its predecessor ends. A failure in between logs no user out.
+    - A session of format 1 stays in its ordinary bucket, where instances of an earlier release use
+      it during an upgrade. Its atomic key holds the changes made here, and its tombstone.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import re
+import secrets
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Any, Final
+
+from dynamokv import errors
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.contrib.flask_edits import Edit, Entries
+
+_log = logging.getLogger(__name__)
+
+FORMAT: Final = 2
+
+ID_BYTES: Final = 32
+ID_PREFIX: Final = "v2."
+"""Ids of format 1 have no prefix. So only they cost a read of the ordinary bucket."""
+
+WELL_FORMED_ID: Final = re.compile(r"(v2\.)?[A-Za-z0-9_-]{1,128}")
+
+ATTEMPTS_MAX: Final = 200
+"""Of one save. An attempt fails only if another request of the same browser has succeeded, and
+browsers send about a hundred requests at once at most."""
+
+HANDOVER_SECONDS: Final = 5.0
+"""For so long after an id has ended, requests that carry it are taken to have left the browser
+before the new cookie arrived. A longer time would hold up a browser that never got that cookie."""
+
+REFRESH_SECONDS_MIN: Final = 1.0
+"""An unchanged session's lifetime is restarted at most this often (or every hundredth of a short
+lifetime). So the many requests of one page cost one write. A cookie's expiry is no more exact."""
+
+
+class Ending(StrEnum):
+    """How an id ended."""
+
+    RENEWED = "renewed"
+    """The session goes on under a new id."""
+    CLEARED = "cleared"
+    """A logout or ``clear()``: the content is gone on purpose."""
+    EMPTIED = "emptied"
+    """The last entry was removed, or the session expired."""
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """What is stored under an id.
+
+    Attributes:
+        version: of the atomic key; 0 if there is none.
+        age_seconds: the time since it was saved or ended; infinite if that is unknown.
+        ending: None while the session is live.
+        successor: the id that replaced this one, if any.
+        format_1: the entries in the ordinary bucket, for an id of format 1.
+    """
+
+    id: str
+    version: int = 0
+    age_seconds: float = math.inf
+    entries: Entries = field(default_factory=dict)
+    ending: Ending | None = None
+    successor: str = ""
+    format_1: Entries | None = None
+
+    @property
+    def just_ended(self) -> bool:
+        """Whether the answer that ended this id may still be on its way to the browser."""
+        return self.ending is not None and abs(self.age_seconds) < HANDOVER_SECONDS
+
+
+class SessionStore:
+    """The sessions in one bucket, each of which expires ``ttl`` seconds after its last save."""
+
+    def __init__(self, kv: BlockingStore, bucket: str, ttl: float) -> None:
+        self._records = kv.atomic(bucket)
+        self._format_1 = kv.bucket(bucket, consistency="quorum")
+        self._ttl = ttl
+
+    def read(self, id: str) -> Record:
+        """The record of an id. An unknown id counts as ended."""
+        if not WELL_FORMED_ID.fullmatch(id):
+            return Record(id, ending=Ending.EMPTIED)
+        # In this order, because the tombstone is written before the ordinary key is deleted.
+        values = None if id.startswith(ID_PREFIX) else self._format_1.get(id)
+        found = self._records.read(id, {"format": FORMAT})
+        stored = found.value
+        if not isinstance(stored, dict) or stored.get("format") != FORMAT:
+            raise errors.SerializationError(
+                "the stored value is no Flask session that this release can read: upgrade "
+                "dynamokv, or give Sessions a bucket that nothing else writes to"
+            )
+        version, left = found.version, found.ttl or 0.0
+        if "ended" in stored:
+            age = self._tombstone_ttl(id) - left
+            return Record(id, version, age, {}, Ending(stored["ended"]), stored["successor"])
+        if isinstance(values, dict):
+            now = {str(name): [value] for name, value in values.items()}
+            by_old_instances = Edit(stored.get("format_1", {}), now)
+            entries = by_old_instances.applied_to(stored.get("entries", {}))
+            return Record(id, version, entries=entries, format_1=now)
+        if not id.startswith(ID_PREFIX):
+            return Record(id, ending=Ending.CLEARED)
+        if not found.exists:
+            return Record(id, ending=Ending.EMPTIED)
+        return Record(id, version, self._ttl - left, stored["entries"])
+
+    def create(self, entries: Entries) -> str:
+        """Store a new session and return its id, or ``""`` if there are no entries."""
+        if not entries:
+            return ""
+        id = ID_PREFIX + secrets.token_urlsafe(ID_BYTES)
+        self._replace(Record(id), {"entries": entries}, self._ttl)
+        return id
+
+    def save(self, opened: Record, edit: Edit) -> str | None:
+        """Apply what a request did to the session that it read as ``opened``.
+
+        Returns:
+            The id that the browser should have now; ``""`` if it should have none; None if its
+            cookie must be left alone, because another request has replaced or deleted it.
+
+        Raises:
+            Overloaded: other requests changed the session before each attempt.
+        """
+        id = opened.id
+        # A change needs no second read, because compare-and-set fails if the record is outdated.
+        guarded = opened.version and opened.format_1 is None and edit.after != edit.before
+        for attempt in range(ATTEMPTS_MAX):
+            record = opened if guarded and not attempt else self._follow_renewals(id)
+            if edit.remembered and (record.ending or record.id != id):
+                return None  # it may have been a logout; if not, the next request is remembered
+            try:
+                if record.ending:
+                    return self._save_after_end(record, edit)
+                if record.id != id:
+                    return self._save_after_renewal(record, edit)
+                return self._save_live(record, edit)
+            except _Conflict:
+                continue
+        raise errors.Overloaded(
+            f"the session was not saved: other requests changed it first, {ATTEMPTS_MAX} times"
+        )
+
+    def _follow_renewals(self, id: str) -> Record:
+        record = self.read(id)
+        while record.ending is Ending.RENEWED:
+            record = self.read(record.successor)
+        return record
+
+    def _save_live(self, record: Record, edit: Edit) -> str | None:
+        if edit.cleared:
+            return self._end(record, Ending.CLEARED, edit.after)
+        entries = edit.applied_to(record.entries)
+        if edit.renewed:
+            return self._end(record, Ending.RENEWED if entries else Ending.CLEARED, entries)
+        if not entries:
+            return self._end(record, Ending.EMPTIED, {})
+        # A write may take long, and the id may end meanwhile. So the last call is always a read.
+        if self._write(record, entries) and self.read(record.id).ending:
+            return None
+        return record.id
+
+    def _save_after_renewal(self, record: Record, edit: Edit) -> str | None:
+        """Another request has moved the session to ``record``."""
+        if edit.cleared:
+            return self._end(record, Ending.CLEARED, edit.survivors(record.entries))
+        if not edit.renewed:
+            self._write(record, edit.applied_to(record.entries, overwrite=False))
+            return None
+        # This is a logout, which has to hold in the successor too, or a second login. After a
+        # double click the browser has dropped the first answer, and needs a cookie from this one.
+        removed = edit.removed
+        rest = {name: value for name, value in record.entries.items() if name not in removed}
+        self._write(record, rest)
+        own = edit.survivors(rest)
+        return (self.create(own) or None) if edit.written or own == rest else None
+
+    def _save_after_end(self, record: Record, edit: Edit) -> str | None:
+        """Another request has ended the session, or it has expired."""
+        if record.ending is Ending.EMPTIED:
+            return self.create(edit.survivors({})) or None
+        if edit.cleared and record.successor:  # a double click on a login that begins with clear()
+            current = self._follow_renewals(record.successor).entries
+            return self.create(edit.survivors(current)) or None
+        return None
+
+    def _write(self, record: Record, entries: Entries) -> bool:
+        """Store the entries of a live session, and restart its lifetime. Returns False if there
+        was no need to."""
+        refreshed = abs(record.age_seconds) < min(REFRESH_SECONDS_MIN, self._ttl / 100)
+        if refreshed and entries == record.entries:
+            return False
+        if record.format_1 is not None:
+            self._format_1.touch(record.id, self._ttl)
+        if entries == record.entries:
+            self._records.touch(record.id, self._ttl)
+        elif record.format_1 is None:
+            self._replace(record, {"entries": entries}, self._ttl)
+        else:
+            self._replace(record, {"entries": entries, "format_1": record.format_1}, self._ttl)
+        return True
+
+    def _end(self, record: Record, ending: Ending, entries: Entries) -> str:
+        """End an id. Returns that of a new session with ``entries``, or ``""`` without any."""
+        successor = self.create(entries)
+        try:
+            tombstone = {"ended": ending.value, "successor": successor}
+            self._replace(record, tombstone, self._tombstone_ttl(record.id))
+        except _Conflict:
+            if successor:
+                self._records.delete(successor)
+            raise
+        if record.format_1 is not None:
+            try:
+                self._format_1.delete(record.id)
+            except errors.DynamoKVError as error:
+                if not successor:
+                    raise
+                # The id has ended, so the browser must get the new one in any case.
+                _log.warning("an ended session stays valid at earlier releases: %s", error)
+        return successor
+
+    def _tombstone_ttl(self, id: str) -> float:
+        """In format 1 it must outlive a copy that a slow request of an old instance writes back."""
+        return self._ttl if id.startswith(ID_PREFIX) else 2 * self._ttl
+
+    def _replace(self, record: Record, fields: dict[str, Any], ttl: float) -> None:
+        """Compare and set. A write with an unknown outcome is repeated once under its name, since
+        the browser would lose its session if the id had ended without a new cookie."""
+        arguments = (record.id, {"format": FORMAT, **fields}, record.version)
+        options: Any = {"ttl": ttl, "request": secrets.token_bytes(16)}
+        try:
+            written = self._records.compare_and_set(*arguments, **options)
+        except errors.Indeterminate as unknown:
+            try:
+                written = self._records.compare_and_set(*arguments, **options)
+            except errors.DynamoKVError as error:
+                raise unknown from error
+        if not written:
+            raise _Conflict
+
+
+class _Conflict(Exception):
+    """Another request wrote the record after it was read."""
