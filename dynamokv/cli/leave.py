@@ -35,8 +35,7 @@ def run(arguments: argparse.Namespace) -> int:
         else:
             raise dynamokv.UsageError("ADDRESS is not a single host:port: add the MEMBER to leave")
 
-    # A URL may hold a secret, so it is not repeated.
-    name = "the member" if "://" in member else member
+    name = member if arguments.member or connection.addresses_in([member]) else "the member"
     return change.run(
         arguments, leave, f"{name} has left the ring: stop it, and delete its data directory"
     )
