@@ -53,8 +53,8 @@ help: ## this list
 demo: $(READY) ## start a small ring on this machine and show what it does
 	@$(PY) -m dynamokv demo
 
-examples: $(READY_DEV) ## three small web services whose instances are members, under faults and restarts
-	@for service in cart sessions flags; do \
+examples: $(READY_DEV) ## four small web services whose instances are members, under faults and restarts
+	@for service in cart sessions flags django_site; do \
 	    printf '\n%s\n' "examples/$$service"; $(PY) examples/$$service/demo.py || exit 1; \
 	done
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 import dynamokv
-from dynamokv.contrib import process_client
+from dynamokv.contrib.django import sources
 from tests.chaos.ring import Ring
 
 
@@ -21,6 +21,13 @@ def ring(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ring]:
 def node() -> Iterator[dynamokv.Node]:
     with dynamokv.join(durability="os") as found:
         yield found
-        for future in process_client._opened.values():
-            future.result().close()
-        process_client._opened.clear()
+        close_caches()
+
+
+def close_caches():
+    """Close what Django's caches have opened in this process."""
+    for _, source in sources._sources:
+        attempt = getattr(source, "_attempt", None)
+        if attempt is not None and attempt.store is not None:
+            attempt.store.close()
+    sources._sources.clear()

@@ -55,6 +55,7 @@ def main(folder: str, addresses: str) -> None:
     """Run them."""
     sys.path.insert(0, folder)
     cache = {"BACKEND": "dynamokv.contrib.django.DynamoCache", "LOCATION": addresses}
+    cache["OPTIONS"] = {"LIVE_IN_TESTS": True}
     configure(cache)
     runner = DiscoverRunner(verbosity=0)
     runner.setup_test_environment()

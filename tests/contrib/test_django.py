@@ -65,7 +65,19 @@ def test_without_a_location_the_environment_has_it(
     node: dynamokv.Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("DYNAMOKV_NODES", node.address)
-    assert DynamoCache("", {}).add("environment", 1)
+    assert DynamoCache("", {"OPTIONS": {"timeout": 20}}).add("environment", 1)
+
+
+def test_a_location_may_be_a_url(node):
+    DynamoCache(f"dynamokv://{node.address}?timeout=20", {}).set("url", 1)
+    assert DynamoCache([node.address], {}).get("url") == 1
+
+
+def test_a_url_or_options_name_the_member_of_a_directory(tmp_path):
+    by_url = DynamoCache(f"dynamokv://{tmp_path}?partitions=8", {})
+    by_url.set("key", 1)
+    options = {"shared": True, "data_dir": tmp_path, "partitions": 8}
+    assert DynamoCache("", {"OPTIONS": options}).get("key") == 1
 
 
 @pytest.mark.parametrize(
@@ -77,6 +89,13 @@ def test_without_a_location_the_environment_has_it(
         ("host:1", {"MAX_ENTRIES": 9}, "unknown option MAX_ENTRIES; known are"),
         ("host:1", {"request_timeout": "soon"}, "request_timeout must be"),
         ("host:1", {"timeout": "soon"}, "timeout must be"),
+        ("host:1", {"timeout": -1}, "timeout must be"),
+        ("host:1", {"IGNORE_EXCEPTIONS": "some"}, "IGNORE_EXCEPTIONS must be true or false"),
+        ("host:1", {"shared": True}, "a member takes OPTIONS\\['seeds'"),
+        ("", {"shared": False, "data_dir": "ring"}, "shared must be True or 'attach'"),
+        ("", {"shared": True, "data_dri": "ring"}, "did you mean data_dir"),
+        ("", {"shared": True, "address": "10.0.0.1:7401"}, "secret"),
+        ("dynamokv://host:1?clutser=a", {}, "did you mean cluster"),
         ("host:1", {"store": "a.b", "cluster": "c"}, "connects to nothing: remove LOCATION, clus"),
     ],
 )

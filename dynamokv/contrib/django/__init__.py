@@ -1,0 +1,10 @@
+"""Django's cache and sessions in a ring. ``docs/django.md`` has the settings.
+
+As an entry of ``INSTALLED_APPS``, this package starts the member with the web application.
+"""
+
+from dynamokv.contrib.django.cache import BUCKET, DynamoCache
+from dynamokv.contrib.django.locks import CacheLock, LockError, LockNotOwnedError
+from dynamokv.contrib.django.startup import start
+
+__all__ = ["BUCKET", "CacheLock", "DynamoCache", "LockError", "LockNotOwnedError", "start"]

@@ -1,0 +1,397 @@
+"""A cache backend for Django whose keys are atomic.
+
+Rules:
+    - All keys of a cache are in one atomic bucket. So ``add`` and ``incr`` are exact, however many
+      workers there are, and so are the throttles, locks and sessions that build on them.
+    - The bucket has the name of the cache's ``KEY_PREFIX``, so that ``clear`` spares the keys of
+      other prefixes.
+    - A key over the limit of the store is replaced by its SHA-256. Django's limit of 250 characters
+      is only a warning, and long keys occur: they contain URLs.
+    - Values are encoded as by Django's Redis backend: integers as they are, and all others by
+      pickle. Django's caches accept any object. ``OPTIONS["SERIALIZER"]`` replaces that.
+    - Errors of the store are raised, as by the Redis backend. A cache that hides them makes a lock
+      of ``add`` look taken, and a throttle look unused. ``OPTIONS["IGNORE_EXCEPTIONS"]`` hides them
+      all the same. So does ``migrate``, which runs before the ring exists, and must not stop half
+      way. Sessions have rules of their own, in ``sessions.py``.
+    - A value that is ignored for its size deletes the older one, which would be stale.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import cached_property
+from hashlib import sha256
+from itertools import islice
+from typing import Any, Final
+
+from asgiref.sync import sync_to_async
+from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
+from django.core.cache.backends.redis import RedisSerializer
+from django.utils.module_loading import import_string
+
+from dynamokv import limits
+from dynamokv.api import atomic_calls
+from dynamokv.api.atomic_blocking import AtomicBucket
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.calls import Key
+from dynamokv.api.values import CBOR
+from dynamokv.contrib.django import patterns, process, sessions
+from dynamokv.contrib.django.locks import CacheLock
+from dynamokv.contrib.django.sources import source_of
+from dynamokv.errors import ConfigError, DynamoKVError, UsageError, ValueTooLarge
+from dynamokv.logs import get_logger
+from dynamokv.parsing import flag
+
+log = get_logger("dynamokv.django")
+
+BUCKET: Final = "django"
+
+DELETE_BATCH_KEYS: Final = 256
+"""Keys that ``delete_pattern`` deletes at once, which bounds its memory and its load."""
+
+WARNING_SECONDS: Final = 30.0
+"""Time between two warnings about ignored errors of one class. An outage fails every call."""
+
+_MISSING: Final = object()
+
+_next_warning: Final[dict[type, float]] = {}
+
+
+class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
+    """The backend. It has the methods of all Django caches, and ``lock``, ``ttl`` and
+    ``delete_pattern`` of django-redis.
+
+    Args:
+        location: a URL as for ``dynamokv.from_url``, or addresses of members, as a list or as text.
+            Default: ``DYNAMOKV_NODES``.
+        params: the other settings of the cache. Its ``OPTIONS`` are ``SERIALIZER``,
+            ``IGNORE_EXCEPTIONS``, ``LIVE_IN_TESTS``, and the settings of ``dynamokv.connect`` or,
+            with ``shared``, of ``dynamokv.join``. Instead of those and a location, ``store`` names
+            an open handle.
+
+    Raises:
+        ConfigError: a setting is wrong; the message names it.
+    """
+
+    def __init__(self, location: str | Iterable[str], params: dict[str, Any]) -> None:
+        super().__init__(params)
+        options = dict(params.get("OPTIONS") or {})
+        serializers = [options.pop(name, None) for name in ("SERIALIZER", "serializer")]
+        self._encoding = _Encoding(serializers[0] or serializers[1])
+        self._ignores_errors = _pop_flag(options, "IGNORE_EXCEPTIONS")
+        live_in_tests = _pop_flag(options, "LIVE_IN_TESTS")
+        self._source = source_of(location, options, live_in_tests=live_in_tests)
+        self._opened: tuple[BlockingStore, AtomicBucket] | None = None
+
+    @property
+    def _bucket(self) -> AtomicBucket:
+        """The bucket in the open store, which is another one after a fork, and in tests."""
+        store = self._source.store(hurried=self._ignores_all)
+        if self._opened is None or self._opened[0] is not store:
+            self._opened = store, _bucket_of(store, self.key_prefix)
+        return self._opened[1]
+
+    def _ignores_all(self) -> bool:
+        return self._ignores_errors or process.migrates()
+
+    def _ignores(self, error: DynamoKVError, key: object = None) -> bool:
+        """Whether a call goes on as if the cache were empty. Wrong calls always raise."""
+        if isinstance(error, UsageError) and not isinstance(error, ValueTooLarge):
+            return False
+        return sessions.is_copy(key) if sessions.is_session(key) else self._ignores_all()
+
+    @contextmanager
+    def _ignoring(self, key: object = None) -> Iterator[None]:
+        """An error that is ignored ends the block, and is logged."""
+        try:
+            yield
+        except DynamoKVError as error:
+            if not self._ignores(error, key):
+                raise
+            _warn(error)
+
+    def _key(self, key: str, version: int | None) -> str:
+        name = self.make_and_validate_key(key, version=version)
+        return _fitted(name, limits.KEY_BYTES_MAX)
+
+    def get_backend_timeout(self, timeout: Any = DEFAULT_TIMEOUT) -> float | None:
+        """Seconds to live; None: for ever, and 0: not at all."""
+        seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
+        return None if seconds is None else max(0, seconds)
+
+    def add(
+        self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> bool | None:
+        """Write a value if there is none. Returns whether it was written."""
+        name, data = self._key(key, version), self._dump(value)
+        ttl = self.get_backend_timeout(timeout)
+        with self._ignoring(key):
+            return name not in self._bucket if ttl == 0 else self._bucket.add(name, data, ttl=ttl)
+        return None
+
+    def get(self, key: str, default: Any = None, version: int | None = None) -> Any:
+        """The value of a key, or ``default``."""
+        name, data = self._key(key, version), _MISSING
+        try:
+            with self._ignoring(key):
+                data = self._bucket.get(name, _MISSING)
+        except DynamoKVError as error:
+            if sessions.is_session(key) and not sessions.is_copy(key):
+                return sessions.UnreadSession(error)
+            raise
+        return default if data is _MISSING else self._encoding.load(data)
+
+    def set(
+        self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> None:
+        """Write a value."""
+        name, data = self._key(key, version), self._dump(value)
+        with self._ignoring(key):
+            self._put(key, name, data, self.get_backend_timeout(timeout))
+
+    def _put(self, key: str, name: str, data: Any, ttl: float | None) -> None:
+        if ttl == 0:
+            self._bucket.delete(name)
+            return
+        try:
+            self._bucket.put(name, data, ttl=ttl)
+        except ValueTooLarge as error:
+            if self._ignores(error, key):
+                self._bucket.delete(name)
+            raise
+
+    def _dump(self, value: Any) -> Any:
+        if isinstance(value, sessions.UnreadSession):
+            value.fail()
+        return self._encoding.dump(value)
+
+    def touch(
+        self, key: str, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> bool | None:
+        """Change when a value expires. Returns whether there is one."""
+        name, ttl = self._key(key, version), self.get_backend_timeout(timeout)
+        with self._ignoring(key):
+            return self._bucket.delete(name) if ttl == 0 else self._bucket.touch(name, ttl)
+        return None
+
+    def delete(self, key: str, version: int | None = None) -> bool | None:
+        """Delete a key. Returns whether there was a value."""
+        name = self._key(key, version)
+        if sessions.is_session(key):
+            return self._bucket.delete(name)
+        with self._ignoring():
+            return self._bucket.delete(name)
+        return None
+
+    def has_key(self, key: str, version: int | None = None) -> bool | None:
+        """Whether there is a value."""
+        with self._ignoring(key):
+            return self._key(key, version) in self._bucket
+        return None
+
+    def incr(self, key: str, delta: int = 1, version: int | None = None) -> Any:
+        """Add to a value, and return the sum. The expiry stays. Raises ``ValueError`` if there is
+        no value."""
+        with self._ignoring():
+            return self._increment(key, delta, version)
+        return None
+
+    def _increment(self, key: str, delta: int, version: int | None) -> Any:
+        bucket, name = self._bucket, self._key(key, version)
+        missing = ValueError(f"Key '{key}' not found")
+        if self._encoding.keeps_integers:
+            try:
+                total = bucket._run(atomic_calls.increment_existing(bucket._scope, name, delta))
+            except UsageError:
+                pass  # Nothing was applied. Python can add what the ring cannot, such as floats.
+            else:
+                if total is None:
+                    raise missing
+                return total
+
+        def added(data: Any) -> Any:
+            if data is _MISSING:
+                raise missing
+            return self._encoding.dump(self._encoding.load(data) + delta)
+
+        return self._encoding.load(bucket.update(name, added, default=_MISSING))
+
+    def get_many(self, keys: Iterable[str], version: int | None = None) -> dict[str, Any]:
+        """The values of those keys that have one."""
+        names: dict[Key, str] = {self._key(key, version): key for key in keys}
+        values: dict[str, Any] = {}
+        with self._ignoring():
+            found = self._bucket.batch_get(names, _MISSING)
+            load = self._encoding.load
+            values = {names[name]: load(it) for name, it in found.items() if it is not _MISSING}
+            found.raise_for_errors()
+        return values
+
+    def set_many(
+        self, data: Mapping[str, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> list[str]:
+        """Write many values. Returns the keys whose errors were ignored."""
+        names: dict[Key, str] = {self._key(key, version): key for key in data}
+        items = {name: self._encoding.dump(data[key]) for name, key in names.items()}
+        ttl, failed = self.get_backend_timeout(timeout), list(data)
+        with self._ignoring():
+            bucket = self._bucket
+            result = bucket.batch_delete(items) if ttl == 0 else bucket.batch_put(items, ttl=ttl)
+            failed = [names[name] for name in result.errors]
+            large = [name for name, it in result.errors.items() if isinstance(it, ValueTooLarge)]
+            if large and self._ignores_all():
+                bucket.batch_delete(large)
+            result.raise_for_errors()
+        return failed
+
+    def delete_many(self, keys: Iterable[str], version: int | None = None) -> None:
+        """Delete many keys."""
+        names = [self._key(key, version) for key in keys]
+        with self._ignoring():
+            self._bucket.batch_delete(names).raise_for_errors()
+
+    def clear(self) -> None:
+        """Delete all keys of this cache, whatever their version."""
+        with self._ignoring():
+            self._bucket.clear()
+
+    # What django-redis adds.
+
+    def ttl(self, key: str, version: int | None = None) -> int | None:
+        """Whole seconds until a value expires: 0 if there is none, None if it never does."""
+        with self._ignoring():
+            entry = self._bucket.read(self._key(key, version))
+            if not entry.exists:
+                return 0
+            return None if entry.ttl is None else math.floor(entry.ttl + 0.5)
+        return None
+
+    def delete_pattern(
+        self,
+        pattern: str,
+        version: int | None = None,
+        prefix: str | None = None,
+        itersize: int | None = None,
+    ) -> int | None:
+        """Delete the keys that match a pattern of Redis, such as ``"user:*"``. Returns their
+        number. A key that is written meanwhile may stay.
+
+        Args:
+            prefix: another ``KEY_PREFIX`` than this cache's.
+            itersize: how many keys are deleted at once.
+        """
+        prefix = self.key_prefix if prefix is None else prefix
+        version_text = patterns.escaped(str(self.version if version is None else version))
+        wanted = patterns.Pattern(self.key_func(pattern, patterns.escaped(prefix), version_text))
+        with self._ignoring():
+            bucket, count = _bucket_of(self._source.store(hurried=self._ignores_all), prefix), 0
+            names = filter(wanted.matches, bucket.keys(wanted.prefix))
+            while batch := list(islice(names, itersize or DELETE_BATCH_KEYS)):
+                deleted = bucket.batch_delete(batch)
+                deleted.raise_for_errors()
+                count += sum(deleted.values())
+            return count
+        return None
+
+    def lock(
+        self,
+        key: str,
+        version: int | None = None,
+        timeout: float | None = None,
+        sleep: float = 0.1,
+        blocking: bool = True,
+        blocking_timeout: float | None = None,
+        thread_local: bool = True,
+    ) -> CacheLock:
+        """A lock with one holder among all workers: ``with cache.lock("report", timeout=60):``.
+
+        Args:
+            timeout: seconds until the lock expires. With None, a holder that crashes keeps it until
+                its key is deleted.
+            sleep: seconds between two attempts to take it.
+            blocking: False tries once.
+            blocking_timeout: the longest wait in seconds; None for no limit.
+            thread_local: False lets another thread release it.
+        """
+        name = self._key(key, version)
+        return CacheLock(
+            lambda: self._bucket, name, timeout, sleep, blocking, blocking_timeout, thread_local
+        )
+
+    # Django's own versions of these make one call after the other, so that increments get lost.
+
+    async def aincr(self, key: str, delta: int = 1, version: int | None = None) -> Any:
+        """``incr``."""
+        return await sync_to_async(self.incr)(key, delta, version)
+
+    async def aget_many(self, keys: Iterable[str], version: int | None = None) -> dict[str, Any]:
+        """``get_many``."""
+        return await sync_to_async(self.get_many)(keys, version)
+
+    async def aset_many(
+        self, data: Mapping[str, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> list[str]:
+        """``set_many``."""
+        return await sync_to_async(self.set_many)(data, timeout, version)
+
+    async def adelete_many(self, keys: Iterable[str], version: int | None = None) -> None:
+        """``delete_many``."""
+        await sync_to_async(self.delete_many)(keys, version)
+
+
+class _Encoding:
+    """The serializer of a cache. What it returns as an integer is stored as one, and read without
+    it.
+
+    Args:
+        serializer: an object with ``dumps`` and ``loads``, its class, or the dotted path of either.
+    """
+
+    def __init__(self, serializer: Any) -> None:
+        found = import_string(serializer) if isinstance(serializer, str) else serializer
+        found = RedisSerializer if found is None else found
+        self._serializer = found() if callable(found) else found
+
+    @cached_property
+    def keeps_integers(self) -> bool:
+        """Whether integers are stored as they are, so that the ring can add to them."""
+        return type(self.dump(0)) is int
+
+    def dump(self, value: Any) -> Any:
+        """What is stored."""
+        return self._serializer.dumps(value)
+
+    def load(self, data: Any) -> Any:
+        """The value."""
+        return data if type(data) is int else self._serializer.loads(data)
+
+
+def _fitted(name: str, most: int) -> str:
+    """The name, or its SHA-256 if it has too many bytes."""
+    data = name.encode("utf-8", "surrogatepass")
+    return name if len(data) <= most else sha256(data).hexdigest()
+
+
+def _bucket_of(store: BlockingStore, key_prefix: str) -> AtomicBucket:
+    """The bucket of a ``KEY_PREFIX``. The serializer and the ttl of a handle that the application
+    lends do not count."""
+    name = _fitted(f"{BUCKET}:{key_prefix}" if key_prefix else BUCKET, limits.BUCKET_NAME_BYTES_MAX)
+    scope = store._scope.atomic(name, None, None)._replace(serializer=CBOR, ttl_ms=0)
+    return AtomicBucket(store._run, scope, store._session)
+
+
+def _pop_flag(options: dict[str, Any], name: str) -> bool:
+    try:
+        return flag(options.pop(name, False))
+    except ValueError as error:
+        raise ConfigError(f"OPTIONS of a cache: {name} {error}") from None
+
+
+def _warn(error: DynamoKVError) -> None:
+    now = time.monotonic()
+    if now >= _next_warning.get(type(error), now):
+        _next_warning[type(error)] = now + WARNING_SECONDS
+        log.warning("the cache ignores %s: %s", type(error).__name__, error)

@@ -1,0 +1,147 @@
+"""``cache.lock``: the lock of django-redis and redis-py, on an atomic key.
+
+The lock is a key of the cache that holds a random token. Unlike ``kv.lock``, it is not renewed: it
+expires after its ``timeout``, as code that was written for Redis expects.
+
+Rules:
+    - A release or an extension names the version at which it saw its own token. So a holder whose
+      lock has expired cannot change the lock of the next one.
+    - Errors of the ring are always raised. An ignored one would look like another holder.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any, Self
+from uuid import uuid4
+
+from dynamokv.api.atomic_blocking import AtomicBucket
+from dynamokv.api.atomic_calls import AtomicEntry
+from dynamokv.errors import DynamoKVError
+
+
+class LockError(DynamoKVError, ValueError):
+    """A lock of the cache was not acquired in time, or was used without being acquired."""
+
+
+class LockNotOwnedError(LockError):
+    """A lock of the cache has expired, and may have another holder."""
+
+
+class CacheLock:
+    """What ``DynamoCache.lock`` returns; the arguments are described there. It is not reentrant."""
+
+    def __init__(
+        self,
+        bucket: Callable[[], AtomicBucket],
+        name: str,
+        timeout: float | None,
+        sleep: float,
+        blocking: bool,
+        blocking_timeout: float | None,
+        thread_local: bool,
+    ) -> None:
+        self.name = name
+        self.timeout = timeout
+        self.sleep = sleep
+        self.blocking = blocking
+        self.blocking_timeout = blocking_timeout
+        self.local: Any = threading.local() if thread_local else SimpleNamespace()
+        self._bucket = bucket
+
+    @property
+    def _token(self) -> bytes | None:
+        return getattr(self.local, "token", None)
+
+    def acquire(
+        self,
+        sleep: float | None = None,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        token: str | bytes | None = None,
+    ) -> bool:
+        """Take the lock, and return whether that succeeded. The arguments replace those of the
+        lock; ``token`` replaces the random one."""
+        sleep = self.sleep if sleep is None else sleep
+        blocking = self.blocking if blocking is None else blocking
+        seconds = self.blocking_timeout if blocking_timeout is None else blocking_timeout
+        deadline = math.inf if seconds is None else time.monotonic() + seconds
+        token = uuid4().hex if token is None else token
+        data = token.encode() if isinstance(token, str) else token
+        while not self._bucket().add(self.name, data, ttl=self.timeout or None):
+            if not blocking or time.monotonic() + sleep > deadline:
+                return False
+            time.sleep(sleep)
+        self.local.token = data
+        return True
+
+    def release(self) -> None:
+        """Free the lock.
+
+        Raises:
+            LockError: it was not acquired. ``LockNotOwnedError``: it has expired.
+        """
+        token = self._token
+        try:
+            while not self._bucket().delete(self.name, version=self._own("release").version):
+                pass  # It has just expired, or another thread has extended it.
+        except LockNotOwnedError:
+            self._forget(token)
+            raise
+        self._forget(token)
+
+    def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
+        """Add seconds to the time that the lock has left or, with ``replace_ttl``, replace that
+        time. Returns True.
+
+        Raises:
+            LockError: it was not acquired, or has no timeout. ``LockNotOwnedError``: it has
+                expired.
+        """
+        if self.timeout is None:
+            raise LockError(f"cannot extend the lock {self.name!r}: it has no timeout")
+        while True:
+            entry = self._own("extend")
+            ttl = additional_time + (0 if replace_ttl else entry.ttl or 0)
+            if self._bucket().compare_and_set(self.name, entry.value, entry.version, ttl=ttl):
+                return True
+
+    def reacquire(self) -> bool:
+        """Let the whole ``timeout`` begin again. Returns and raises as ``extend`` does."""
+        return self.extend(self.timeout or 0, replace_ttl=True)
+
+    def locked(self) -> bool:
+        """Whether any holder has the lock."""
+        return self.name in self._bucket()
+
+    def owned(self) -> bool:
+        """Whether this object holds the lock."""
+        return self._token is not None and self._bucket().get(self.name) == self._token
+
+    def __enter__(self) -> Self:
+        if not self.acquire():
+            raise LockError(f"the lock {self.name!r} was not acquired in time: it has a holder")
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.release()
+
+    def _own(self, verb: str) -> AtomicEntry[Any]:
+        """The key of the lock, which must hold this object's token."""
+        if self._token is None:
+            raise LockError(f"cannot {verb} the lock {self.name!r}: it was not acquired")
+        entry = self._bucket().read(self.name)
+        if entry.value != self._token:
+            raise LockNotOwnedError(
+                f"cannot {verb} the lock {self.name!r}: it has expired; give it a longer timeout"
+            )
+        return entry
+
+    def _forget(self, token: bytes | None) -> None:
+        """Another thread that shares the object may have acquired the lock meanwhile."""
+        if self._token == token:
+            self.local.token = None

@@ -1,0 +1,1 @@
+"""A small Django application that counts the visits of each user in the cache."""

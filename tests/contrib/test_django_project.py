@@ -1,0 +1,220 @@
+"""Processes of a Django project: which of them runs the member, and sessions in an outage.
+``examples/django_site`` deploys a whole project to three hosts."""
+
+import socket
+import subprocess
+import sys
+from textwrap import dedent
+
+import pytest
+
+import dynamokv
+from tests import waiting
+from tests.documents import clean_environment, run_python
+
+SETTINGS = """
+SECRET_KEY, USE_TZ, ROOT_URLCONF, ALLOWED_HOSTS = "of no use", True, "urls", ["*"]
+INSTALLED_APPS = ["django.contrib.sessions", "dynamokv.contrib.django"]
+MIDDLEWARE = ["django.contrib.sessions.middleware.SessionMiddleware"]
+DATABASES = {{"default": {{"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}}}
+CACHES = {{"default": {{"BACKEND": "dynamokv.contrib.django.DynamoCache", "OPTIONS": {options}}}}}
+"""
+
+URLS = """
+from django.http import HttpResponse
+from django.urls import path
+
+def page(request, action):
+    if action == "login":
+        request.session.cycle_key()
+        request.session["user"] = "ada"
+    if action == "logout":
+        request.session.flush()
+    return HttpResponse(request.session.get("user", "anonymous"))
+
+urlpatterns = [path("<action>", page)]
+"""
+
+SETUP = "import django; django.setup(); from django.core.cache import cache\n"
+
+
+class Project:
+    """A project in a folder, whose member has a fixed address."""
+
+    def __init__(self, folder):
+        self.folder, self.address = folder, free_address()
+        self.member = {"data_dir": str(folder / "ring"), "address": self.address, "partitions": 8}
+        (folder / "urls.py").write_text(URLS)
+        self.configure()
+
+    def configure(self, **options):
+        self.write_settings({"shared": True, **self.member, **options})
+
+    def write_settings(self, options):
+        (self.folder / "settings.py").write_text(SETTINGS.format(options=options))
+
+    def run(self, *arguments):
+        """The output of a process that succeeds."""
+        ended = run_python(*arguments, cwd=self.folder, DJANGO_SETTINGS_MODULE="settings")
+        assert ended.returncode == 0, ended.stdout + ended.stderr
+        return ended.stdout + ended.stderr
+
+    def start(self, *arguments):
+        """A process that ends with its input."""
+        environment = {**clean_environment(), "DJANGO_SETTINGS_MODULE": "settings"}
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+        command = [sys.executable, "-u", *arguments]
+        return subprocess.Popen(command, cwd=self.folder, env=environment, **pipes)
+
+    def has_member(self):
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", int(self.address.split(":")[1]))) == 0
+
+
+def free_address():
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
+@pytest.fixture
+def project(tmp_path):
+    return Project(tmp_path)
+
+
+def server(kind):
+    """A program that loads the application, and then waits."""
+    load = f"from django.core.{kind} import get_{kind}_application as load; load()"
+    return f"{load}; print('booted'); import sys; sys.stdin.read()"
+
+
+@pytest.mark.parametrize("kind", ["wsgi", "asgi"])
+def test_a_server_boots_alone_and_its_member_runs_without_any_request(project, kind):
+    seeds = [project.address, free_address()]
+    project.configure(seeds=seeds)
+    with project.start("-c", server(kind)) as process:
+        assert process.stdout.readline() == "booted\n"
+        if kind == "wsgi":  # The other one has to end while its member waits for the ring.
+            dynamokv.join(seeds[1], seeds=seeds, partitions=8).close()
+        waiting.until(project.has_member, "the member listens")
+    assert process.returncode == 0
+
+
+def test_a_server_imports_the_path_of_a_lent_handle_at_its_start(project):
+    url = f"dynamokv://{project.folder}/ring?address={project.address}&partitions=8"
+    (project.folder / "own.py").write_text(f"import dynamokv; kv = dynamokv.from_url({url!r})")
+    project.write_settings({"store": "own.kv"})
+    with project.start("-c", server("wsgi")):
+        waiting.until(project.has_member, "the member listens")
+
+
+def test_a_shell_attaches_and_never_runs_the_member(project):
+    code = "from django.core.cache import cache; print(cache.add('a', 1)); input()"
+    command = ["-m", "django", "shell", "-v0", "-c", code]
+    with dynamokv.join(shared=True, **project.member) as first, project.start(*command) as shell:
+        assert shell.stdout.readline() == "True\n"
+        first.close()
+        waiting.pass_time(0.5)  # A process that may take over does so at once.
+        assert not project.has_member()
+        shell.communicate("\n")
+
+
+def test_a_script_is_a_client_of_the_seeds_if_its_host_runs_no_member(project, node):
+    project.configure(seeds=[node.address])
+    project.run("-c", SETUP + "cache.set('script', 1)")
+    assert node.atomic("django")[":1:script"] == 1
+    assert len(node.status()["members"]) == 1
+
+
+def test_without_a_ring_migrate_goes_on_and_other_calls_raise(project):
+    project.configure(timeout=0.2)
+    code = """
+        from django.core.management import call_command
+        from django.db.models.signals import pre_migrate
+
+        def use(**_):
+            print([cache.delete("a") for _ in range(1000)].count(None), "ignored")
+
+        pre_migrate.connect(use)
+        call_command("migrate", verbosity=0)
+        try:
+            cache.get("a")
+        except TimeoutError as error:
+            print("raised:", error)
+    """
+    output = project.run("-c", SETUP + dedent(code))
+    assert "1000 ignored" in output
+    assert "raised:" in output
+
+
+TESTS = """
+from django.core.cache import cache
+from django.test import SimpleTestCase
+
+cache.set("imported", 1)
+
+class First(SimpleTestCase):
+    def test_it(self):
+        cache.clear()
+        assert cache.add("tested", 1)
+
+class Second(First):
+    pass
+"""
+
+
+@pytest.mark.parametrize(
+    "runner",
+    [
+        ("-m", "django", "test", "--parallel=2", "its_tests"),
+        (
+            "-c",
+            SETUP + "from django.core.management import call_command as c; c('test', 'its_tests')",
+        ),
+    ],
+    ids=["parallel", "call_command"],
+)
+def test_tests_leave_the_live_ring_alone(project, runner):
+    (project.folder / "its_tests.py").write_text(TESTS)
+    with dynamokv.join(shared=True, **project.member) as live:
+        live.atomic("django")["live"] = 1
+        assert "Ran 2 tests" in project.run(*runner)
+        assert list(live.atomic("django")) == ["live"]
+
+
+OUTAGE = """
+import logging
+import dynamokv, own
+from django.conf import settings
+from django.core.management import call_command
+from django.test import Client
+
+logging.disable()
+call_command("migrate", verbosity=0)
+with dynamokv.join(partitions=8) as own.up, dynamokv.join(partitions=8) as own.down:
+    own.down.close()
+
+    def ask(browser, action, ring):
+        own.kv = ring
+        page = browser.get(f"/{action}")
+        return page.content.decode() if page.status_code == 200 else page.status_code
+
+    for engine in ("cache", "cached_db"):
+        settings.SESSION_ENGINE = f"django.contrib.sessions.backends.{engine}"
+        old, new = Client(raise_request_exception=False), Client(raise_request_exception=False)
+        ask(old, "login", own.up)
+        during = [ask(old, "page", own.down), ask(new, "login", own.down)]
+        after = [ask(old, "page", own.up), ask(new, "page", own.up)]
+        print(engine, *during, *after, ask(old, "logout", own.down), ask(old, "logout", own.up))
+"""
+
+
+@pytest.mark.parametrize("ignore", [False, True])
+def test_an_outage_logs_no_user_out(project, ignore):
+    """The engine ``cache`` took the error for an unknown session, and the cookie was deleted. The
+    engine ``cached_db`` raised when it copied the session from the database."""
+    (project.folder / "own.py").touch()
+    project.write_settings({"store": "own.kv", "IGNORE_EXCEPTIONS": ignore})
+    assert project.run("-c", SETUP + OUTAGE).splitlines() == [
+        "cache 500 500 ada anonymous 500 anonymous",
+        "cached_db ada ada ada ada 500 anonymous",
+    ]
