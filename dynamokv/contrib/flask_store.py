@@ -12,7 +12,6 @@ Rules:
 
 from __future__ import annotations
 
-import logging
 import math
 import re
 import secrets
@@ -23,8 +22,9 @@ from typing import Any, Final
 from dynamokv import errors
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.contrib.flask_edits import Edit, Entries
+from dynamokv.logs import get_logger
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 FORMAT: Final = 2
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import secrets
+from contextlib import closing
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
@@ -138,12 +139,14 @@ def test_unsuitable_arguments_are_refused(ring):
         Sessions(ring[0], login_keys="user")
 
 
-def test_the_constructor_does_not_use_the_handle():
-    class Unopened:
-        def __getattr__(self, name):
-            raise AssertionError(name)
-
-    Browser([application(Sessions(Unopened()))]).request(lambda: session.get("user"))
+def test_a_handle_from_a_url_is_opened_by_the_first_session(tmp_path):
+    kv = dynamokv.from_url(f"dynamokv://{tmp_path}/ring?durability=os")
+    with closing(kv):
+        browser = Browser([application(Sessions(kv))])
+        assert browser.entries() == {}
+        assert not (tmp_path / "ring").exists()
+        browser.set(user="ada")
+        assert browser.entries() == {"user": "ada"}
 
 
 # --- new ids --------------------------------------------------------------------------------------
