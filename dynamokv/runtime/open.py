@@ -29,16 +29,26 @@ from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import Durability
+from dynamokv.wire import keys as row_keys
 
 
-def open_engine(config: NodeConfig) -> StorageEngine:
+def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine:
     """Open the store of a member. It may read a lot, so call it off the event loop."""
     if config.data_dir is None:
         return MemoryEngine()
     if config.engine is not None:
         return config.engine(Path(config.data_dir))
     options = LSMOptions(memtable_bytes=config.memtable_bytes, cache_bytes=config.cache_bytes)
+    if in_memory:
+        from dynamokv.storage.lsm.small_space import SmallSpaceEngine  # few members need it
+
+        return SmallSpaceEngine(Path(config.data_dir), options, _is_bookkeeping)
     return LSMEngine(Path(config.data_dir), options)
+
+
+def _is_bookkeeping(key: bytes) -> bool:
+    """Whether a member needs this row to serve at all, or to collect deleted and expired rows."""
+    return key >= row_keys.TERMS and not key.startswith(row_keys.HINTS)
 
 
 async def open_node(
@@ -70,7 +80,7 @@ async def _member(config: NodeConfig, timeout: float, in_memory: bool) -> Runtim
     # because the application may want to open the directory again.
     engine = await in_thread(
         "dynamokv-open",
-        lambda: open_engine(config),
+        lambda: open_engine(config, in_memory=in_memory),
         lambda it: it.close(),
         patience=limits.CLOSE_SECONDS_MAX / 2,
     )

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import shutil
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -42,6 +43,9 @@ CLAIM: Final = "ADDRESS.lock"
 
 IN_MEMORY: Final = Path("/dev/shm")
 """A file system without a disk, on Linux."""
+
+HINT_SHARE: Final = 1 / 8
+"""Share of that file system for hints. Another member that is down must not fill it."""
 
 descriptors: Final[set[int]] = set()
 """The open locks of this process. A forked child closes its copies."""
@@ -77,7 +81,7 @@ class Place:
         elif is_fixed(config.address):
             ours = folder_of_user(IN_MEMORY, create=not self.attaches)
             folder = ours / _digest(f"{config.cluster} {config.address}")
-            config = replace(config, data_dir=folder, durability=Durability.OS)
+            config = _in_memory(config, folder)
         else:
             raise ConfigError(
                 "shared needs a data_dir, or an address with a fixed port, by which the processes "
@@ -216,6 +220,13 @@ class Place:
         if alone is not None:
             self.wipe()
             alone.release()
+
+
+def _in_memory(config: NodeConfig, folder: Path) -> NodeConfig:
+    """The settings of a member whose files are in this folder, which has no disk."""
+    space_bytes = shutil.disk_usage(folder.parent.parent).total
+    hint_bytes = min(config.hint_bytes, int(space_bytes * HINT_SHARE) or config.hint_bytes)
+    return replace(config, data_dir=folder, durability=Durability.OS, hint_bytes=hint_bytes)
 
 
 def folder_of_user(parent: Path, user: int | None = None, *, create: bool = True) -> Path:

@@ -115,13 +115,13 @@ class WriteStall:
         if self._writer.size_bytes >= self._check_at_bytes:
             self._sync_ahead()
         if self._is_full() and time.monotonic() >= self._rotate_at:
-            self._wait("flush", lambda: len(self._store.view.frozen) < FROZEN_MAX)
+            self.wait("flush", lambda: len(self._store.view.frozen) < FROZEN_MAX)
             self._rotate()
             self.work_off()
         if self._level0() < self._slow_tables:
             self._delayed_at = None
         elif self._level0() >= self._stop_tables:
-            self._wait("merge", lambda: self._level0() < self._stop_tables)
+            self.wait("merge", lambda: self._level0() < self._stop_tables)
         elif self._background is not None:
             self._delay_write()
 
@@ -198,7 +198,7 @@ class WriteStall:
         if self._background is not None:
             self._background.wake()
 
-    def _wait(self, kind: str, done: Callable[[], bool]) -> None:
+    def wait(self, kind: str, done: Callable[[], bool]) -> None:
         """Block until ``done()``, which a flush or a compaction brings about."""
         if done():
             return

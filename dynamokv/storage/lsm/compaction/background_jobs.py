@@ -16,6 +16,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Final
 
 from dynamokv.errors import DiskFull, DynamoKVError
@@ -37,8 +38,8 @@ from dynamokv.storage.lsm.compaction.picker import pick
 from dynamokv.storage.lsm.compaction.run_job import write_memtable
 from dynamokv.storage.lsm.file_names import Kind, file_name
 from dynamokv.storage.lsm.memtable import Memtable
-from dynamokv.storage.lsm.store import Store
-from dynamokv.storage.lsm.tree import Edit, Lost, TableMeta, Tree
+from dynamokv.storage.lsm.store import Store, level_of
+from dynamokv.storage.lsm.tree import Edit, Lost, Range, TableMeta, Tree
 
 RETRY_SECONDS: Final = (0.1, 0.3, 1.0, 3.0)
 """Pause after the first failure in a row, the second one, and so on."""
@@ -71,6 +72,8 @@ class BackgroundJobs:
             counted.
         trouble: the last failure of ``"flush"`` and of ``"merge"``; absent after a success.
         retry_at: the time of ``clock`` before which a failed flush or merge is not retried.
+        purges: by table of level 1 or below, the keys whose rows newer ones hide. These tables are
+            rewritten without them, one at a time, before any compaction.
     """
 
     def __init__(
@@ -95,6 +98,7 @@ class BackgroundJobs:
         self._failures = {"flush": 0, "merge": 0}
         self.retry_at = {"flush": 0.0, "merge": 0.0}
         self.trouble: dict[str, Failed] = {}
+        self.purges: dict[int, tuple[Range, ...]] = {}
         self.closing = False
         self.counters = dict.fromkeys(COUNTERS, 0)
 
@@ -171,8 +175,20 @@ class BackgroundJobs:
             if meta is not None:
                 return Salvage(meta)
             self._damaged.pop(number, None)
-        options = self._store.options
-        return pick(tree, options, frozenset(self._damaged)) or self._next_scrub(tree)
+        return (
+            self._next_purge(tree)
+            or pick(tree, self._store.options, frozenset(self._damaged))
+            or self._next_scrub(tree)
+        )
+
+    def _next_purge(self, tree: Tree) -> Merge | None:
+        for number, hidden in self.purges.copy().items():
+            if level := level_of(tree, number):
+                [meta] = (meta for meta in tree.levels[level] if meta.number == number)
+                run = (replace(meta, dropped=(*meta.dropped, *hidden)),)
+                return Merge(runs=(run,), level=level, keep_deletions=True, table_bytes=0)
+            del self.purges[number]
+        return None
 
     def _next_scrub(self, tree: Tree) -> Scrub | None:
         period = self._store.options.scrub_seconds
