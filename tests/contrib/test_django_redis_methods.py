@@ -148,7 +148,7 @@ def test_a_lock_has_one_holder(cache):
 
 
 def test_a_held_lock_refuses_others_until_its_key_is_deleted(cache):
-    with cache.lock("lock") as first:
+    with cache.lock("lock", timeout=0) as first:  # as None: it does not expire
         second = cache.lock("lock", blocking_timeout=0.01)
         assert (first.owned(), second.owned(), second.locked()) == (True, False, True)
         assert not second.acquire(blocking=False)

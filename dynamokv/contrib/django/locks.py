@@ -102,7 +102,7 @@ class CacheLock:
             LockError: it was not acquired, or has no timeout. ``LockNotOwnedError``: it has
                 expired.
         """
-        if self.timeout is None:
+        if not self.timeout:
             raise LockError(f"cannot extend the lock {self.name!r}: it has no timeout")
         while True:
             entry = self._own("extend")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from functools import cache
 from pathlib import PurePath
 from traceback import walk_stack
 from typing import Final
@@ -16,12 +17,13 @@ COMMAND_LINES: Final = frozenset({"manage.py", "manage", "django-admin", "django
 
 def command() -> str | None:
     """The management command that this process was started for, if any."""
-    if len(sys.argv) < 2:
-        return None
-    program = PurePath(sys.argv[0])
-    if program.name in COMMAND_LINES or program.parts[-2:] == ("django", "__main__.py"):
-        return sys.argv[1]
-    return None
+    return sys.argv[1] if len(sys.argv) > 1 and _runs_commands(sys.argv[0]) else None
+
+
+@cache  # every call of a cache asks
+def _runs_commands(program: str) -> bool:
+    path = PurePath(program)
+    return path.name in COMMAND_LINES or path.parts[-2:] == ("django", "__main__.py")
 
 
 def runs_tests() -> bool:
