@@ -27,7 +27,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Any, Final, NoReturn
 
@@ -121,12 +121,14 @@ class CborSerializer:
         a round trip."""
         if type(value) is bytes:
             return _dump_large(value) if len(value) >= _LARGE_BYTES else _dumps(value) + _DEFAULT
-        if type(value) not in PLAIN:
+        if type(value) in PLAIN:
+            data = _dumps(value)
+        else:
             shape: list[str] = []
             _check(value, 0, shape)
+            data = _dumps(value, encoders=_encoders())
             if "1" in shape:
-                return _dumps(value) + _packed(shape) + _DEFAULT_WITH_TUPLES
-        data = _dumps(value)
+                return data + _packed(shape) + _DEFAULT_WITH_TUPLES
         return data + _DEFAULT if len(data) <= _MARKED_BYTES_MAX else data
 
     def loads(self, data: bytes, /) -> object:
@@ -201,10 +203,40 @@ def decode_value(data: bytes, serializer: Serializer) -> Any:
             raise ValueError("it was put with the default serializer")
         return serializer.loads(data)
     except Exception as error:  # as above
+        _raise_interrupt(error)
         raise SerializationError(
             f"a stored value of {len(data)} bytes cannot be read back: {error}; was it put with "
             "another serializer?"
         ) from error
+
+
+def _raise_interrupt(error: BaseException) -> None:
+    """Raise a ``KeyboardInterrupt`` or ``SystemExit`` that cbor2 has wrapped in its own error."""
+    while error.__cause__ is not None and isinstance(error, cbor2.CBORError):
+        error = error.__cause__
+    if not isinstance(error, Exception):
+        raise error from None
+
+
+@cache
+def _encoders() -> dict[type, Callable[[cbor2.CBOREncoder, Any], None]]:
+    """cbor2's own encoders by type. Without this table cbor2 finds them through the abstract base
+    classes, which run Python code, and it ignores what a signal handler raises there (Ctrl-C)."""
+    from datetime import date, datetime
+    from decimal import Decimal
+    from uuid import UUID
+
+    encoder = cbor2.CBOREncoder
+    return {
+        list: encoder.encode_array,
+        tuple: encoder.encode_array,
+        set: encoder.encode_set,
+        frozenset: encoder.encode_frozenset,
+        datetime: encoder.encode_datetime,
+        date: encoder.encode_date,
+        Decimal: encoder.encode_decimal,
+        UUID: encoder.encode_uuid,
+    }
 
 
 @cache

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 import signal
 import subprocess
@@ -10,11 +11,15 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from datetime import UTC, date, datetime
+from decimal import Decimal
 from pathlib import Path
+from uuid import UUID
 
 import pytest
 
 import dynamokv
+from dynamokv.api.values import CBOR, decode_value, encode_value
 from dynamokv.storage.lsm.engine import LSMEngine
 from tests.waiting import until
 
@@ -83,6 +88,35 @@ def test_a_batch_can_be_interrupted() -> None:
                 call_until_interrupted(lambda: kv.batch_put(items), 0.01 * turn)
         assert kv.batch_put(items).ok
         assert kv.batch_get(items) == items
+
+
+def interrupt_at_call(number, call):
+    """Whether ``call`` reached the Python function with this number, where Ctrl-C then arrives."""
+    calls = itertools.count()
+
+    def interrupt_there(_frame, event, _argument):
+        if event == "call" and next(calls) == number:
+            raise KeyboardInterrupt
+
+    try:
+        sys.setprofile(interrupt_there)
+        call()
+    except KeyboardInterrupt:
+        return True
+    finally:
+        sys.setprofile(None)
+    assert next(calls) <= number, "the interrupt was swallowed"
+    return False
+
+
+def test_an_interrupt_is_raised_at_any_moment_of_encoding_and_decoding_a_value() -> None:
+    """cbor2 swallowed it while it encoded a list, and wrapped it while it decoded a UUID."""
+    value = [[1], (2,), {3}, datetime.now(UTC), date.max, Decimal("1.5"), {"id": UUID(int=4)}]
+    stored = encode_value(value, CBOR)
+    assert decode_value(stored, CBOR) == value
+    for call in (lambda: encode_value(value, CBOR), lambda: decode_value(stored, CBOR)):
+        moments = sum(interrupt_at_call(number, call) for number in range(100))
+        assert 3 < moments < 100
 
 
 def test_an_interrupt_leaves_no_half_of_an_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
