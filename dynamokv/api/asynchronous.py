@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from dynamokv.api import batches, calls, updates
+from dynamokv.api.blocking import BlockingStore, Bucket
 from dynamokv.api.calls import Call, Items, Key, Level, Scope
 from dynamokv.api.handle import Handle
 from dynamokv.api.listing import AsyncListing
@@ -27,6 +28,12 @@ class AsyncStore(Handle, AsyncListing):
 
     _scope: Scope
     _session: Access
+
+    @property
+    def blocking(self) -> BlockingStore:
+        """The same calls without ``await``, for ``def`` handlers and other threads. They run on the
+        event loop of this handle, and raise ``UsageError`` on the thread of that loop."""
+        return Bucket(self._session.for_threads(), self._scope)
 
     async def get(
         self,
@@ -274,6 +281,12 @@ class AsyncBucket(AsyncStore):
         self._parent = parent
         self._session = parent._session
         self._scope = scope
+
+    @property
+    def blocking(self) -> Bucket:
+        """The same calls without ``await``, for ``def`` handlers and other threads. They run on the
+        event loop of this handle, and raise ``UsageError`` on the thread of that loop."""
+        return Bucket(self._session.for_threads(), self._scope)
 
     async def _open(self) -> None:
         await self._parent._open()

@@ -7,7 +7,9 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Any
 
 from dynamokv.api import atomic_batches, atomic_calls, atomic_updates, pages
+from dynamokv.api.atomic_blocking import AtomicBucket
 from dynamokv.api.atomic_calls import AsyncRun, AtomicEntry
+from dynamokv.api.blocking import Bucket
 from dynamokv.api.calls import Items, Key, Scope
 from dynamokv.api.handle import Handle
 from dynamokv.api.pages import Pages
@@ -25,6 +27,13 @@ class AsyncAtomicBucket(Handle):
         self._run = run
         self._scope = scope
         self._session = session
+
+    @property
+    def blocking(self) -> AtomicBucket:
+        """The same calls without ``await``, for ``def`` handlers and other threads. They run on the
+        event loop of this handle, and raise ``UsageError`` on the thread of that loop."""
+        view = self._session.for_threads()
+        return AtomicBucket(Bucket(view, self._scope)._run, self._scope, view)
 
     async def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
         """All keys that begin with ``prefix``, as a store lists them. A key that is there from the

@@ -200,7 +200,7 @@ class BlockingStore(Handle, BlockingListing):
     ) -> Bucket:
         """A namespace with its own defaults. It is cheap: keep it, or make it again for each
         use."""
-        return Bucket(self, self._scope.within(name, resolver, ttl, consistency, timeout))
+        return Bucket(self._session, self._scope.within(name, resolver, ttl, consistency, timeout))
 
     def atomic(
         self, name: Key = "", *, ttl: float | None = None, timeout: float | None = None
@@ -278,6 +278,6 @@ class BlockingStore(Handle, BlockingListing):
 class Bucket(BlockingStore):
     """A bucket of a blocking store: the same calls, with its own keys and defaults."""
 
-    def __init__(self, parent: BlockingStore, scope: Scope) -> None:
-        self._session = parent._session
+    def __init__(self, session: Access, scope: Scope) -> None:
+        self._session = session
         self._scope = scope

@@ -13,6 +13,7 @@ from dynamokv.api.defaults import DEFAULT_CLUSTER, NO_ADDRESSES, given
 from dynamokv.api.lazy_session import LazySession
 from dynamokv.api.management import AsyncManagement, BlockingManagement
 from dynamokv.api.session import Session
+from dynamokv.api.views import ClientView
 from dynamokv.config import ClientConfig
 from dynamokv.runtime import owners
 from dynamokv.runtime.client import open_client
@@ -67,6 +68,14 @@ class DistributedKVStore(AsyncManagement, AsyncClosing):
         self._scope = calls.scope_of(self.config)
         seconds = calls.milliseconds("timeout", timeout) / 1000
         self._session = _session(self.config, seconds)
+        self._session.opens_at_first_call = True
+        self._session.note_loop()
+
+    @property
+    def blocking(self) -> ClientView:
+        """The same calls without ``await``, for ``def`` handlers and other threads. They run on the
+        event loop of this handle, and raise ``UsageError`` on the thread of that loop."""
+        return ClientView(self)
 
     async def start(self) -> Self:
         """Connect now instead of at the first call."""

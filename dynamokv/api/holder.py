@@ -34,6 +34,9 @@ L = TypeVar("L", bound=Lease)
 class Holder(Handle, abc.ABC):
     """A lock or a candidate."""
 
+    _blocks = False
+    """Whether it belongs to the blocking API."""
+
     def __init__(
         self,
         session: Access,
@@ -89,7 +92,7 @@ class Holder(Handle, abc.ABC):
         scheduler = self._session.scheduler()
 
         def on_lost(lease: Lease) -> None:
-            scheduler.call_application(partial(self._call_on_lost, lease))
+            scheduler.call_application(partial(self._call_on_lost, lease), blocks=self._blocks)
 
         return kind(scheduler, self._terms, self._queues.setdefault(scheduler, deque()), on_lost)
 

@@ -13,9 +13,9 @@ from dynamokv.api.calls import Key
 from dynamokv.api.holder import Holder, acquire_seconds, timeout_of
 from dynamokv.api.lease import Lease
 from dynamokv.api.session import STUCK
-from dynamokv.errors import Indeterminate, UsageError
+from dynamokv.errors import ClosedError, Indeterminate, UsageError
 from dynamokv.runtime.thread import ThreadFuture
-from dynamokv.threads import check_may_wait, on_own_thread
+from dynamokv.threads import check_may_wait
 
 if TYPE_CHECKING:
     from dynamokv.api.blocking import BlockingStore
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 class BlockingHolder(Holder):
     """A holder whose callers are threads."""
+
+    _blocks = True
 
     def __init__(
         self, store: BlockingStore, name: Key, ttl: float, on_lost: Callable[[], object] | None
@@ -59,9 +61,9 @@ class BlockingHolder(Holder):
             return
         future = ThreadFuture()
         lease.release(future)
-        if not lease.scheduler.closed and not on_own_thread():
-            # A loop that is blocked gives the lease back when it runs again.
-            with contextlib.suppress(TimeoutError):
+        if lease.scheduler.may_wait():
+            # A loop that is blocked or stopped gives the lease back when it runs again.
+            with contextlib.suppress(TimeoutError, ClosedError):
                 lease.scheduler.wait(future, self._release_seconds())
 
 

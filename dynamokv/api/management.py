@@ -77,6 +77,9 @@ class AsyncManagement(AsyncStore):
             await self._open()
         return await manage(self._session.here(), action, names, seconds, **options)
 
+    async def _refresh(self) -> None:
+        """Make the next ``status()`` and ``metrics()`` up to date."""
+
 
 class BlockingManagement(BlockingStore):
     """The calls, each of which waits for its result."""

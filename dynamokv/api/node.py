@@ -13,6 +13,7 @@ from dynamokv.api.lazy_session import LazySession
 from dynamokv.api.limiting import Limiting
 from dynamokv.api.management import AsyncManagement, BlockingManagement
 from dynamokv.api.session import Session
+from dynamokv.api.views import NodeView
 from dynamokv.config import NodeConfig
 from dynamokv.parsing import rate_limit
 from dynamokv.runtime import metrics, owners, status
@@ -109,6 +110,12 @@ class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
             "this member was not started: use 'async with', or 'await dynamokv.join_async(...)'",
         )
 
+    @property
+    def blocking(self) -> NodeView:
+        """The same calls without ``await``, for ``def`` handlers and other threads. They run on the
+        event loop of this handle, and raise ``UsageError`` on the thread of that loop."""
+        return NodeView(self)
+
     async def start(self) -> Self:
         """Join the ring, and return when this member can serve. ``async with`` calls it."""
         await self._session.open()
@@ -162,6 +169,9 @@ class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
     def ring(self) -> dict[str, Any]:
         """The owners of each partition."""
         return owners.ring(self._session.running())
+
+    async def _refresh(self) -> None:
+        await refresh(self)
 
 
 async def refresh(node: AsyncNode) -> None:

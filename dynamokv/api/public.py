@@ -3,11 +3,11 @@ eagerly or at their first use, both times from here."""
 
 from __future__ import annotations
 
-from dynamokv.api.asynchronous import AsyncBucket
+from dynamokv.api.asynchronous import AsyncBucket, AsyncStore
 from dynamokv.api.atomic_async import AsyncAtomicBucket
 from dynamokv.api.atomic_blocking import AtomicBucket
 from dynamokv.api.atomic_calls import AtomicEntry
-from dynamokv.api.blocking import Bucket
+from dynamokv.api.blocking import BlockingStore, Bucket
 from dynamokv.api.client import Client, DistributedKVStore, connect
 from dynamokv.api.keys import new_secret, public_key
 from dynamokv.api.locks import Election, Lock
@@ -22,9 +22,11 @@ __all__ = [
     "AsyncElection",
     "AsyncLock",
     "AsyncNode",
+    "AsyncStore",
     "AtomicBucket",
     "AtomicEntry",
     "BatchResult",
+    "BlockingStore",
     "Bucket",
     "Client",
     "DistributedKVStore",

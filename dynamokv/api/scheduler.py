@@ -19,11 +19,13 @@ import threading
 from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeAlias
 
+from dynamokv.api.application_loop import ApplicationLoop, running_loop
 from dynamokv.api.calls import Call
 from dynamokv.logs import get_logger
 from dynamokv.ports import Rng
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.thread import LoopThread, ThreadFuture
+from dynamokv.threads import on_own_thread
 from dynamokv.wire import messages as m
 
 Action: TypeAlias = Callable[[], None]
@@ -79,8 +81,13 @@ class Scheduler(abc.ABC):
         """Send a request, whose reply resumes the task."""
 
     @abc.abstractmethod
-    def call_application(self, action: Action) -> None:
-        """Run a callback of the application, in a place where it may use its handle."""
+    def call_application(self, action: Action, *, blocks: bool) -> None:
+        """Run a callback of the application, in a place where it may use its handle. ``blocks``:
+        whether its calls are those of the blocking API."""
+
+    def may_wait(self) -> bool:
+        """Whether this thread can wait for the scheduler."""
+        return not self.closed and not on_own_thread()
 
     def serves(self, loop: asyncio.AbstractEventLoop) -> bool:
         """Whether a task of this loop can wait for the scheduler."""
@@ -163,13 +170,15 @@ class LoopScheduler(Scheduler):
         self.exiting = False
         self._loop = runtime.loop
         self._thread = thread
+        self._from_outside = thread or ApplicationLoop(runtime.loop)
 
     def post(self, action: Action) -> None:
         """Run an action on the loop soon. Raises ``ClosedError`` if its thread has ended."""
         if self._thread is not None:
             self._thread.post(action)
-        elif not self._loop.is_closed():
-            self._loop.call_soon_threadsafe(action)
+        else:
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(action)
 
     def call_later(self, seconds: float, action: Action) -> Timer:
         """Run an action on the loop after a delay."""
@@ -179,11 +188,11 @@ class LoopScheduler(Scheduler):
         """Send a request, whose reply resumes the task."""
         self.runtime.calls.submit(request, task)
 
-    def call_application(self, action: Action) -> None:
+    def call_application(self, action: Action, *, blocks: bool) -> None:
         """Run a callback on the application's loop, or on a new thread for the blocking API."""
         if self.exiting:
             return
-        if self._thread is None:
+        if not blocks:
             self._loop.call_soon(action)
             return
         try:
@@ -195,6 +204,15 @@ class LoopScheduler(Scheduler):
     def serves(self, loop: asyncio.AbstractEventLoop) -> bool:
         """Whether a task of this loop can wait for the scheduler."""
         return loop is self._loop and not self.closed
+
+    def may_wait(self) -> bool:
+        """Whether this thread can wait for the scheduler."""
+        return super().may_wait() and running_loop() is not self._loop
+
+    def wait(self, future: ThreadFuture, seconds: float | None) -> Any:
+        """The result of a future that the loop sets. Raises ``TimeoutError`` after ``seconds``, and
+        ``ClosedError`` if the application stops the loop."""
+        return self._from_outside.wait(future, seconds)
 
     async def drain(self) -> None:
         """End all leases, and wait briefly for the tasks that give locks back."""

@@ -17,6 +17,7 @@ from functools import partial
 from itertools import compress
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from dynamokv.api.application_loop import ApplicationLoop, LoopStopped, running_loop
 from dynamokv.api.replies import error_without_answer
 from dynamokv.api.scheduler import LoopScheduler, Scheduler
 from dynamokv.errors import (
@@ -98,9 +99,13 @@ class Access(abc.ABC):
         """Run one request. If it is cancelled, its reply is dropped."""
         return (await self.requests([message]))[0]
 
-    @abc.abstractmethod
     async def requests(self, messages: list[Any]) -> list[Any]:
         """Run requests concurrently. When all are done, the first error is raised."""
+        raise NotImplementedError("only the sessions of asyncio handles are awaited")
+
+    def for_threads(self) -> ViewAccess:
+        """The access of the blocking view of an asyncio handle."""
+        raise NotImplementedError("only asyncio handles have a blocking view")
 
     def call(self, message: Any) -> Any:
         """Run one request and wait for it."""
@@ -109,6 +114,17 @@ class Access(abc.ABC):
     @abc.abstractmethod
     def call_all(self, messages: list[Any]) -> list[Any]:
         """Run requests concurrently, and wait for all of them."""
+
+
+class ViewAccess(Access):
+    """Access of the blocking view of an asyncio handle. It refuses calls on the event loop."""
+
+    @abc.abstractmethod
+    def await_on_loop(
+        self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None
+    ) -> T:
+        """Run a coroutine function of the handle, and wait for its result. Raises ``TimeoutError``
+        after ``seconds``."""
 
 
 class BlockingAccess(Access):
@@ -126,10 +142,6 @@ class BlockingAccess(Access):
     def run(self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine function with the runtime on its loop, and wait for the result."""
 
-    async def requests(self, messages: list[Any]) -> list[Any]:
-        """Not for blocking handles."""
-        raise NotImplementedError
-
 
 class Session(BlockingAccess):
     """The session of a real process.
@@ -143,6 +155,8 @@ class Session(BlockingAccess):
         thread: runs the event loop for the blocking API; None for the asyncio API.
         join: the join that ``open_soon`` has begun, also after its end.
         startup_wait: seconds after which ``start`` leaves the join to the background; None: never.
+        loop: the event loop that it is opened on; None while that is not known.
+        opens_at_first_call: whether a call of the blocking view opens it.
     """
 
     def __init__(
@@ -154,8 +168,10 @@ class Session(BlockingAccess):
         self.thread: LoopThread | None = None
         self.join: Joining | None = None
         self.startup_wait: float | None = None
+        self.loop: ApplicationLoop | None = None
+        self.opens_at_first_call = False
         self._opener = opener
-        self._hint = hint
+        self.hint = hint
         self._again = again
         self._rejoining: asyncio.Task[None] | None = None
         self._pid = _pid
@@ -172,6 +188,11 @@ class Session(BlockingAccess):
     def opened(self) -> bool:
         """Whether the runtime is open."""
         return self._runtime is not None
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether it was closed."""
+        return self._closed
 
     @property
     def is_of_parent(self) -> bool:
@@ -211,8 +232,9 @@ class Session(BlockingAccess):
     def running(self) -> Runtime:
         """The runtime. Raises ``ForkedError`` or ``ClosedError`` if it cannot be used, and
         ``Unavailable`` during a background join."""
-        if self._runtime is not None and _pid == self._pid:
-            return self._runtime
+        runtime = self._runtime  # read once, because the loop's thread may close it
+        if runtime is not None and _pid == self._pid:
+            return runtime
         if self.is_of_parent:
             raise ForkedError(
                 "this handle was opened before fork(), and threads and sockets do not survive a "
@@ -221,13 +243,32 @@ class Session(BlockingAccess):
             )
         if self.join is not None and not self._closed:
             raise self.join.refusal()
-        raise ClosedError(CLOSED if self._closed else self._hint)
+        raise ClosedError(CLOSED if self._closed else self.hint)
 
     def scheduler(self) -> Scheduler:
         """What runs the leases of the process. Raises as ``running`` does."""
         _ = self.here() if self.thread is None else self.running()
         assert self._scheduler is not None
         return self._scheduler
+
+    def scheduler_for_threads(self) -> Scheduler:
+        """``scheduler`` for a caller that is not on the event loop."""
+        self.running()
+        assert self._scheduler is not None
+        return self._scheduler
+
+    def for_threads(self) -> ViewAccess:
+        """The access of the blocking view of an asyncio handle."""
+        from dynamokv.api.view_session import ViewSession
+
+        if self.opens_at_first_call and (self.loop is None or not self.loop.alive):
+            self.note_loop()
+        return ViewSession(self)
+
+    def note_loop(self) -> None:
+        """Take the running loop for the one that will open this session, unless that is open."""
+        if self._runtime is None and (loop := running_loop()) is not None:
+            self.loop = ApplicationLoop(loop)
 
     def note_exit(self) -> None:
         """The interpreter is ending: locks that are still held end without ``on_lost``."""
@@ -244,6 +285,7 @@ class Session(BlockingAccess):
             self._opening, self._pid = asyncio.Lock(), _pid
         async with self._opening:
             if self._runtime is None and not self._closed:
+                self.note_loop()
                 await self._run(self._opener())
         return self.running()
 
@@ -251,6 +293,7 @@ class Session(BlockingAccess):
         """Begin to open the runtime, and wait at most so long. Raises the errors of that time."""
         from dynamokv.runtime.joining import Joining  # a client need not load a member's modules
 
+        self.note_loop()
         self.join, self._pid = Joining(self.open), _pid
         try:
             await self.join.wait(seconds)
@@ -262,7 +305,7 @@ class Session(BlockingAccess):
         """Take the runtime that this opens, unless the session is closed meanwhile."""
         self._opener_task = asyncio.create_task(opener)
         try:
-            self._runtime = await self._opener_task
+            runtime = await self._opener_task
         except asyncio.CancelledError:
             opened = self._opener_task
             if opened.done() and not opened.cancelled() and opened.exception() is None:
@@ -271,8 +314,9 @@ class Session(BlockingAccess):
             if not self._closed:
                 raise
         else:
-            self._scheduler = self._scheduler or LoopScheduler(self._runtime, self.thread)
-            self._scheduler.runtime = self._runtime
+            self._scheduler = self._scheduler or LoopScheduler(runtime, self.thread)
+            self._scheduler.runtime = runtime
+            self._runtime = runtime  # after the scheduler, because other threads look at it
             if self._again is not None:
                 self._runtime.on_place_lost = self._on_place_lost
         finally:
@@ -382,22 +426,7 @@ class Session(BlockingAccess):
             raise closed_error(error, messages, []) from None
         assert thread is not None, "only blocking faces call from other threads"
         check_may_wait()
-        thread_futures = [ThreadFuture() for _ in messages]
-        try:
-            thread.post(_submit_all, runtime, messages, thread_futures)
-            return [
-                thread_future.wait(message.budget_ms / 1000 + ANSWER_GRACE_SECONDS)
-                for message, thread_future in zip(messages, thread_futures, strict=True)
-            ]
-        except BaseException as error:
-            # If the session was closed meanwhile, there is nothing to forget.
-            with contextlib.suppress(ClosedError):
-                thread.post(_forget_all, runtime, thread_futures)
-            if isinstance(error, ClosedError):
-                raise closed_error(error, messages, [it.ticket for it in thread_futures]) from None
-            if type(error) is TimeoutError:
-                raise error_without_answer(messages, STUCK) from None
-            raise
+        return call_all_on(thread, runtime, messages)
 
     def view(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function with the runtime on its loop, and wait for the result."""
@@ -443,9 +472,32 @@ def _end_started() -> None:
             session.end()
 
 
+def call_all_on(
+    loop: LoopThread | ApplicationLoop, runtime: Runtime, messages: list[Any]
+) -> list[Any]:
+    """Run requests on the loop of another thread, and wait for all of them."""
+    thread_futures = [ThreadFuture() for _ in messages]
+    try:
+        loop.post(_submit_all, runtime, messages, thread_futures)
+        return [
+            loop.wait(thread_future, message.budget_ms / 1000 + ANSWER_GRACE_SECONDS)
+            for message, thread_future in zip(messages, thread_futures, strict=True)
+        ]
+    except BaseException as error:
+        # If the session was closed meanwhile, there is nothing to forget.
+        with contextlib.suppress(ClosedError):
+            loop.post(_forget_all, runtime, thread_futures)
+        if isinstance(error, ClosedError):
+            raise closed_error(error, messages, [it.ticket for it in thread_futures]) from None
+        if type(error) is TimeoutError:
+            raise error_without_answer(messages, STUCK) from None
+        raise
+
+
 def closed_error(error: ClosedError, messages: list[Any], tickets: list[int]) -> ClosedError:
-    """The error for requests whose handle was closed. Only those with a ticket were started."""
-    started = compress(messages, tickets)
+    """The error for requests whose handle was closed. Only those with a ticket were started,
+    but a stopped loop may start the others later."""
+    started = messages if isinstance(error, LoopStopped) else compress(messages, tickets)
     if any(map(is_write, started)) or any(map(is_repeated_write, messages)):
         return ClosedDuringWrite(1, 0, (), str(error))
     return error

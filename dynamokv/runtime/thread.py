@@ -129,6 +129,10 @@ class LoopThread:
         if self._ended:
             raise ClosedError(CLOSED)
 
+    def wait(self, future: ThreadFuture, seconds: float | None) -> Any:
+        """The result of a future that the loop sets. Raises ``TimeoutError`` after ``seconds``."""
+        return future.wait(seconds)
+
     def run(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine function on the loop, and wait for it. If the wait is interrupted
         (Ctrl-C), the coroutine continues until ``end``."""

@@ -15,6 +15,7 @@ from dynamokv.api import calls
 from dynamokv.api.calls import Scope
 from dynamokv.api.closing import AsyncClosing, Closing
 from dynamokv.api.limiting import Limiting
+from dynamokv.api.views import ClientView, NodeView
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.protocol.node import Node
 from dynamokv.runtime import metrics, owners, status, status_reply
@@ -128,6 +129,11 @@ class _Member(Place, Limiting):
 class AsyncSimulatedNode(_Member, AsyncChanges, AsyncClosing):
     """A member for asyncio applications. Virtual time passes while a task waits for it."""
 
+    @property
+    def blocking(self) -> NodeView:
+        """The same calls for threads. They raise ``UsageError`` where an event loop runs."""
+        return NodeView(self)
+
     async def start(self) -> Self:
         """Has no effect: the member is started already."""
         self.session.running()
@@ -169,6 +175,11 @@ class _Client(Place):
 
 class AsyncSimulatedClient(_Client, AsyncChanges, AsyncClosing):
     """A client for asyncio applications. Virtual time passes while a task waits for it."""
+
+    @property
+    def blocking(self) -> ClientView:
+        """The same calls for threads. They raise ``UsageError`` where an event loop runs."""
+        return ClientView(self)
 
     async def start(self) -> Self:
         """Has no effect: the client is connected already."""

@@ -64,7 +64,7 @@ class SimulatedScheduler(Scheduler):
         """Send a request, whose reply resumes the task."""
         self._process.calls.submit(request, task)
 
-    def call_application(self, action: Action) -> None:
+    def call_application(self, action: Action, *, blocks: bool) -> None:
         """Run a callback as the next event of the simulation."""
         self._run.cluster.schedule.after(0, action)
 

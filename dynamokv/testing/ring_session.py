@@ -12,11 +12,12 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
 
+from dynamokv.api.application_loop import ON_THE_LOOP, running_loop
 from dynamokv.api.replies import error_without_answer
-from dynamokv.api.session import ANSWER_GRACE_SECONDS, Access
+from dynamokv.api.session import ANSWER_GRACE_SECONDS, Access, ViewAccess
 from dynamokv.errors import (
     ClosedDuringWrite,
     ClosedError,
@@ -33,6 +34,8 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.wire import messages as m
 from dynamokv.wire.requests import is_write
+
+T = TypeVar("T")
 
 
 class SimulatedSession(Access):
@@ -79,6 +82,10 @@ class SimulatedSession(Access):
         """What runs the leases of the process. Raises as ``running`` does."""
         self.running()
         return self._scheduler
+
+    def for_threads(self) -> ViewAccess:
+        """The access of the blocking view of an asyncio handle."""
+        return SimulatedView(self)
 
     def end_leases(self) -> None:
         """The process has ended, so its locks are lost."""
@@ -161,6 +168,49 @@ class SimulatedSession(Access):
     def _ask(self, messages: list[Any]) -> RequestsInFlight:
         with self.run.lock:
             return RequestsInFlight(self, self.running(), messages)
+
+
+class SimulatedView(ViewAccess):
+    """The session of ``kv.blocking``. A simulated process belongs to no event loop, so this refuses
+    calls on any loop: a test should fail where production would."""
+
+    def __init__(self, session: SimulatedSession) -> None:
+        self._session = session
+
+    @property
+    def opened(self) -> bool:
+        """Always True, as for the handle."""
+        return True
+
+    @property
+    def connection(self) -> object:
+        """That of the handle, so that atomic updates of threads and tasks take turns."""
+        return self._session
+
+    def running(self) -> Process:
+        """The process. Raises as the handle does, and ``UsageError`` on an event loop."""
+        return self._off_the_loop().running()
+
+    def scheduler(self) -> SimulatedScheduler:
+        """What runs the leases of the process. Raises as ``running`` does."""
+        return self._off_the_loop().scheduler()
+
+    def call_all(self, messages: list[Any]) -> list[Any]:
+        """Run requests concurrently, and wait for all of them."""
+        return self._off_the_loop().call_all(messages)
+
+    def await_on_loop(
+        self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None
+    ) -> T:
+        """Run a coroutine function of the handle on a loop of its own. It ends in virtual time."""
+        self._off_the_loop()
+        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+            return runner.run(function())
+
+    def _off_the_loop(self) -> SimulatedSession:
+        if running_loop() is not None:
+            raise UsageError(ON_THE_LOOP)
+        return self._session
 
 
 class RequestsInFlight:

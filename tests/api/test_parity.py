@@ -84,7 +84,7 @@ def test_views_take_nothing(name: str) -> None:
 
 @pytest.mark.parametrize(("blocking", "asynchronous"), PAIRS)
 def test_there_is_nothing_on_one_face_only(blocking: type, asynchronous: type) -> None:
-    twins = set(TWINS) | set(TWINS.values()) | {"start"}
+    twins = set(TWINS) | set(TWINS.values()) | {"start", "blocking"}
     assert public(blocking) - twins == public(asynchronous) - twins
 
 

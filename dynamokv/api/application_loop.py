@@ -1,0 +1,127 @@
+"""Calls from other threads into an event loop that the application runs.
+
+Unlike the loop of a ``LoopThread``, it may stop at any time, and it tells no one.
+
+Rules:
+    - A waiting thread checks regularly that the loop still runs. It would wait for ever otherwise.
+    - A stopped loop may be run again. So what was posted to it may still happen.
+    - The loop's own thread never waits, because it would wait for itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import time
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from dynamokv.errors import ClosedError, UsageError
+from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.threads import check_may_wait
+
+T = TypeVar("T")
+
+CHECK_SECONDS: Final = 0.1
+"""A waiting thread notices within this time that the loop has stopped."""
+
+STOPPED: Final = "the event loop of this handle does not run any more"
+ON_THE_LOOP: Final = (
+    "kv.blocking was called on the event loop, where it would wait for itself: in 'async def', "
+    "await the same call of kv. Nothing was applied"
+)
+
+_tasks: set[asyncio.Task[Any]] = set()
+"""A loop refers to its tasks only weakly."""
+
+
+class LoopStopped(ClosedError):
+    """The loop stopped after a call was posted to it."""
+
+
+def running_loop() -> asyncio.AbstractEventLoop | None:
+    """The loop that runs on this thread, if there is one."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
+class ApplicationLoop:
+    """The loop of an asyncio handle, with the methods that ``LoopThread`` has for other threads."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._pid = os.getpid()
+
+    @property
+    def alive(self) -> bool:
+        """Whether the loop runs. False in a forked child, which has no copy of its thread."""
+        return self._loop.is_running() and self._pid == os.getpid()
+
+    @property
+    def runs_here(self) -> bool:
+        """Whether the caller runs on the loop."""
+        return running_loop() is self._loop
+
+    def check(self) -> None:
+        """Raise ``UsageError`` on the loop itself, and ``ClosedError`` if it has stopped."""
+        if self.runs_here:
+            raise UsageError(ON_THE_LOOP)
+        if not self.alive:
+            raise ClosedError(STOPPED)
+
+    def post(self, callback: Callable[..., object], *arguments: Any) -> None:
+        """Schedule a callback on the loop. Raises ``ClosedError`` if the loop is closed."""
+        try:
+            self._loop.call_soon_threadsafe(callback, *arguments)
+        except RuntimeError:
+            raise ClosedError(STOPPED) from None
+
+    def wait(self, future: ThreadFuture, seconds: float | None) -> Any:
+        """The result of a future that the loop sets.
+
+        Raises:
+            TimeoutError: after ``seconds``.
+            LoopStopped: the loop has stopped first.
+        """
+        deadline = math.inf if seconds is None else time.monotonic() + seconds
+        while True:
+            try:
+                return future.wait(max(0.0, min(CHECK_SECONDS, deadline - time.monotonic())))
+            except TimeoutError:
+                if future.done():  # just now, or with an error of this type
+                    return future.wait()
+                if not self.alive:
+                    raise LoopStopped(STOPPED) from None
+                if time.monotonic() >= deadline:
+                    raise
+
+    def run(self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None) -> T:
+        """Run a coroutine function on the loop, and ``wait`` for it. If the wait is interrupted,
+        the coroutine continues."""
+        check_may_wait()
+        self.check()
+        future = ThreadFuture()
+        self.post(self._start, future, function)
+        result: T = self.wait(future, seconds)
+        return result
+
+    def _start(
+        self, future: ThreadFuture, function: Callable[[], Coroutine[Any, Any, object]]
+    ) -> None:
+        task = self._loop.create_task(function())
+        _tasks.add(task)
+        task.add_done_callback(partial(_settle, future))
+
+
+def _settle(future: ThreadFuture, task: asyncio.Task[object]) -> None:
+    _tasks.discard(task)
+    if task.cancelled():  # as ``asyncio.run`` does at its end
+        future.set_exception(LoopStopped(STOPPED))
+    elif (error := task.exception()) is not None:
+        future.set_exception(error)
+    else:
+        future.set_result(task.result())

@@ -1,0 +1,109 @@
+"""Blocking views of asyncio members and clients, which ``kv.blocking`` returns.
+
+A view has the calls of a ``Node`` or a ``Client``, except for ``close``: it ends with its handle.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+from dynamokv.api.limiting import Limiting
+from dynamokv.api.management import AsyncManagement, BlockingManagement
+from dynamokv.api.session import STUCK, VIEW_SECONDS
+from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.errors import ReadFailed
+from dynamokv.types import RateLimit
+from dynamokv.wire.messages import Management
+
+
+class _View(BlockingManagement):
+    def __init__(self, handle: AsyncManagement) -> None:
+        self._handle: Any = handle
+        self._view = handle._session.for_threads()
+        self._session: Any = self._view
+        self._scope = handle._scope
+
+    def status(self) -> dict[str, Any]:
+        """As ``status()`` of the handle."""
+        return self._document("status")
+
+    def metrics(self) -> dict[str, Any]:
+        """As ``metrics()`` of the handle."""
+        return self._document("metrics")
+
+    def ring(self) -> dict[str, Any]:
+        """The owners of each partition."""
+        return self._document("ring")
+
+    def _document(self, name: str) -> dict[str, Any]:
+        async def ask() -> Any:
+            await self._handle._refresh()
+            found = getattr(self._handle, name)()  # a member knows it, a client has to ask
+            return await found if inspect.isawaitable(found) else found
+
+        document: dict[str, Any] = self._await(ask)
+        return document
+
+    def _await(self, function: Any) -> Any:
+        try:
+            return self._view.await_on_loop(function, self._scope.budget_ms / 1000 + VIEW_SECONDS)
+        except TimeoutError as error:
+            if type(error) is TimeoutError:
+                raise ReadFailed(1, 0, (), STUCK) from None
+            raise
+
+    def _manage(
+        self, action: Management, names: Sequence[str], timeout: float | None, **options: Any
+    ) -> dict[str, Any]:
+        change = partial(self._handle._manage, action, names, timeout, **options)
+        result: dict[str, Any] = self._view.await_on_loop(change, None)
+        return result
+
+
+class ClientView(_View):
+    """The blocking view of a ``DistributedKVStore``."""
+
+    @property
+    def config(self) -> ClientConfig:
+        """The settings of the client."""
+        config: ClientConfig = self._handle.config
+        return config
+
+    def leave(self, member: str, *, timeout: float | None = None) -> None:
+        """Let a member leave the ring for good, as ``Client.leave`` does."""
+        self._manage(Management.LEAVE, [member], timeout)
+
+
+class NodeView(_View, Limiting):
+    """The blocking view of an ``AsyncNode``."""
+
+    @property
+    def config(self) -> NodeConfig:
+        """The settings of the member."""
+        config: NodeConfig = self._handle.config
+        return config
+
+    @property
+    def address(self) -> str:
+        """The address that peers use, with the real port."""
+        return str(self._handle.address)
+
+    @property
+    def node_id(self) -> str:
+        """This member's id, in hex."""
+        return str(self._handle.node_id)
+
+    def leave(self, *, timeout: float | None = None) -> None:
+        """Leave the ring for good, as ``Node.leave`` does."""
+        self._manage(Management.LEAVE, [self.node_id], timeout)
+
+    def _limit(
+        self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
+    ) -> None:
+        async def change() -> None:
+            self._handle._limit(limit, bucket, each_client)
+
+        self._await(change)

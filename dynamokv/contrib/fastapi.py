@@ -1,0 +1,86 @@
+"""FastAPI dependencies that give a handler the store of its application.
+
+::
+
+    app = FastAPI(lifespan=lifespan(shared=True, data_dir="ring"))
+
+    @app.get("/a")
+    async def a(kv: KV) -> int:
+        return await kv.atomic("hits").incr("a")
+
+    @app.get("/b")
+    def b(kv: BlockingKV) -> int:
+        return kv.atomic("hits").incr("b")
+
+Both dependencies are coroutine functions, because FastAPI would run plain ones in its thread pool.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Annotated, Final, TypeAlias
+
+from fastapi import Depends
+from fastapi.requests import HTTPConnection
+
+from dynamokv.api.asynchronous import AsyncStore
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.contrib.asgi import _given
+from dynamokv.errors import UsageError
+
+__all__ = ["KV", "BlockingKV", "get_blocking_kv", "get_kv"]
+
+NO_STORE: Final = (
+    "the application has no store in app.state.kv: pass lifespan=dynamokv.contrib.asgi.lifespan"
+    "(...) to the outermost application. In a test, its lifespan runs only within "
+    "'with TestClient(app)'"
+)
+
+
+async def get_kv(connection: HTTPConnection) -> AsyncStore:
+    """The store of the application, for an ``async def`` handler.
+
+    Raises:
+        UsageError: the application has no store, or only a blocking one.
+    """
+    store = _store(connection)
+    if isinstance(store, BlockingStore):
+        raise UsageError(
+            "app.state.kv is a blocking handle, which cannot be awaited: take BlockingKV in a "
+            "'def' handler, or open an asyncio handle in the lifespan"
+        )
+    return store
+
+
+async def get_blocking_kv(connection: HTTPConnection) -> BlockingStore:
+    """The store of the application, for a ``def`` handler.
+
+    Raises:
+        UsageError: the application has no store.
+    """
+    store = _store(connection)
+    return store if isinstance(store, BlockingStore) else store.blocking
+
+
+KV: TypeAlias = Annotated[AsyncStore, Depends(get_kv)]
+"""The annotation of the store in an ``async def`` handler."""
+
+BlockingKV: TypeAlias = Annotated[BlockingStore, Depends(get_blocking_kv)]
+"""The annotation of the store in a ``def`` handler."""
+
+
+def _store(connection: HTTPConnection) -> AsyncStore | BlockingStore:
+    for store in _candidates(connection):
+        if isinstance(store, (AsyncStore, BlockingStore)):
+            return store
+    raise UsageError(NO_STORE)
+
+
+def _candidates(connection: HTTPConnection) -> Iterator[object]:
+    """The places where an application may keep its store, the nearest first."""
+    yield getattr(connection.app.state, "kv", None)
+    yield getattr(connection.state, "kv", None)  # from a lifespan that yields {"kv": ...}
+    # A mounted application replaces ``scope["app"]``, but the router stays that of the outermost.
+    outermost = getattr(connection.scope.get("router"), "dependency_overrides_provider", None)
+    yield getattr(getattr(outermost, "state", None), "kv", None)
+    yield from _given[-1:]  # in a test that runs no lifespan
