@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import random
 import subprocess
 import sys
@@ -133,8 +132,7 @@ class Attempts:
 
     async def __call__(self, *arguments):
         self.count += 1
-        while not self.go_on.is_set():  # noqa: ASYNC110
-            await asyncio.sleep(0.001)
+        await waiting.until_async(self.go_on.is_set, "the test lets it go on")
         if self.errors:
             raise self.errors.pop(0)
         return await self._connect(*arguments)
