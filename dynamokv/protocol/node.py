@@ -328,14 +328,14 @@ class Node:
         return self.pending.start(kind(new_id(), origin, request, now, new_id), now)
 
     def _on_write_failed(self, event: e.WriteFailed) -> list[Effect]:
-        self.hint_delivery.recount()
+        counted = self.hint_delivery.on_write_failed()
         self.state.terms.end_own()
         if self.state.writable:
             self.state.writable = False
             self.state.take_new_actor()
         # The engine's error text must fit into the answer to a client.
         reason = event.reason[: limits.TEXT_BYTES_MAX // 2]
-        return self.pending.fail(event.id, self.state.node_id, reason, untouched=False)
+        return counted + self.pending.fail(event.id, self.state.node_id, reason, untouched=False)
 
     # --- messages ---------------------------------------------------------------------------------
 

@@ -276,6 +276,13 @@ class HintDelivery:
         text = "the disk refused the write"
         return refuse(event.peer, event.id, m.RefusedReason.STORAGE, text)
 
+    def on_write_failed(self) -> list[Effect]:
+        """A write was refused, perhaps with hints. If there were none, that is confirmed at once:
+        no tombstone is collected during a count, and a full disk refuses write after write."""
+        had_none = self.state.hints.counted and not self.state.hints.by_target
+        self.recount()
+        return self._count_hints() if had_none else []
+
     def recount(self) -> None:
         """Count all hints again, because the totals may be wrong. It takes several ticks, and none
         of them may begin it anew."""

@@ -4,6 +4,8 @@ dead below the agreed horizons.
 Rules:
     - The first owner of a partition drives its rounds. It starts one only while all members are up
       and the partition has something to collect. Any other round would fail.
+    - It also does while its disk refuses writes. A disk that is full of expired values may still
+      take the small rows of a round, and nothing else would ever free it.
     - A partition takes part in no round while it moves. Otherwise a copy could bring back what was
       deleted. Rounds end when the members change, because each member has to agree.
     - A step of a round (``round``) is answered only when its promise is durable and all earlier
@@ -107,7 +109,7 @@ class Collector:
         time = time_at(max(0, state.clock.wall_ms() - grace_ms)) + self._new_id() % time_at(1)
         partitions = self._collectable(time)[: limits.ROUND_PARTITIONS_MAX]
         all_up = state.up.issuperset(state.member_ids)
-        if not partitions or not all_up or not state.writable:
+        if not partitions or not all_up:
             return []
         self._driver = RoundDriver(
             state, self._new_id, self.trees, self.serve_round, time, partitions

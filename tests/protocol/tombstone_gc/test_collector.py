@@ -7,12 +7,13 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
-from dynamokv.protocol.effects import WriteBarrier
+from dynamokv.protocol.effects import Tick, WriteBarrier, WriteFailed
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire import messages as m
 from dynamokv.wire import rounds
 from dynamokv.wire.rounds import RoundStep
 from tests.protocol.council import GRACE, NAME, NOW, Council, Seat, X, Y
+from tests.protocol.lone import Lone
 from tests.support.records import record, tombstone, value
 
 GONE = record(tombstone(X, NOW + 5), knows={Y: NOW + 3})
@@ -42,6 +43,24 @@ def up_to(step: RoundStep) -> Council:
 
 def horizons(council: Council) -> set[int]:
     return {seat.state.horizons.adopted.get(council.partition, 0) for seat in council.seats}
+
+
+def test_a_member_whose_disk_keeps_refusing_large_writes_collects() -> None:
+    """A store that was full of expired values stayed full as long as writes kept coming."""
+    council = Council()
+    council.everywhere(GONE)
+    for seat in council.seats:
+        seat.state.writable = False
+    council.go_on(4 * GRACE)
+    assert [seat.held() for seat in council.seats] == [None] * len(council.seats)
+
+
+def test_a_refused_write_does_not_look_like_an_undelivered_hint() -> None:
+    """Each refusal began a count of the hints, during which no round succeeds."""
+    lone = Lone(3)
+    lone.step(Tick())
+    lone.step(WriteFailed(0, "full"))
+    assert not lone.state.hints.holds(0)
 
 
 def test_a_tombstone_that_all_know_goes() -> None:
