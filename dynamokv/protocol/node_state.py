@@ -63,7 +63,7 @@ class NodeState(ProcessState):
         closing: a clean shutdown is in progress, and nothing new is accepted.
         calls: handlers of answers, by message id; requests have their own table.
         topology_listeners: called after each change of the topology.
-        lags_ms: the age of recent writes when they were merged here.
+        lags_ms: the age of recent writes when they came from their coordinators.
     """
 
     def __init__(
@@ -256,6 +256,4 @@ class NodeState(ProcessState):
             return None
         if held and dominates(ours, theirs) and (ended := has_ended(self.horizons, key, held)):
             return ended
-        latest = max(theirs.values(), default=0)
-        self.lags_ms.append(max(0, self.clock.wall_ms() - wall_ms_of(latest)))
         return joined

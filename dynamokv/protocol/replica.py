@@ -43,6 +43,17 @@ _new: Final = tuple.__new__
 
 DISK_REFUSED = "the disk refused the write"
 
+COPY_BUDGET_MS: Final = round(
+    (limits.EXCHANGE_RETRY_SECONDS + limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND)
+    * limits.EXCHANGE_TRIES
+    * 1000
+)
+"""The budget of anti-entropy's requests: enough for all attempts at the largest answer."""
+
+_BUDGETS_OF_COPIES: Final = frozenset({0, COPY_BUDGET_MS})
+"""Hints and read repairs have no budget. The age of such a copy is that of old data, and does not
+count as replication lag."""
+
 
 def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     """Merge the records into the store, and acknowledge them once they are durable."""
@@ -74,7 +85,8 @@ def _supersedes(state: NodeState, message: Replicate) -> bool:
     wall_ms, latest = state.clock.wall_ms(), int.from_bytes(max(dots))
     if not state.hybrid.observe(latest, wall_ms):
         return False
-    state.lags_ms.append(max(0, wall_ms - wall_ms_of(latest)))
+    if message.budget_ms not in _BUDGETS_OF_COPIES:
+        state.lags_ms.append(max(0, wall_ms - wall_ms_of(latest)))
     return True
 
 
@@ -84,10 +96,14 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     siblings: dict[int, bytes] = {}
     try:
         for at, (key, incoming) in enumerate(zip(message.keys, message.records, strict=True)):
-            joined = state.take_in(key, incoming)
+            theirs = state.checked(incoming)
+            joined = state.join(key, incoming, theirs)
             if isinstance(joined, KeptOut):
                 kept_out.add(joined)
                 continue
+            if joined is not None and message.budget_ms not in _BUDGETS_OF_COPIES:
+                written_ms = wall_ms_of(max(theirs.values(), default=0))
+                state.lags_ms.append(max(0, state.clock.wall_ms() - written_ms))
             if joined is not incoming and message.id:
                 held = joined or state.held(key)
                 if held and (context := records.beside(incoming, held)):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.replica import COPY_BUDGET_MS
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -149,6 +150,16 @@ def test_the_lag_of_what_is_applied_is_measured() -> None:
     lone.wait(0.03)
     lone.receive(lone.peers[0], replicate(lone, record((ELSE, NOW + (10 << 20), b"x"))))
     assert list(lone.state.lags_ms) == [20]
+
+
+@pytest.mark.parametrize("budget_ms", [5000, 0, COPY_BUDGET_MS])
+def test_only_writes_of_coordinators_count_as_lag(budget_ms: int) -> None:
+    """Hints and the copies of anti-entropy showed the age of the data as replication lag."""
+    lone = Lone()
+    for actor in (ELSE, bytes(reversed(ELSE))[:-1] + b"?"):  # the second is a sibling
+        message = replicate(lone, record((actor, NOW, b"x")))
+        lone.receive(lone.peers[0], message._replace(budget_ms=budget_ms))
+    assert len(lone.state.lags_ms) == (2 if budget_ms == 5000 else 0)
 
 
 # --- refusing -------------------------------------------------------------------------------------

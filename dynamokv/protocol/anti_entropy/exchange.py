@@ -33,6 +33,7 @@ from dynamokv.ports import Reader
 from dynamokv.protocol.anti_entropy.damage import Damage
 from dynamokv.protocol.effects import Effect, ExchangeStored, Send, Write
 from dynamokv.protocol.node_state import Answered, ClockDrift, NodeState
+from dynamokv.protocol.replica import COPY_BUDGET_MS
 from dynamokv.protocol.tombstone_gc.horizons import KeptOut
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
@@ -53,10 +54,6 @@ ANSWER_SECONDS = limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND
 
 COMPARED_ROW_BYTES = limits.BACKGROUND_ROW_BYTES // 8
 """Cost of a row that is compared, for the background rate."""
-
-FETCH_BUDGET_MS = round(
-    (limits.EXCHANGE_RETRY_SECONDS + ANSWER_SECONDS) * limits.EXCHANGE_TRIES * 1000
-)
 
 
 class PartitionReader:
@@ -319,10 +316,10 @@ class ExchangeSession:
             keys = self._fetch[: min(self._chunk, background_rate.part_of(limits.TREE_STEP_ROWS))]
             self._taken = len(keys)
             background_rate.spend(now, 0, len(keys))
-            return self._send(Fetch(self._new_id(), version, FETCH_BUDGET_MS, keys, []), now)
+            return self._send(Fetch(self._new_id(), version, COPY_BUDGET_MS, keys, []), now)
         keys, shown = self._to_push()
         if keys:
-            message = Replicate(self._new_id(), version, FETCH_BUDGET_MS, keys, shown)
+            message = Replicate(self._new_id(), version, COPY_BUDGET_MS, keys, shown)
             background_rate.spend(now, weight_of(message), len(message.keys))
             return self._send(message, now)
         self._exchange.on_repaired()
