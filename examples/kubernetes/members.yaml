@@ -52,6 +52,7 @@ spec:
             httpGet: {path: /livez, port: http}
             failureThreshold: 60
             periodSeconds: 5
+            timeoutSeconds: 5
           livenessProbe:
             httpGet: {path: /livez, port: http}
             timeoutSeconds: 5

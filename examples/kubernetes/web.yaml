@@ -27,6 +27,11 @@ spec:
           ports:
             - {name: http, containerPort: 8000}
           # The application mounts dynamokv.contrib.asgi.Monitor at /ring.
+          startupProbe:  # until the server has opened its port; the join may go on after that
+            httpGet: {path: /ring/livez, port: http}
+            failureThreshold: 60
+            periodSeconds: 5
+            timeoutSeconds: 5
           livenessProbe:
             httpGet: {path: /ring/livez, port: http}
             timeoutSeconds: 5
@@ -36,7 +41,8 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [python, -m, dynamokv, leave, "$(IP):7401", --timeout, "90"]
+                # The kubelet does not expand variables in hooks, so a shell does.
+                command: [sh, -c, 'exec python -m dynamokv leave "$DYNAMOKV_ADDRESS" --timeout 90']
           resources:
             requests: {cpu: 250m, memory: 256Mi}
             limits: {memory: 512Mi}

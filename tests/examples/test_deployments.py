@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import re
+import subprocess
 from pathlib import Path
 from typing import Any, Final
 
@@ -39,15 +41,26 @@ def test_pods_do_not_wait_for_each_other() -> None:
     assert "publishNotReadyAddresses: true" in text
 
 
-def test_the_command_of_a_pod_is_one_that_there_is() -> None:
+def run_as_hook(command: list[str], folder: Path) -> list[str]:
+    """The words that reach Python from a hook, which the kubelet runs without expanding it."""
+    python = folder / "python"
+    python.write_text('#!/bin/sh\necho python "$@"\n')
+    python.chmod(0o755)
+    variables = {"PATH": f"{folder}:{os.defpath}", "DYNAMOKV_ADDRESS": "10.0.0.1:7401"}
+    return subprocess.check_output(command, env=variables, text=True).split()
+
+
+def test_the_command_of_a_pod_is_one_that_there_is(tmp_path: Path) -> None:
     from dynamokv.cli.commands import _parser
 
     for kind, member in (("StatefulSet", "member"), ("Deployment", "leave")):
         [container] = objects()[kind]["spec"]["template"]["spec"]["containers"]
         words = [*container["command"], *container.get("args", ())]
+        assert container["startupProbe"]["httpGet"] == container["livenessProbe"]["httpGet"]
+        arguments = [word.replace("$(POD)", "kv-0") for word in words]
         if kind == "Deployment":
-            words = container["lifecycle"]["preStop"]["exec"]["command"]
-        arguments = [word.replace("$(POD)", "kv-0").replace("$(IP)", "10.0.0.1") for word in words]
+            arguments = run_as_hook(container["lifecycle"]["preStop"]["exec"]["command"], tmp_path)
+            assert "10.0.0.1:7401" in arguments
         assert arguments[:4] == ["python", "-m", "dynamokv", member]
         _parser().parse_args(arguments[3:])
 
