@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import socket
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from socketserver import ThreadingMixIn
+from socketserver import TCPServer, ThreadingMixIn
 from typing import Any
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 
@@ -16,20 +17,31 @@ from dynamokv.errors import ConfigError
 @contextmanager
 def serving(store: Any, host: str, port: int) -> Iterator[str]:
     """Serve ``Monitor(store)`` in threads of its own. Yields its address."""
+    kind, shown = (_Server6, f"[{host}]") if ":" in host else (_Server, host)
     try:
-        server = make_server(host, port, Monitor(store), _Server, _Quiet)
-    except OSError as error:
-        raise ConfigError(f"cannot serve HTTP at {host}:{port}: {error.strerror}") from None
+        server = make_server(host, port, Monitor(store), kind, _Quiet)
+    except (OSError, OverflowError) as error:
+        raise ConfigError(f"cannot serve HTTP at {shown}:{port}: {error}") from None
     with server:
         threading.Thread(target=server.serve_forever, name="dynamokv-http", daemon=True).start()
         try:
-            yield f"http://{host}:{server.server_port}/"
+            yield f"http://{shown}:{server.server_port}/"
         finally:
             server.shutdown()
 
 
 class _Server(ThreadingMixIn, WSGIServer):
     daemon_threads = True
+
+    def server_bind(self) -> None:
+        """Bind without the base class's reverse look-up of the host, which can take seconds."""
+        TCPServer.server_bind(self)
+        self.server_name, self.server_port = self.socket.getsockname()[:2]
+        self.setup_environ()
+
+
+class _Server6(_Server):
+    address_family = socket.AF_INET6
 
 
 class _Quiet(WSGIRequestHandler):

@@ -14,11 +14,13 @@ import logging
 import os
 import signal
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, AsyncExitStack, nullcontext
 from typing import Any
 
 import dynamokv
 from dynamokv.addresses import split_address
+from dynamokv.api.background import BackgroundAsyncNode
+from dynamokv.api.node import refresh
 from dynamokv.cli.connection import seconds
 from dynamokv.cli.http import serving
 from dynamokv.cli.text import printable
@@ -107,18 +109,17 @@ async def _serve(arguments: argparse.Namespace) -> int:
 
     on_signal(stop)
     farewell = "stopped before it had a place in a ring"
+    settings = {"config": arguments.config, "timeout": arguments.timeout, **_given(arguments)}
+    node = BackgroundAsyncNode(arguments.address, None, **settings)
     try:
-        async with dynamokv.AsyncNode(
-            arguments.address,
-            config=arguments.config,
-            timeout=arguments.timeout,
-            **_given(arguments),
-        ) as node:
+        async with AsyncExitStack() as stack:
+            # First the probes, which have to answer during a long join.
+            stack.enter_context(_http(node, arguments.http))
+            await stack.enter_async_context(node)
             print(printable(_greeting(node)), flush=True)
             loop.add_signal_handler(signal.SIGHUP, _reload, node, arguments)
             try:
-                with _http(node, arguments.http):
-                    await asyncio.Event().wait()
+                await asyncio.Event().wait()
             finally:
                 farewell = _farewell(node)
                 if arguments.leave:
@@ -135,7 +136,10 @@ def _http(node: dynamokv.AsyncNode, address: str | None) -> AbstractContextManag
     """Serve HTTP, if that is wanted."""
     if address is None:
         return nullcontext()
-    host, port = split_address(address)
+    try:
+        host, port = split_address(address)
+    except ValueError:
+        raise dynamokv.ConfigError(f"--http must be HOST:PORT, not {address!r}") from None
     return serving(_Asked(node, asyncio.get_running_loop()), host, port)
 
 
@@ -148,9 +152,16 @@ class _Asked:
 
     def __getattr__(self, name: str) -> Callable[[], Any]:
         async def ask() -> Any:
+            await refresh(self._node)
             return getattr(self._node, name)()
 
-        return lambda: asyncio.run_coroutine_threadsafe(ask(), self._loop).result(HTTP_SECONDS)
+        def wait() -> Any:
+            try:
+                return asyncio.run_coroutine_threadsafe(ask(), self._loop).result(HTTP_SECONDS)
+            except TimeoutError:
+                raise dynamokv.ReadFailed(1, 0, (), "the member's event loop is blocked") from None
+
+        return wait
 
 
 def _reload(node: dynamokv.AsyncNode, arguments: argparse.Namespace) -> None:

@@ -8,13 +8,11 @@ from typing import Any
 
 from dynamokv.cli import connection
 from dynamokv.cli.http import serving
-from dynamokv.cli.status import metrics_of_members, status_of
+from dynamokv.cli.status import status_of
+from dynamokv.contrib.ring_metrics import RingMetrics
 
 HELP = "show a ring on a live page in the browser, until Ctrl-C"
 HOST = "127.0.0.1"
-
-SUMMED = ("requests", "request_seconds", "storage_used", "hinted_keys", "hinted_bytes")
-GREATEST = ("read_latency_p99", "write_latency_p99", "replication_lag", "loop_lag")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -43,6 +41,7 @@ class Ring:
     def __init__(self, client: connection.Store, addresses: list[str]) -> None:
         self._client = client
         self._addresses = addresses
+        self._metrics = RingMetrics()
 
     def status(self) -> dict[str, Any]:
         """The status of the member at the given address."""
@@ -50,13 +49,7 @@ class Ring:
 
     def metrics(self) -> dict[str, Any]:
         """The sums of all members, or their greatest figures."""
-        status = self._client.status()
-        found = [*metrics_of_members(self._client, status).values()]
-        return {
-            **found[0],
-            **{name: sum(one[name] for one in found) for name in SUMMED},
-            **{name: max(one[name] for one in found) for name in GREATEST},
-        }
+        return self._metrics.read(self._client, self._client.status())
 
     def ring(self) -> dict[str, Any]:
         """The owners of each partition."""

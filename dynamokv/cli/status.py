@@ -15,6 +15,7 @@ from typing import Any
 import dynamokv
 from dynamokv.cli import connection
 from dynamokv.cli.text import duration, milliseconds, show, size, table
+from dynamokv.runtime.health import health, why_degraded
 
 HELP = "show the members of a running ring, and how they do"
 HEADINGS = (
@@ -68,10 +69,13 @@ def _essential(status: dict[str, Any]) -> list[str]:
     """Whether the ring is well, and who is there."""
     members = status["members"].values()
     up = sum(member["state"] == "up" for member in members)
-    health = "is well" if status["healthy"] else "is not well"
-    lines = [f"ring {status['cluster']!r} {health}: {up} of {len(members)} members are up"]
+    lines = [
+        f"ring {status['cluster']!r} is {health(status)}: {up} of {len(members)} members are up"
+    ]
     if not status["healthy"]:
         lines.append(status.get("not_ready_because", "see --all"))
+    elif degraded := why_degraded(status["members"]):
+        lines.append(f"requests succeed, but {degraded}")
     rows = [("member", "address", "state")]
     rows += [_known(node_id, member) for node_id, member in status["members"].items()]
     return [*lines, "", *table(rows)]
@@ -79,7 +83,7 @@ def _essential(status: dict[str, Any]) -> list[str]:
 
 def _everything(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> list[str]:
     """Figures of each member, and how far repair is."""
-    health = "healthy" if status["healthy"] else "not healthy"
+    verdict = {"well": "healthy", "not well": "not healthy"}.get(health(status), "degraded")
     rows: list[tuple[str, ...]] = [HEADINGS]
     for node_id, member in status["members"].items():
         rows.append(_row(node_id, member, metrics.get(node_id)))
@@ -87,7 +91,7 @@ def _everything(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> l
         f"ring {status['cluster']!r}, id {status['cluster_id'][:8]}, epoch {status['epoch']}: "
         f"{len(status['members'])} members, {status['replicas']} copies of each key, "
         f"{status['partitions']} partitions",
-        f"as seen by {status['node_id'][:8]} ({status['state']}, {health})",
+        f"as seen by {status['node_id'][:8]} ({status['state']}, {verdict})",
         "",
         *table(rows),
         "",
@@ -144,6 +148,8 @@ def _known(node_id: str, member: dict[str, Any]) -> tuple[str, str, str]:
     state = str(member["state"])
     if member["membership"] != "up":
         state = f"{state}, {member['membership']}"
+    elif member.get("joining"):  # members of earlier releases do not report it
+        state = f"{state}, joining"
     return node_id[:8], str(member["address"]), state
 
 

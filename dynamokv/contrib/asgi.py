@@ -23,6 +23,7 @@ from dynamokv.api.background import STARTUP_WAIT_SECONDS, BackgroundAsyncNode
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.node import AsyncNode, refresh
 from dynamokv.contrib import web
+from dynamokv.contrib.ring_metrics import RingMetrics, is_client
 from dynamokv.errors import DynamoKVError, UsageError
 
 Message: TypeAlias = MutableMapping[str, Any]
@@ -39,11 +40,13 @@ class Monitor:
     """An ASGI application with the paths of ``web``, to mount or to serve on a port of its own.
 
     Args:
-        store: a member or a client. Default: that of the application which it is mounted in.
+        store: a member, or a client, whose metrics are those of the whole ring. Default: the store
+            of the application which it is mounted in.
     """
 
     def __init__(self, store: Any = None) -> None:
         self._store = store
+        self._ring = RingMetrics()
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -65,11 +68,21 @@ class Monitor:
             return web.failure(path, UsageError(NO_STORE))
         if path == "/livez":
             return web.liveness(store)
+        found: dict[str, Any] = {}
         try:
-            found = {name: await _ask(store, name) for name in web.SHOWN[path]}
+            for name in web.SHOWN[path]:
+                if name == "metrics" and is_client(store):
+                    found[name] = await self._ring_metrics(store, found["status"])
+                else:
+                    found[name] = await _ask(store, name)
         except DynamoKVError as error:
             return web.failure(path, error)
         return web.answer(path, found)
+
+    async def _ring_metrics(self, client: Any, status: dict[str, Any]) -> dict[str, Any]:
+        if isinstance(client, BlockingStore):
+            return await asyncio.to_thread(self._ring.read, client, status)
+        return await self._ring.read_async(client, status)
 
 
 async def _ask(store: Any, name: str) -> Any:

@@ -18,6 +18,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from dynamokv.contrib.ring_metrics import RingMetrics, is_client
+from dynamokv.errors import Unavailable
+from dynamokv.runtime.health import why_degraded
+
 try:
     from prometheus_client import CollectorRegistry, generate_latest
     from prometheus_client.exposition import CONTENT_TYPE_LATEST
@@ -35,7 +39,7 @@ GAUGES: Final = {
     "storage_used": ("storage_used_bytes", "Size of the store."),
     "replication_lag": (
         "replication_lag_seconds",
-        "99th percentile of the age of writes when they arrive from other members.",
+        "99th percentile of the age of writes when they arrive from their coordinators.",
     ),
     "storage_used_fraction": (
         "storage_used_ratio",
@@ -61,25 +65,46 @@ class Collector:
     """A collector for a registry of ``prometheus-client``.
 
     Args:
-        store: a ``Node``, an ``AsyncNode`` or a ``Client``.
+        store: a ``Node``, an ``AsyncNode``, or a ``Client``, which reports the whole ring.
     """
 
     def __init__(self, store: Any) -> None:
         self._store = store
+        self._ring = RingMetrics()
 
     def describe(self) -> Iterator[Metric]:
         """Nothing, so that registering it does not ask the member."""
         return iter(())
 
     def collect(self) -> Iterator[Metric]:
-        """All metrics, as of now."""
-        return families(self._store.status(), self._store.metrics())
+        """All metrics, as of now. While no member can be asked, only ``ready``: an error would take
+        the application's own metrics with it."""
+        try:
+            status = self._store.status()
+            if is_client(self._store):
+                return families(status, self._ring.read(self._store, status))
+            return families(status, self._store.metrics())
+        except Unavailable:
+            return iter([_ready(False)])
+
+
+def _ready(ready: bool) -> Metric:
+    text = "1 while requests would succeed at this member."
+    return GaugeMetricFamily(f"{PREFIX}ready", text, int(ready))
 
 
 def families(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> Iterator[Metric]:
     """The metrics in the results of ``status()`` and ``metrics()``."""
+    yield _ready(status["healthy"])
     yield GaugeMetricFamily(
-        f"{PREFIX}ready", "1 while requests would succeed at this member.", int(status["healthy"])
+        f"{PREFIX}degraded",
+        "1 while a member is down, slow or lost, or has a full disk.",
+        int(bool(why_degraded(status["members"]))),
+    )
+    yield GaugeMetricFamily(
+        f"{PREFIX}members_joining",
+        "New members that still copy their share of the data.",
+        sum(member.get("joining", False) for member in status["members"].values()),
     )
     members = GaugeMetricFamily(
         f"{PREFIX}members", "Members of the ring, as this one sees them.", labels=["state"]

@@ -23,6 +23,7 @@ from urllib.parse import quote
 
 from dynamokv.api.background import join_error
 from dynamokv.classes import NamedTuple
+from dynamokv.runtime.health import why_degraded
 
 JSON: Final = "application/json"
 PAGE_FILE: Final = "page.html"
@@ -74,7 +75,9 @@ def answer(path: str, found: Mapping[str, Any]) -> Response:
             return Response(501, "text/plain; charset=utf-8", f"{error}\n".encode())
         return Response(200, *prometheus.exposition(found["status"], found["metrics"]))
     if path == "/status.json":
-        return _json(200, found)
+        degraded = why_degraded(found["status"]["members"])  # earlier releases do not report it
+        verdict = {"degraded": bool(degraded), "degraded_because": degraded}
+        return _json(200, {**found, "status": {**found["status"], **verdict}})
     page = files(__package__).joinpath(PAGE_FILE).read_bytes()
     return Response(200, "text/html; charset=utf-8", page)
 

@@ -18,6 +18,7 @@ from typing import Any
 from dynamokv.api.background import STARTUP_WAIT_SECONDS, BackgroundNode
 from dynamokv.api.node import Node
 from dynamokv.contrib import web
+from dynamokv.contrib.ring_metrics import RingMetrics, is_client
 from dynamokv.errors import DynamoKVError
 
 
@@ -25,11 +26,12 @@ class Monitor:
     """A WSGI application with the paths of ``web``.
 
     Args:
-        store: a ``Node`` or a ``Client``.
+        store: a ``Node``, or a ``Client``, whose metrics are those of the whole ring.
     """
 
     def __init__(self, store: Any) -> None:
         self._store = store
+        self._ring = RingMetrics()
 
     def __call__(self, environ: dict[str, Any], start: Callable[..., object]) -> Iterable[bytes]:
         """Answer one request."""
@@ -46,8 +48,13 @@ class Monitor:
             return web.absent(path)
         if path == "/livez":
             return web.liveness(self._store)
+        found: dict[str, Any] = {}
         try:
-            found = {name: getattr(self._store, name)() for name in web.SHOWN[path]}
+            for name in web.SHOWN[path]:
+                if name == "metrics" and is_client(self._store):
+                    found[name] = self._ring.read(self._store, found["status"])
+                else:
+                    found[name] = getattr(self._store, name)()
         except DynamoKVError as error:
             return web.failure(path, error)
         return web.answer(path, found)

@@ -23,6 +23,7 @@ from dynamokv.runtime.latency import Window
 from dynamokv.runtime.timer import Timer
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import ManageRequest, Message
+from dynamokv.wire.requests import is_write
 
 CLOSED: Final = "this handle was closed: open a new one"
 UNDER_WAY: Final = "closed while the request was under way"
@@ -69,8 +70,10 @@ class Calls:
     ) -> None:
         self.reads = Window()
         self.writes = Window()
-        # Other requests, such as pages of a listing, are neither.
-        self._windows = defaultdict(Window, {m.GetRequest: self.reads, m.PutRequest: self.writes})
+        # None: it depends on the action. Other requests, such as pages of a listing, are neither.
+        self._windows: defaultdict[type[Any], Window | None] = defaultdict(Window)
+        self._windows.update({m.GetRequest: self.reads, m.PutRequest: self.writes})
+        self._windows.update({m.Touch: self.writes, m.AtomicRequest: None, m.AtomicBatch: None})
         self._loop = loop
         self._thread = get_ident()
         self._executor = executor
@@ -107,7 +110,8 @@ class Calls:
             return self._refuse_new(waiter)
         self._ticket = ticket = self._ticket + 1
         waiters = self._waiters
-        waiters[ticket] = (waiter, perf_counter(), self._windows[type(request)])
+        window = self._windows[type(request)] or (self.writes if is_write(request) else self.reads)
+        waiters[ticket] = (waiter, perf_counter(), window)
         count = len(waiters)
         if count == 1:
             # Without concurrent calls there is nothing to share a batch with.

@@ -7,7 +7,8 @@ same names as real ones.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any
 
 from dynamokv.causality.hlc import wall_ms_of
@@ -21,9 +22,12 @@ from dynamokv.protocol.failure_detector.reachability import (
 from dynamokv.protocol.membership.alerts import why_undecidable
 from dynamokv.protocol.membership.progress import changes, filling
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record_parts import RingMember
+from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record_parts import MemberState, RingMember
 from dynamokv.ring.record_plan import newcomers
+from dynamokv.runtime.health import why_degraded
 from dynamokv.runtime.loop import Runtime
+from dynamokv.types import NodeId
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import Node
@@ -34,13 +38,31 @@ def members(state: NodeState) -> dict[str, dict[str, Any]]:
     if state.topology is None:
         return {}
     moving = newcomers(state.topology)
+    joining = _joining(state.topology, moving)
     return {
-        member.node_id.hex(): _member(state, member, is_filling=member.node_id in moving)
+        member.node_id.hex(): {
+            **_member(state, member),
+            "filling": member.node_id in moving,
+            "joining": member.node_id in joining,
+        }
         for member in state.topology.members
     }
 
 
-def _member(state: NodeState, member: RingMember, *, is_filling: bool) -> dict[str, Any]:
+def _joining(topology: RingRecord, filling: Collection[NodeId]) -> set[NodeId]:
+    """The new members that still copy their share. The record does not mark them, but it has the
+    members in join order. When one goes, old members take partitions too: then only a member that
+    owns nothing yet is known to be new."""
+    if not filling:
+        return set()
+    empty = set(filling).difference(*topology.owners)
+    if any(member.state is not MemberState.UP for member in topology.members):
+        return empty
+    newest_first = (member.node_id for member in reversed(topology.members[1:]))
+    return empty.union(takewhile(filling.__contains__, newest_first))
+
+
+def _member(state: NodeState, member: RingMember) -> dict[str, Any]:
     verdict, why, since = member_status(state, member.node_id)
     return {
         "address": member.address,
@@ -51,7 +73,6 @@ def _member(state: NodeState, member: RingMember, *, is_filling: bool) -> dict[s
         "why": why,
         "state_seconds": state.clock.monotonic() - since,
         "loop_lag": loop_lag_of(state, member.node_id),
-        "filling": is_filling,
         "membership": member.state.name.lower(),
         "durable": member.durable,
         "disk_full": member.node_id in state.full,
@@ -149,6 +170,8 @@ def status_of(
         reason = disk_error or (
             "damaged rows are quarantined" if sound else "a background job has failed"
         )
+    seen = members(state)
+    degraded = why_degraded(seen)
     found = {
         "node_id": state.node_id.hex(),
         "address": state.settings.address,
@@ -158,6 +181,8 @@ def status_of(
         "healthy": not reason,
         "ready": not reason,
         "not_ready_because": reason,
+        "degraded": bool(degraded),
+        "degraded_because": degraded,
         "disk_error": disk_error,
         "durability": config.durability.value,
         "encrypted": config.has_keys,
@@ -166,7 +191,7 @@ def status_of(
         "partitions": topology.partitions if topology else state.settings.partitions,
         "n": topology.n if topology else state.settings.n,
         "replicas": topology.replicas if topology else 0,
-        "members": members(state),
+        "members": seen,
         "trees": {**tree_status(state), "waiting": core.anti_entropy.waiting},
         "horizons": horizons(state),
         "hints": state.hints.status(),

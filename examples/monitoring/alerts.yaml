@@ -16,6 +16,13 @@ groups:
         annotations:
           summary: "{{ $value }} members are down for longer than a restart takes"
           description: "Start them again, or replace them: docs/operations.md, Replace a lost member."
+      - alert: DynamokvDegraded
+        expr: max(dynamokv_degraded) == 1 and max(dynamokv_members{state="down"}) == 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "A member is slow or lost, or its disk is full"
+          description: "python -m dynamokv status says which."
       - alert: DynamokvWritesRefusedByDisk
         expr: increase(dynamokv_events_total{event="commit_failures"}[5m]) > 0
         labels: {severity: page}

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import signal
+import socket
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import httpx2
@@ -132,6 +134,34 @@ def test_status_shows_every_member_and_its_metrics(capsys: pytest.CaptureFixture
     assert len(document["status"]["members"]) == 2
     assert len(document["metrics"]) == 2
     assert all(found["storage_used"] > 0 for found in document["metrics"].values())
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "[::1]"])
+def test_a_member_answers_probes_while_it_waits_for_its_ring(tmp_path: Path, host: str) -> None:
+    ring, web = free_addresses(2)
+    url = f"http://{web.replace('127.0.0.1', host)}"
+    if host == "[::1]":
+        try:
+            socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+        except OSError:
+            pytest.skip("this machine has no IPv6")
+
+    def is_waiting() -> bool:
+        with suppress(httpx2.ConnectError):
+            return (
+                "no place in a ring"
+                in httpx2.get(f"{url}/readyz", timeout=20, trust_env=False).text
+            )
+        return False
+
+    waits = ("--seeds", ring, "--expect-members", "3")
+    with start(tmp_path, "member", ring, *waits, "--http", url.removeprefix("http://")) as process:
+        try:
+            until(is_waiting, "/readyz says that it joins")
+            assert httpx2.get(f"{url}/livez", timeout=20, trust_env=False).status_code == 200
+        finally:
+            process.terminate()
+        assert process.wait(20) == 0
 
 
 def test_a_member_answers_probes(tmp_path: Path) -> None:

@@ -131,7 +131,8 @@ def test_it_starts_with_what_a_newcomer_asks(
     monkeypatch.setattr(dynamokv, "connect", lambda *_, **__: nullcontext(OneMemberDown()))
     assert main(["status", "a:1"]) == 0
     lines = capsys.readouterr().out.splitlines()
-    assert lines[0] == "ring 'ring' is well: 1 of 2 members are up"
+    assert lines[0] == "ring 'ring' is degraded: 1 of 2 members are up"
+    assert lines.pop(1) == "requests succeed, but a:1 is down"
     assert lines[2].split() == ["member", "address", "state"]
     assert lines[4].split() == ["22222222", "a:1", "down"]
     assert lines[-1].startswith("a:1 is leaving")

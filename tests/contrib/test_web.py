@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 import subprocess
+import sys
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,6 +22,7 @@ import dynamokv
 from dynamokv.contrib import asgi, wsgi
 from dynamokv.contrib.prometheus import Collector
 from dynamokv.testing import SimulatedNode
+from tests.waiting import until
 
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
 ESSENTIAL = {
@@ -190,3 +192,75 @@ def test_a_browser_shows_the_ring_and_no_markup_of_others(kv: dynamokv.Node) -> 
     assert kv.address in shown
     assert "&lt;b&gt;rack&lt;/b&gt; &amp; more" in shown
     assert "<polyline" in shown
+
+
+def test_the_page_without_its_slash_redirects(kv: dynamokv.Node) -> None:
+    """There, the page asked for ``/status.json``, and showed "No answer" for ever."""
+    started: list[Any] = []
+    wsgi.Monitor(kv)(
+        {"SCRIPT_NAME": "/a/r\r\ning", "PATH_INFO": ""}, lambda *said: started.extend(said)
+    )
+    assert started[0].startswith("307")
+    assert dict(started[1])["Location"] == "./r%0D%0Aing/"
+
+
+def test_metrics_name_the_extra_that_they_lack(
+    kv: dynamokv.Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sys.modules, "prometheus_client", None)
+    monkeypatch.delitem(sys.modules, "dynamokv.contrib.prometheus")
+    monkeypatch.delattr(dynamokv.contrib, "prometheus")
+    with over_wsgi(kv) as http:
+        answer = http.get("/metrics")
+    assert answer.status_code == 501
+    assert "dynamokv[metrics]" in answer.text
+
+
+def test_latencies_include_atomic_calls() -> None:
+    with dynamokv.join(durability="os") as node:
+        node.atomic("a").get("n")
+        assert node.metrics()["read_latency_p99"] > node.metrics()["write_latency_p99"] == 0
+        node.atomic("a").incr("n")
+        assert node.metrics()["write_latency_p99"] > 0
+        assert node.metrics()["requests"] >= 2
+
+
+def sample(text: str, name: str) -> float:
+    families = text_string_to_metric_families(text)
+    return next(one.value for family in families for one in family.samples if one.name == name)
+
+
+def test_a_client_reports_the_whole_ring_and_its_counters_never_fall(tmp_path: Path) -> None:
+    def member(name: str, *seeds: str) -> dynamokv.Node:
+        return dynamokv.join(seeds=seeds, data_dir=tmp_path / name, durability="os", partitions=16)
+
+    with (
+        member("a") as a,
+        member("b", a.address) as b,
+        member("c", a.address),
+        dynamokv.connect([a.address]) as client,
+        over_wsgi(client) as one,
+        over_asgi(client) as other,
+    ):
+        registry = CollectorRegistry()
+        registry.register(Collector(client))
+
+        def scraped(name: str) -> list[float]:
+            texts = one.get("/metrics").text, other.get("/metrics").text
+            return [sample(text, name) for text in (*texts, generate_latest(registry).decode())]
+
+        for number in range(20):
+            b.put(f"key {number}", number)
+        until(lambda: min(scraped("dynamokv_requests_total")) >= 20, "all have counted")
+        before = scraped("dynamokv_requests_total")
+        assert scraped("dynamokv_requests_total") == before
+        until(lambda: scraped("dynamokv_degraded") == [0, 0, 0], "all are up")
+        address = b.address
+        b.close()
+        until(lambda: scraped("dynamokv_degraded") == [1, 1, 1], "all see it down")
+        assert scraped("dynamokv_requests_total") == before
+        assert f"{address} is " in until(lambda: a.status()["degraded_because"], "it is missed")
+        assert a.status()["degraded"]
+        with member("b", a.address):
+            until(lambda: scraped("dynamokv_degraded") == [0, 0, 0], "it is back")
+            assert scraped("dynamokv_requests_total") == before

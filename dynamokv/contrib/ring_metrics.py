@@ -1,0 +1,110 @@
+"""The metrics of a whole ring, as a client collects them from its members.
+
+A client cannot choose which member answers, so ``metrics()`` alone shows another member each time.
+Prometheus would take each fall of a counter for a restart, and report traffic on an idle ring.
+
+Rules:
+    - A counter is the sum over all members, and never falls: not when a member is silent, restarts
+      or leaves.
+    - One reading ends before the next begins. An older answer after a newer one would look like a
+      restart.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections import defaultdict
+from collections.abc import Mapping
+from typing import Any, Final
+
+from dynamokv.config import ClientConfig
+
+REQUESTS_MAX: Final = 128
+"""Requests of one reading. In a larger ring, each reading renews the figures of some members."""
+
+COUNTED: Final = ("requests", "request_seconds")
+SUMMED: Final = (
+    "storage_used", "hinted_keys", "hinted_bytes", "in_flight", "in_flight_bytes", "calls_waiting",
+)  # fmt: skip
+GREATEST: Final = (
+    "read_latency_p99", "write_latency_p99", "replication_lag", "loop_lag", "storage_used_fraction",
+)  # fmt: skip
+
+
+def is_client(store: object) -> bool:
+    """Whether any member of the ring may answer this store's ``metrics()``."""
+    return isinstance(getattr(store, "config", None), ClientConfig)
+
+
+class RingMetrics:
+    """Reads the metrics of all members through a client, and combines them into those of one."""
+
+    def __init__(self) -> None:
+        self._last: dict[str, dict[str, Any]] = {}
+        self._totals: defaultdict[str, float] = defaultdict(int)
+        self._events: defaultdict[str, float] = defaultdict(int)
+        self._reading = threading.Lock()
+        self._reading_async = asyncio.Lock()
+
+    def read(self, client: Any, status: Mapping[str, Any]) -> dict[str, Any]:
+        """The metrics of the ring, through a blocking client. ``status`` names the members."""
+        with self._reading:
+            missing = _running(status)
+            for _ in range(_requests(status)):
+                missing.discard(node_id := self._add(client.metrics()))
+                if not missing:
+                    break
+            return self._combined(status, node_id)
+
+    async def read_async(self, client: Any, status: Mapping[str, Any]) -> dict[str, Any]:
+        """``read`` through an asyncio client."""
+        async with self._reading_async:
+            missing = _running(status)
+            for _ in range(_requests(status)):
+                missing.discard(node_id := self._add(await client.metrics()))
+                if not missing:
+                    break
+            return self._combined(status, node_id)
+
+    def _add(self, now: dict[str, Any]) -> str:
+        """Count what a member has done since its last answer. Returns its id."""
+        node_id: str = now["node_id"]
+        before = self._last.get(node_id, {"counters": {}})
+        for name in COUNTED:
+            self._totals[name] += _increase(before.get(name, 0), now.get(name, 0))
+        for name, count in now["counters"].items():
+            self._events[name] += _increase(before["counters"].get(name, 0), count)
+        self._last[node_id] = now
+        return node_id
+
+    def _combined(self, status: Mapping[str, Any], answered: str) -> dict[str, Any]:
+        known = {answered, *status["members"]}
+        self._last = {node_id: last for node_id, last in self._last.items() if node_id in known}
+        running = {answered, *_running(status)}
+        found = [last for node_id, last in self._last.items() if node_id in running]
+
+        def figures(name: str) -> list[float]:
+            return [one[name] for one in found if one.get(name) is not None]
+
+        return {
+            **self._last.get(status["node_id"], found[0]),
+            **{name: sum(figures(name)) for name in SUMMED},
+            **{name: max(figures(name), default=None) for name in GREATEST},
+            **self._totals,
+            "counters": dict(self._events),
+        }
+
+
+def _running(status: Mapping[str, Any]) -> set[str]:
+    return {node_id for node_id, one in status["members"].items() if one["state"] != "down"}
+
+
+def _requests(status: Mapping[str, Any]) -> int:
+    """A client asks the members in turn, but other calls may take turns in between."""
+    return min(REQUESTS_MAX, 2 * len(status["members"]) + 1)
+
+
+def _increase(before: float, now: float) -> float:
+    """A counter that has fallen has begun again at 0, because its member has restarted."""
+    return now - before if now >= before else now
