@@ -53,6 +53,16 @@ contain no other items, so no tags."""
 
 _dumps, _loads = cbor2.dumps, cbor2.loads
 
+_ENCODERS: Final[dict[type, Callable[[cbor2.CBOREncoder, Any], None]]] = {
+    list: cbor2.CBOREncoder.encode_array,
+    tuple: cbor2.CBOREncoder.encode_array,
+    set: cbor2.CBOREncoder.encode_set,
+    frozenset: cbor2.CBOREncoder.encode_frozenset,
+}
+"""cbor2's own encoders by type; ``_atoms`` adds those of the types that it imports. Without this
+table cbor2 finds them through the abstract base classes, which run Python code, and it ignores what
+a signal handler raises there (Ctrl-C)."""
+
 _DEFAULT: Final = bytes.fromhex("ff8e1d6ac35b97f0")
 _DEFAULT_WITH_TUPLES: Final = bytes.fromhex("ff8e1d6ac35b97f1")
 _OWN: Final = bytes.fromhex("ff3ce7904ab21df8")
@@ -126,7 +136,7 @@ class CborSerializer:
         else:
             shape: list[str] = []
             _check(value, 0, shape)
-            data = _dumps(value, encoders=_encoders())
+            data = _dumps(value, encoders=_ENCODERS)
             if "1" in shape:
                 return data + _packed(shape) + _DEFAULT_WITH_TUPLES
         return data + _DEFAULT if len(data) <= _MARKED_BYTES_MAX else data
@@ -219,27 +229,6 @@ def _raise_interrupt(error: BaseException) -> None:
 
 
 @cache
-def _encoders() -> dict[type, Callable[[cbor2.CBOREncoder, Any], None]]:
-    """cbor2's own encoders by type. Without this table cbor2 finds them through the abstract base
-    classes, which run Python code, and it ignores what a signal handler raises there (Ctrl-C)."""
-    from datetime import date, datetime
-    from decimal import Decimal
-    from uuid import UUID
-
-    encoder = cbor2.CBOREncoder
-    return {
-        list: encoder.encode_array,
-        tuple: encoder.encode_array,
-        set: encoder.encode_set,
-        frozenset: encoder.encode_frozenset,
-        datetime: encoder.encode_datetime,
-        date: encoder.encode_date,
-        Decimal: encoder.encode_decimal,
-        UUID: encoder.encode_uuid,
-    }
-
-
-@cache
 def _atoms() -> tuple[type, ...]:
     """Types that contain no other values. They are imported for the first value that may need them.
     By then the application has imported their modules, and most values never need any."""
@@ -247,6 +236,10 @@ def _atoms() -> tuple[type, ...]:
     from decimal import Decimal
     from uuid import UUID
 
+    _ENCODERS[datetime] = cbor2.CBOREncoder.encode_datetime
+    _ENCODERS[date] = cbor2.CBOREncoder.encode_date
+    _ENCODERS[Decimal] = cbor2.CBOREncoder.encode_decimal
+    _ENCODERS[UUID] = cbor2.CBOREncoder.encode_uuid
     return *PLAIN, datetime, date, Decimal, UUID
 
 
