@@ -300,7 +300,8 @@ class Node:
     # --- requests of the application and of clients -----------------------------------------------
 
     def _coordinate_for(self, state: NodeState, peer: bytes, message: Any) -> list[Effect]:
-        if not self.ready or (type(message) is not m.GetRequest and not state.writable):
+        can_write = type(message) is m.GetRequest or state.writable
+        if not (self.ready or self.life.could_serve) or not can_write:
             return [Send(peer, m.Refused(message.id, m.RefusedReason.NOT_READY, "not ready yet"))]
         return self._coordinate(Origin(peer, message.id), message)
 

@@ -168,12 +168,11 @@ def run(folder: Path, ending: ExitStack) -> None:
     hosts[0].start(DYNAMOKV_EXPECT_MEMBERS="1")
     user = User(hosts[0])
     user.visit()
+    browsing = ending.enter_context(ThreadPoolExecutor()).submit(user.browse)
+    ending.callback(user.leaves.set)
     for host in hosts[1:]:
         host.start()
         user.hosts.append(host)
-        user.visit()
-    browsing = ending.enter_context(ThreadPoolExecutor()).submit(user.browse)
-    ending.callback(user.leaves.set)
     print(f"a user logged in at the first host, and two more joined, with {WORKERS} workers each")
 
     restart_with_a_shell(hosts, user)

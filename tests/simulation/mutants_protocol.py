@@ -58,9 +58,9 @@ IDENTITY: Final = (
         "nothing is minted before the identity of this life is durable",
         (
             Edit(
-                Lifecycle._become_ready,
-                "self.replaced or not self.identified or",
-                "self.replaced or",
+                Lifecycle.could_serve,
+                "self.identified and self.state.topology",
+                "self.state.topology",
             ),
         ),
         trial=shown_by(test_first_words.test_two_lives_give_no_two_writes_the_same_name),

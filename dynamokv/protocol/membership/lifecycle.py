@@ -167,10 +167,17 @@ class Lifecycle:
             return effects + self.seeker.tick(self.state, self.state.clock.monotonic())
         return effects + self._become_ready()
 
+    @property
+    def could_serve(self) -> bool:
+        """Whether it is ready, or would be without ``wait``. It then coordinates for the others,
+        which already send it the keys of the partitions that it has got."""
+        has_place = self.identified and self.state.topology is not None and not self.replaced
+        return has_place and not self.move.is_needed
+
     def _become_ready(self) -> list[Effect]:
-        if self.ready or self.replaced or not self.identified or self.state.topology is None:
+        if self.ready or not self.could_serve:
             return []
-        if self.move.is_needed or (self._newcomer and self.state.settings.wait and self._moves()):
+        if self._newcomer and self.state.settings.wait and self._moves():
             return []
         self.ready = True
         return [*self.move.arrived(), *self.reach.begin(), e.Ready()]

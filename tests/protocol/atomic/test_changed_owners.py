@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+from functools import partial
+
+import pytest
+
 from dynamokv.protocol import effects as e
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, Propose
-from dynamokv.wire.keys import partition_of
+from dynamokv.wire.keys import atomic_name, partition_of
 from dynamokv.wire.messages import FailedCode
 from tests.protocol.atomic.coordinating import Coordinator, claim_in, done_in
 from tests.protocol.atomic.requests import increment, write
 from tests.protocol.lone import failed, no_reply, of, sent
+from tests.protocol.membership.changing_ring import SECONDS, ChangingRing
 from tests.ring.records import owned_by, renewed
 
 
@@ -60,3 +65,22 @@ def test_one_that_lost_the_key_hands_the_request_back() -> None:
         id = next(iter(of(e.Send, one.last))).message.id
         effects = one.refresh(one.peers[0], id, owned_by(one.topology, *one.peers))
         assert failed(effects) == code
+
+
+@pytest.mark.unmeasured
+def test_writes_go_on_while_a_second_member_copies_its_share() -> None:
+    """It was the first owner of some keys before it had all its partitions, and refused to
+    coordinate them. With no third owner to ask, their writes failed until the copy had ended."""
+    ring = ChangingRing(1)
+    (first,), early = ring.members, 0
+    newcomer = ring.start("n2")
+    for turn in range(3000):
+        if newcomer.ready:
+            break
+        early += newcomer.state.topology is not None and newcomer.state.owns_data
+        ticket = first.request(write(names=[atomic_name(b"", f"key {turn}".encode())]))
+        ring.cluster.run_until(partial(first.replies.__contains__, ticket), SECONDS)
+        assert type(first.replies[ticket]) is not m.Failed, first.replies[ticket]
+        ring.cluster.run(0.005)
+    assert newcomer.ready
+    assert early
