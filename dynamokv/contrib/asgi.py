@@ -53,7 +53,10 @@ class Monitor:
         if scope["type"] != "http":
             return
         path = scope["path"].removeprefix(scope.get("root_path", ""))
-        found = await self._answer(path, scope) if path else web.with_slash(scope["path"].encode())
+        if path or not scope["path"].rpartition("/")[2]:
+            found = await self._answer(path or "/", scope)
+        else:
+            found = web.page_without_slash(scope["path"].encode())
         headers = [(name.lower().encode(), value.encode()) for name, value in found.headers]
         await send({"type": "http.response.start", "status": found.status, "headers": headers})
         await send({"type": "http.response.body", "body": found.body})

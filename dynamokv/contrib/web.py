@@ -44,13 +44,11 @@ class Response(NamedTuple):
     status: int
     kind: str
     body: bytes
-    location: str = ""
 
     @property
     def headers(self) -> list[tuple[str, str]]:
         """Its HTTP headers."""
-        headers = [("Content-Type", self.kind), ("Cache-Control", "no-store")]
-        return [*headers, ("Location", self.location)] if self.location else headers
+        return [("Content-Type", self.kind), ("Cache-Control", "no-store")]
 
 
 def liveness(store: object) -> Response:
@@ -87,10 +85,13 @@ def failure(path: str, error: Exception) -> Response:
     return _json(503, {"ready": False, "reason": str(error)} if path == "/readyz" else str(error))
 
 
-def with_slash(mount: bytes) -> Response:
-    """The answer for the mount point without its slash, where the page's relative link would miss.
-    The redirect is relative too, because a proxy may have cut a prefix off the path."""
-    return Response(307, JSON, b"null", f"./{quote(mount.rpartition(b'/')[2])}/")
+def page_without_slash(mount: bytes) -> Response:
+    """The page at its mount point without the slash, where its link needs the mount's last segment.
+    The link stays relative, because a proxy may have cut a prefix off the path."""
+    page = answer("/", {})
+    segment = quote(mount.rpartition(b"/")[2])
+    link = f'fetch("./{segment}/status.json"'
+    return page._replace(body=page.body.replace(b'fetch("status.json"', link.encode()))
 
 
 def absent(path: str) -> Response:

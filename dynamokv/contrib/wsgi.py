@@ -37,7 +37,7 @@ class Monitor:
         """Answer one request."""
         path, mount = environ.get("PATH_INFO"), environ.get("SCRIPT_NAME", "")
         if not path and mount.rpartition("/")[2]:
-            found = web.with_slash(mount.encode("latin-1"))
+            found = web.page_without_slash(mount.encode("latin-1"))
         else:
             found = self._answer(path or "/")
         start(f"{found.status} {HTTPStatus(found.status).phrase}", found.headers)

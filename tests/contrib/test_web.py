@@ -194,14 +194,10 @@ def test_a_browser_shows_the_ring_and_no_markup_of_others(kv: dynamokv.Node) -> 
     assert "<polyline" in shown
 
 
-def test_the_page_without_its_slash_redirects(kv: dynamokv.Node) -> None:
+def test_the_page_without_its_slash_finds_its_data(kv: dynamokv.Node) -> None:
     """There, the page asked for ``/status.json``, and showed "No answer" for ever."""
-    started: list[Any] = []
-    wsgi.Monitor(kv)(
-        {"SCRIPT_NAME": "/a/r\r\ning", "PATH_INFO": ""}, lambda *said: started.extend(said)
-    )
-    assert started[0].startswith("307")
-    assert dict(started[1])["Location"] == "./r%0D%0Aing/"
+    [page] = wsgi.Monitor(kv)({"SCRIPT_NAME": '/a/r"<ing', "PATH_INFO": ""}, lambda *_: None)
+    assert b'fetch("./r%22%3Cing/status.json"' in page
 
 
 def test_metrics_name_the_extra_that_they_lack(
