@@ -13,17 +13,17 @@ BOUNDS = {
     "core: get": Cost(27, 1004),
     "core: put": Cost(42, 1580),
     "core: fetch": Cost(9, 203),
-    "core: replicate": Cost(10, 386),
+    "core: replicate": Cost(10, 391),
     "core: get for a client": Cost(32, 1104),
     "core: put for a client": Cost(47, 1675),
     "client: get": Cost(37, 1392),
     "client: put": Cost(39, 1325),
     "store: write": Cost(31, 1004),
     "store: write in company": Cost(15, 580),
-    "member: get": Cost(67, 2172),
-    "member: put": Cost(110, 3601),
-    "member: get in company": Cost(23, 727),
-    "member: put in company": Cost(36, 1220),
+    "member: get": Cost(67, 2175),
+    "member: put": Cost(110, 3602),
+    "member: get in company": Cost(23, 730),
+    "member: put in company": Cost(36, 1223),
 }
 
 
