@@ -3,13 +3,18 @@
 Code of the application can run on these threads: a logging handler, a ``__del__`` method that the
 garbage collector calls, a storage engine. If it makes a blocking call on a handle there, the call
 deadlocks, because the same thread would have to answer it. So such a call is refused at once.
+
+With gevent or eventlet, these threads are greenlets. Unlike threads, greenlets go on in a forked
+child, where they would use the parent's sockets and write to its store. So the child suspends them.
 """
 
 from __future__ import annotations
 
 import os
+import sys
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from mmap import mmap
 from typing import Any, Final
 
@@ -20,6 +25,9 @@ START_BYTES: Final = 12 << 20
 
 _own: set[int] = set()
 """Identifiers of the running ones."""
+
+_greenlets: set[Any] = set()
+"""Those of them that are greenlets."""
 
 
 class OwnThread(threading.Thread):
@@ -42,9 +50,14 @@ class OwnThread(threading.Thread):
     def run(self) -> None:
         """Called by ``start``."""
         _own.add(threading.get_ident())
+        greenlet = sys.modules.get("greenlet")
+        current = greenlet and greenlet.getcurrent()
+        if current and current.parent is not None:
+            _greenlets.add(current)
         try:
             super().run()
         finally:
+            _greenlets.discard(current)
             _own.discard(threading.get_ident())
 
 
@@ -63,5 +76,38 @@ def check_may_wait() -> None:
         )
 
 
-# A forked child has none of these threads, and may reuse their identifiers.
-os.register_at_fork(after_in_child=_own.clear)
+def _forget_parent() -> None:
+    """A forked child runs none of these threads, and may reuse their identifiers."""
+    _own.clear()
+    while _greenlets:
+        _suspend(_greenlets.pop())
+
+
+def _suspend(target: Any) -> None:
+    """Let a greenlet never go on. Killing it would run its clean-up on the parent's files.
+
+    A trace function is the only way to run other code in a greenlet. This one never returns.
+    """
+    greenlet = sys.modules["greenlet"]
+    caller = greenlet.getcurrent()
+    if target is caller:
+        return
+
+    def stay() -> None:
+        greenlet.settrace(None)
+        next_one = caller
+        while True:  # the hub, its parent, may still wake it for a timeout
+            with suppress(BaseException):
+                next_one.switch()
+            next_one = target.parent
+
+    # Without ``call_tracing``, Python would stay in its trace mode, where debuggers see nothing.
+    previous = greenlet.settrace(lambda *_: sys.call_tracing(stay, ()))
+    try:
+        with suppress(greenlet.error):  # it belonged to another thread, which is gone
+            target.switch()
+    finally:
+        greenlet.settrace(previous)
+
+
+os.register_at_fork(after_in_child=_forget_parent)

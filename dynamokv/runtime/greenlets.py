@@ -6,11 +6,36 @@ at a time: the loop of a second handle could not start, and its caller would wai
 
 from __future__ import annotations
 
+import asyncio
+import os
+import selectors
 import sys
 from _asyncio import _get_running_loop  # gevent hides a loop from the other greenlets
 from typing import Any
+from weakref import WeakSet
 
 from dynamokv.errors import UsageError
+
+_selectors: WeakSet[selectors.BaseSelector] = WeakSet()
+"""Of the loops that run in greenlets."""
+
+
+def new_event_loop() -> asyncio.AbstractEventLoop:
+    """A loop for a thread of this library, which may be a greenlet."""
+    if not _patcher():
+        return asyncio.new_event_loop()
+    selector = selectors.DefaultSelector()
+    _selectors.add(selector)
+    return asyncio.SelectorEventLoop(selector)
+
+
+def _close_selectors() -> None:
+    """The hub of a forked child would spin on the parent's descriptors, which no one reads."""
+    while _selectors:
+        _selectors.pop().close()
+
+
+os.register_at_fork(after_in_child=_close_selectors)
 
 
 def check_loop_can_run() -> None:

@@ -29,7 +29,7 @@ from typing import Any, TypeVar
 from dynamokv import limits, resources
 from dynamokv.errors import ClosedError
 from dynamokv.logs import get_logger
-from dynamokv.runtime.greenlets import check_loop_can_run
+from dynamokv.runtime.greenlets import check_loop_can_run, new_event_loop
 from dynamokv.threads import OwnThread, check_may_wait, on_own_thread
 
 T = TypeVar("T")
@@ -205,7 +205,7 @@ class LoopThread:
     def _run(self, started: ThreadFuture) -> None:
         try:
             with resources.explained():
-                self.loop = asyncio.new_event_loop()
+                self.loop = new_event_loop()
         except BaseException as error:  # the constructor raises it
             started.set_exception(error)
             return

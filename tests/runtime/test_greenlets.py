@@ -53,6 +53,27 @@ SCRIPTS = {
         gevent.spawn_later(0.05, os.kill, os.getpid(), signal.SIGTERM)
         gevent.joinall(workers, raise_error=True)
     """,
+    "a forked child opens a shared member again": """
+        import subprocess, sys, tempfile, time
+        kv.close()
+        with tempfile.TemporaryDirectory() as ring, dynamokv.from_url(f"dynamokv://{ring}") as kv:
+            kv.put("k", "parent")
+            child = os.fork()
+            if not child:
+                signal.alarm(40)
+                traced = []
+                sys.settrace(lambda *event: traced.append(event))
+                kv.put("k", kv.get("k") + " and child")
+                sys.settrace(None)
+                kv.close()
+                before = time.process_time()
+                gevent.sleep(0.5)
+                os._exit(0 if traced and time.process_time() - before < 0.05 else 1)
+            while not (ended := os.waitpid(child, os.WNOHANG))[0]:
+                kv.put("busy", 1)
+            assert (ended[1], kv.get("k")) == (0, "parent and child")
+            subprocess.run(["true"], check=True)
+    """,
     "no close at all": "",
 }
 
