@@ -30,6 +30,7 @@ from dynamokv.runtime.open import compare, open_node
 from dynamokv.runtime.place import DATA_DIR_BYTES_MAX, SOCKET, Place, Start
 from dynamokv.runtime.shared_settings import differences, is_fixed
 from dynamokv.runtime.startup import arrived
+from dynamokv.runtime.thread import in_thread
 from dynamokv.runtime.workers import Workers
 from dynamokv.transport.links import LOCAL
 from dynamokv.transport.zeromq import ZeroMQTransport
@@ -327,7 +328,7 @@ async def open_shared(config: NodeConfig, timeout: float) -> Runtime:
     Raises:
         JoinError, StorageError, ConfigError: as for ``open_node``.
     """
-    place = await asyncio.to_thread(Place, config)
+    place = await in_thread("dynamokv-place", lambda: Place(config), Place.leave)
     host = Host(place, timeout)
     try:
         with resources.explained():

@@ -241,3 +241,21 @@ def test_buckets_and_locks_work_in_forked_children(tmp_path):
         command, cwd=ROOT, capture_output=True, text=True, timeout=50, check=False
     )
     assert (ended.stdout, ended.stderr) == ("8\n", "")
+
+
+AFTER_THE_MAIN_THREAD = """
+import sys, threading, dynamokv, concurrent.futures.thread
+kv = dynamokv.from_url(sys.argv[1])
+def work():
+    threading.main_thread().join()
+    print(kv.atomic().incr("n"))
+threading.Thread(target=work).start()
+"""
+
+
+def test_a_shared_member_opens_after_the_main_thread_has_ended(tmp_path):
+    ended = subprocess.run(
+        [sys.executable, "-c", AFTER_THE_MAIN_THREAD, f"dynamokv://{tmp_path}"],
+        cwd=ROOT, capture_output=True, text=True, timeout=waiting.SECONDS, check=False,
+    )  # fmt: skip
+    assert (ended.stdout, ended.stderr) == ("1\n", "")
