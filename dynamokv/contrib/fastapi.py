@@ -17,6 +17,7 @@ Both dependencies are coroutine functions, because FastAPI would run plain ones 
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Iterator
 from typing import Annotated, Final, TypeAlias
 
@@ -41,9 +42,16 @@ async def get_kv(connection: HTTPConnection) -> AsyncStore:
     """The store of the application, for an ``async def`` handler.
 
     Raises:
-        UsageError: the application has no store, or only a blocking one.
+        UsageError: the application has no store, or only a blocking one; or a ``def`` handler
+            takes it, where a call without ``await`` would silently do nothing.
     """
     store = _store(connection)
+    if name := _def_handler(connection):
+        raise UsageError(
+            f"{name}() is a 'def' handler, which cannot await the calls of KV, so they would do "
+            "nothing: take BlockingKV, or write 'async def'. To pass the asyncio handle on, as to "
+            "a background task, take request.app.state.kv"
+        )
     if isinstance(store, BlockingStore):
         raise UsageError(
             "app.state.kv is a blocking handle, which cannot be awaited: take BlockingKV in a "
@@ -67,6 +75,22 @@ KV: TypeAlias = Annotated[AsyncStore, Depends(get_kv)]
 
 BlockingKV: TypeAlias = Annotated[BlockingStore, Depends(get_blocking_kv)]
 """The annotation of the store in a ``def`` handler."""
+
+
+def _def_handler(connection: HTTPConnection) -> str:
+    """The name of the handler, if it is a plain function with ``get_kv`` for a parameter.
+
+    A ``def`` dependency may take the store, because it can pass it on to an ``async def`` handler.
+    """
+    dependant = getattr(connection.scope.get("route"), "dependant", None)
+    if dependant is None or inspect.iscoroutinefunction(dependant.call):
+        return ""
+    handler = inspect.unwrap(dependant.call)
+    is_plain = inspect.isroutine(handler) and not (
+        inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler)
+    )
+    takes_it = any(one.call is get_kv and one.name for one in dependant.dependencies)
+    return handler.__name__ if is_plain and takes_it else ""
 
 
 def _store(connection: HTTPConnection) -> AsyncStore | BlockingStore:

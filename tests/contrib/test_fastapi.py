@@ -3,6 +3,7 @@
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
+from typing import Annotated
 
 import pytest
 
@@ -17,7 +18,7 @@ pytest.importorskip("fastapi")
 
 import httpx2
 import uvicorn
-from fastapi import FastAPI, WebSocket
+from fastapi import APIRouter, Depends, FastAPI, WebSocket
 from fastapi.testclient import TestClient
 from starlette.applications import Starlette
 
@@ -113,6 +114,37 @@ def test_a_blocking_handle_serves_only_def_handlers(simulated):
     assert TestClient(app).post("/def").json() == 1
     with pytest.raises(dynamokv.UsageError, match="cannot be awaited"):
         TestClient(app).post("/async")
+
+
+def test_a_def_handler_that_takes_the_asyncio_store_is_refused(simulated):
+    app, router = FastAPI(), APIRouter()
+
+    @app.post("/lost")
+    @router.post("/lost")
+    def lost(kv: KV):
+        kv.put("k", 1)
+
+    app.include_router(router, prefix="/included")
+    for path in ("/lost", "/included/lost"):
+        with using(simulated), pytest.raises(dynamokv.UsageError, match=r"lost\(\).*BlockingKV"):
+            TestClient(app).post(path)
+
+
+def test_dependencies_may_take_the_asyncio_store_for_any_handler(simulated):
+    app = FastAPI()
+
+    def counters(kv: KV):
+        return kv.atomic()
+
+    async def count(bucket: Annotated[object, Depends(counters)]):
+        return await bucket.incr("n")
+
+    @app.post("/")
+    def handler(number: Annotated[int, Depends(count)]):
+        return number
+
+    with using(simulated):
+        assert TestClient(app).post("/").json() == 1
 
 
 def test_a_def_handler_gets_unavailable_while_the_member_joins():
