@@ -19,6 +19,7 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from dynamokv.errors import ClosedError, UsageError
+from dynamokv.runtime.greenlets import is_beside
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.threads import check_may_wait
 
@@ -64,7 +65,7 @@ class ApplicationLoop:
     @property
     def runs_here(self) -> bool:
         """Whether the caller runs on the loop."""
-        return running_loop() is self._loop
+        return running_loop() is self._loop and not is_beside(self._loop)
 
     def check(self) -> None:
         """Raise ``UsageError`` on the loop itself, and ``ClosedError`` if it has stopped."""

@@ -23,6 +23,7 @@ from dynamokv.api.application_loop import ApplicationLoop, running_loop
 from dynamokv.api.calls import Call
 from dynamokv.logs import get_logger
 from dynamokv.ports import Rng
+from dynamokv.runtime.greenlets import is_beside
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.thread import LoopThread, ThreadFuture
 from dynamokv.threads import on_own_thread
@@ -207,7 +208,7 @@ class LoopScheduler(Scheduler):
 
     def may_wait(self) -> bool:
         """Whether this thread can wait for the scheduler."""
-        return super().may_wait() and running_loop() is not self._loop
+        return super().may_wait() and (running_loop() is not self._loop or is_beside(self._loop))
 
     def wait(self, future: ThreadFuture, seconds: float | None) -> Any:
         """The result of a future that the loop sets. Raises ``TimeoutError`` after ``seconds``, and

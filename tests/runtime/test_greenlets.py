@@ -41,6 +41,37 @@ SCRIPTS = {
         with dynamokv.join() as other:
             other.put("k", 1)
     """,
+    "two handles that open at once": """
+        kv.close()
+        def opens():
+            try:
+                return dynamokv.join()
+            except dynamokv.UsageError:
+                return None
+        both = gevent.joinall([gevent.spawn(opens), gevent.spawn(opens)], raise_error=True)
+        assert sorted(one.value is None for one in both) == [False, True]
+    """,
+    "a handle that opens while the last one closes": """
+        gevent.spawn(kv.close)
+        gevent.sleep(0)
+        with dynamokv.join() as other:
+            other.put("k", 1)
+    """,
+    "the blocking view of an asyncio handle": """
+        import asyncio
+        kv.close()
+        def work(view):
+            with view.lock("l"):
+                view.put("k", 1)
+        async def main():
+            async with dynamokv.AsyncNode() as kv:
+                await asyncio.to_thread(work, kv.blocking)
+                try:
+                    kv.blocking.put("k", 2)
+                except dynamokv.UsageError:
+                    return await kv.get("k")
+        assert asyncio.run(main()) == 1
+    """,
     "a signal handler that closes": """
         def busy():
             try:
