@@ -125,6 +125,30 @@ def test_a_script_is_a_client_of_the_seeds_if_its_host_runs_no_member(project, n
     assert len(node.status()["members"]) == 1
 
 
+def test_a_script_turns_to_the_seeds_while_the_member_of_its_host_is_stopped(project, node):
+    project.configure(seeds=[node.address], request_timeout=1)
+    code = """
+        from contextlib import suppress
+        from dynamokv import Unavailable
+
+        print(cache.add("attached", 1))
+        input()
+        with suppress(Unavailable):  # The script may not have noticed yet that the member is gone.
+            cache.get("attached")
+        print(cache.add("detour", 1))
+    """
+    # The member is a ring of its own here, so that the keys show which way each call took.
+    with (
+        dynamokv.join(shared=True, **project.member) as member,
+        project.start("-c", SETUP + dedent(code)) as script,
+    ):
+        assert script.stdout.readline() == "True\n"
+        assert ":1:attached" in member.atomic("django")
+        member.close()
+        assert script.communicate("\n")[0] == "True\n"
+    assert ":1:detour" in node.atomic("django")
+
+
 def test_without_a_ring_migrate_goes_on_and_other_calls_raise(project):
     project.configure(timeout=0.2)
     code = """
@@ -143,7 +167,7 @@ def test_without_a_ring_migrate_goes_on_and_other_calls_raise(project):
     """
     output = project.run("-c", SETUP + dedent(code))
     assert "1000 ignored" in output
-    assert "raised:" in output
+    assert "raised: a command, script or Celery worker needs the web server" in output
 
 
 TESTS = """

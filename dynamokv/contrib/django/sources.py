@@ -5,8 +5,8 @@ Django makes a cache object for each thread or request. All with equal settings 
 Rules:
     - A store is opened on a thread of its own. So a server boots while the other hosts are down,
       and a request waits only briefly: a worker that waited long would be killed by its server.
-    - Only a process that serves requests runs the member. Any other attaches to it or, if it does
-      not run, becomes a client of the seeds. A shell that ran the member would stall it.
+    - Only a process that serves requests runs the member. Any other attaches to it and, whenever
+      it does not run, is a client of the seeds. A shell that ran the member would stall it.
     - Tests get a ring of their own in each process, whatever the settings say.
 """
 
@@ -17,6 +17,7 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 from urllib.parse import quote
@@ -63,6 +64,11 @@ MEMBER_OPTIONS: Final = frozenset({"shared", "data_dir", "address", "seeds"})
 STILL_OPENING: Final = (
     "the member of this host is not ready yet. A new ring needs more than half of its seeds; the "
     "log says what the member waits for"
+)
+
+ONLY_SERVERS: Final = (
+    "a command, script or Celery worker needs the web server of its host to be running (on a "
+    "laptop: 'manage.py runserver'), because only that starts the member. Attaching to it: "
 )
 
 
@@ -153,6 +159,7 @@ class Configured(Source):
         self._runs_member = False
         self._attempt: _Attempt | None = None
         self._first_began = 0.0
+        self._seeds: Configured | None = None
 
     def _start(self) -> None:
         with _lock:
@@ -161,6 +168,25 @@ class Configured(Source):
         self._current()
 
     def _store(self, hurried: Callable[[], bool]) -> BlockingStore:
+        store = self._open_store(hurried)
+        if not self._runs_member and _has_lost_member(store):
+            with suppress(DynamoKVError):  # Then the call waits for the member of this host.
+                return self._client_of_seeds()._open_store(hurried)
+        return store
+
+    def _client_of_seeds(self) -> Configured:
+        """Raises ``ConfigError`` if the settings are not enough for a client, as without seeds."""
+        assert isinstance(self._config, NodeConfig)
+        with _lock:
+            if self._seeds is None:
+                self._seeds = Configured(_client_of(self._config), self._brief, live_in_tests=True)
+            return self._seeds
+
+    @property
+    def _brief(self) -> float:
+        return min(ATTACH_SECONDS, self._timeout / 2)
+
+    def _open_store(self, hurried: Callable[[], bool]) -> BlockingStore:
         attempt = self._attempt
         if attempt is None or attempt.store is None or attempt.is_inherited:
             if process.may_run_member():
@@ -190,16 +216,20 @@ class Configured(Source):
             return _opened(config, self._timeout)
         if self._runs_member:
             return _opened(config, JOIN_SECONDS)
-        brief = min(ATTACH_SECONDS, self._timeout / 2)
         try:
-            return _opened(replace(config, shared="attach"), brief)
+            return _opened(replace(config, shared="attach"), self._brief)
         except DynamoKVError as error:
-            if not config.seeds or isinstance(error, UsageError):
+            is_absent = isinstance(error, JoinTimeout)
+            if isinstance(error, UsageError) or not (config.seeds or is_absent):
                 raise
-            try:
-                return _opened(_client_of(config), brief)
-            except JoinTimeout as silence:
-                raise JoinTimeout(f"{error}. Of the seeds: {silence}") from error
+            cause = str(error)
+            if config.seeds:
+                try:
+                    return _opened(_client_of(config), self._brief)
+                except JoinTimeout as silence:
+                    cause += f". Of the seeds: {silence}"
+            advice = ONLY_SERVERS if is_absent and self._can_run_member else ""
+            raise JoinTimeout(advice + cause) from error
 
 
 class _Attempt:
@@ -344,6 +374,14 @@ def _opened(config: ClientConfig | NodeConfig, timeout: float) -> BlockingStore:
     # The keyword replaces the directory of the URL, also by None for a member in memory.
     settings = {"config": config, "data_dir": config.data_dir, "timeout": timeout}
     return dynamokv.from_url("dynamokv:///data_dir", **settings).start()
+
+
+def _has_lost_member(store: BlockingStore) -> bool:
+    """Whether it is attached to a shared member that does not run at the moment."""
+    if not isinstance(store, Node):
+        return False
+    worker: Any = store._running().core
+    return not worker._linked
 
 
 def _client_of(member: NodeConfig) -> ClientConfig:
