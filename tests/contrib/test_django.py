@@ -84,9 +84,18 @@ def test_a_url_or_options_name_the_member_of_a_directory(tmp_path):
     ("location", "options", "text"),
     [
         ("", {}, "LOCATION or OPTIONS of a cache: nodes is empty: give the address"),
-        ("redis://host:6379", {}, "nodes must be 'host:port' without a scheme"),
+        ("http://host:1", {}, "nodes must be 'host:port' without a scheme"),
+        ("redis://host:6379", {}, "the URL of another cache server: remove it"),
+        (["rediss://host:6379"], {"shared": True}, "the URL of another cache server"),
+        ("/var/lib/ring", {}, "a path: move it to OPTIONS\\['data_dir'"),
+        ("", {"SHARED": True, "DATA_DIR": "ring"}, "unknown option SHARED; did you mean shared"),
+        ("host:1", {"TIMEOUT": 60}, "TIMEOUT; it belongs beside OPTIONS"),
+        ("host:1", {"ignore_exception": True}, "did you mean IGNORE_EXCEPTIONS"),
+        ("host:1", {"CLIENT_CLASS": "a.B"}, "CLIENT_CLASS; remove it if it is left from another"),
+        ("host:1", {"SERIALIZER": "missing.Serializer"}, "SERIALIZER cannot be loaded"),
+        ("host:1", {"SERIALIZER": lambda options: None}, "takes no arguments"),
         ("host:1", {"request_timeuot": 1}, "unknown option request_timeuot; did you mean request"),
-        ("host:1", {"MAX_ENTRIES": 9}, "unknown option MAX_ENTRIES; known are"),
+        ("host:1", {"MAX_ENTRIES": 9}, "unknown option MAX_ENTRIES; remove it: nothing is evicted"),
         ("host:1", {"request_timeout": "soon"}, "request_timeout must be"),
         ("host:1", {"timeout": "soon"}, "timeout must be"),
         ("host:1", {"timeout": -1}, "timeout must be"),
@@ -102,6 +111,14 @@ def test_a_url_or_options_name_the_member_of_a_directory(tmp_path):
 def test_wrong_settings_are_refused_at_once(location: str, options: Any, text: str) -> None:
     with pytest.raises(dynamokv.UsageError, match=text):
         DynamoCache(location, {"OPTIONS": options})
+
+
+def test_an_option_outside_of_options_is_logged_once(caplog):
+    for _ in range(2):
+        DynamoCache("host:1", {"SERIALIZER": "django.core.signing.JSONSerializer", "TIMEOUT": 1})
+    assert caplog.messages == [
+        "the setting SERIALIZER of a cache has no effect: move it into its OPTIONS"
+    ]
 
 
 @pytest.mark.parametrize("by_path", [True, False])

@@ -37,6 +37,7 @@ def test_a_cache_that_ignores_errors_acts_as_if_empty(closed, caplog, monkeypatc
     monkeypatch.setattr(backend, "_next_warning", {})
     assert (closed.get("a", 7), closed.get_many("ab"), closed.get_or_set("a", 8)) == (7, {}, 8)
     assert closed.set_many({"a": 1, "b": 2}) == ["a", "b"]
+    assert closed.keys("*") == []
     of_a_key = [closed.delete, closed.touch, closed.has_key, closed.incr, closed.decr, closed.ttl]
     for call in (*of_a_key, closed.delete_pattern, closed.delete_many):
         assert call("a") is None
@@ -82,6 +83,15 @@ def test_ttl_is_whole_seconds_none_or_zero(cache):
     cache.set("lasting", 1, None)
     assert cache.ttl("brief") in range(500, 601)
     assert (cache.ttl("lasting"), cache.ttl("missing"), cache.ttl("brief", 2)) == (None, 0, 0)
+
+
+def test_keys_lists_the_matches_of_its_version_as_they_were_written(node):
+    cache = DynamoCache([node.address], {"KEY_PREFIX": "keys:[1]"})
+    cache.set_many(dict.fromkeys(["user:1", "user:2", "user:3", "users"], 0))
+    cache.set("user:4", 0, version=2)
+    cache.delete("user:3")
+    assert sorted(cache.keys("user:*")) == ["user:1", "user:2"]
+    assert list(cache.iter_keys("*", version=2)) == ["user:4"]
 
 
 def test_delete_pattern_keeps_to_its_version_and_prefix(node):

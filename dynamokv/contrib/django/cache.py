@@ -38,7 +38,7 @@ from dynamokv.api.atomic_blocking import AtomicBucket
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key
 from dynamokv.api.values import CBOR
-from dynamokv.contrib.django import patterns, process, sessions
+from dynamokv.contrib.django import mistakes, patterns, process, sessions
 from dynamokv.contrib.django.locks import CacheLock
 from dynamokv.contrib.django.sources import source_of
 from dynamokv.errors import ConfigError, DynamoKVError, UsageError, ValueTooLarge
@@ -61,8 +61,8 @@ _next_warning: Final[dict[type, float]] = {}
 
 
 class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
-    """The backend. It has the methods of all Django caches, and ``lock``, ``ttl`` and
-    ``delete_pattern`` of django-redis.
+    """The backend. It has the methods of all Django caches, and ``lock``, ``ttl``, ``keys``,
+    ``iter_keys`` and ``delete_pattern`` of django-redis.
 
     Args:
         location: a URL as for ``dynamokv.from_url``, or addresses of members, as a list or as text.
@@ -78,6 +78,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
     def __init__(self, location: str | Iterable[str], params: dict[str, Any]) -> None:
         super().__init__(params)
+        mistakes.check(location, params)
         options = dict(params.get("OPTIONS") or {})
         serializers = [options.pop(name, None) for name in ("SERIALIZER", "serializer")]
         self._encoding = _Encoding(serializers[0] or serializers[1])
@@ -269,6 +270,24 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             return None if entry.ttl is None else math.floor(entry.ttl + 0.5)
         return None
 
+    def _pattern(self, pattern: str, prefix: str, version: int | None) -> patterns.Pattern:
+        version_text = patterns.escaped(str(self.version if version is None else version))
+        return patterns.Pattern(self.key_func(pattern, patterns.escaped(prefix), version_text))
+
+    def keys(self, search: str, version: int | None = None) -> list[str]:
+        """The keys that match a pattern of Redis, such as ``"user:*"``."""
+        return list(self.iter_keys(search, version=version))
+
+    def iter_keys(
+        self, search: str, itersize: int | None = None, version: int | None = None
+    ) -> Iterator[str]:
+        """``keys``, fetched while they are used. ``itersize`` has no effect."""
+        wanted = self._pattern(search, self.key_prefix, version)
+        before_key = self.make_key("", version=version)
+        with self._ignoring():
+            for name in filter(wanted.matches, self._bucket.keys(wanted.prefix)):
+                yield str(name).removeprefix(before_key)
+
     def delete_pattern(
         self,
         pattern: str,
@@ -284,8 +303,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             itersize: how many keys are deleted at once.
         """
         prefix = self.key_prefix if prefix is None else prefix
-        version_text = patterns.escaped(str(self.version if version is None else version))
-        wanted = patterns.Pattern(self.key_func(pattern, patterns.escaped(prefix), version_text))
+        wanted = self._pattern(pattern, prefix, version)
         with self._ignoring():
             bucket, count = _bucket_of(self._source.store(hurried=self._ignores_all), prefix), 0
             names = filter(wanted.matches, bucket.keys(wanted.prefix))
@@ -351,9 +369,15 @@ class _Encoding:
     """
 
     def __init__(self, serializer: Any) -> None:
-        found = import_string(serializer) if isinstance(serializer, str) else serializer
-        found = RedisSerializer if found is None else found
-        self._serializer = found() if callable(found) else found
+        try:
+            found = import_string(serializer) if isinstance(serializer, str) else serializer
+            found = RedisSerializer if found is None else found
+            self._serializer = found() if callable(found) else found
+        except (ImportError, TypeError) as error:
+            raise ConfigError(
+                f"OPTIONS of a cache: SERIALIZER cannot be loaded ({error}): name a class that has "
+                "dumps and loads and takes no arguments, such as django.core.signing.JSONSerializer"
+            ) from error
 
     @cached_property
     def keeps_integers(self) -> bool:

@@ -1,0 +1,86 @@
+"""Settings that were left from another cache backend, or put in the wrong place.
+
+The library's own messages know nothing of Django. They would answer ``TIMEOUT`` with "did you mean
+request_timeout?", and a Redis URL with the advice to connect to that port.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import fields
+from functools import cache
+from typing import Any, Final
+
+from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.errors import ConfigError
+from dynamokv.logs import get_logger
+
+log = get_logger("dynamokv.django")
+
+OF_DJANGO: Final = ("BACKEND", "LOCATION", "TIMEOUT", "KEY_PREFIX", "KEY_FUNCTION", "VERSION")
+OF_THE_BACKEND: Final = ("IGNORE_EXCEPTIONS", "LIVE_IN_TESTS", "SERIALIZER")
+OF_THE_RING: Final = frozenset(
+    {"store", "config", "timeout"}
+    | {field.name for kind in (ClientConfig, NodeConfig) for field in fields(kind)}
+)
+
+REPLACEMENTS: Final = {
+    "MAX_ENTRIES": "nothing is evicted, and entries stay until their TIMEOUT",
+    "CULL_FREQUENCY": "nothing is evicted, and entries stay until their TIMEOUT",
+    "PASSWORD": "a ring is protected by 'secret_file'",
+    "SOCKET_TIMEOUT": "'request_timeout' limits a call",
+    "SOCKET_CONNECT_TIMEOUT": "'timeout' limits the wait for the ring",
+}
+"""For options of other backends."""
+
+
+def check(location: object, params: Mapping[str, Any]) -> None:
+    """Raise ``ConfigError`` for such a setting of a cache. One that merely has no effect is
+    logged."""
+    _check_location(location)
+    for name in params.get("OPTIONS") or {}:
+        if name not in OF_THE_RING and name not in OF_THE_BACKEND and (cure := _cure(str(name))):
+            raise ConfigError(f"OPTIONS of a cache: unknown option {name}; {cure}")
+    for name in params:
+        # Django itself reads "timeout" in both cases.
+        if name in OF_THE_BACKEND or (name in OF_THE_RING and name != "timeout"):
+            _warn_of_place(name)
+
+
+def _check_location(location: object) -> None:
+    """No message repeats the location, because it may hold a password."""
+    for part in location if isinstance(location, (list, tuple)) else [location]:
+        if re.match(r"(redis|rediss|valkey|valkeys|unix|memcached)://", str(part)):
+            raise ConfigError(
+                "LOCATION of a cache is the URL of another cache server: remove it, and give "
+                "OPTIONS a 'data_dir' and, for several hosts, 'seeds'"
+            )
+        if str(part).startswith("/"):
+            raise ConfigError("LOCATION of a cache is a path: move it to OPTIONS['data_dir']")
+
+
+def _cure(name: str) -> str | None:
+    """What to do with an unknown option. None leaves it to the library, which knows its typos."""
+    if name in OF_DJANGO:
+        return "it belongs beside OPTIONS, not inside"
+    if name.lower() in OF_THE_RING:
+        return f"did you mean {name.lower()}?"
+    if near := _nearest(name.upper(), OF_THE_BACKEND):
+        return f"did you mean {near}?"
+    if name in REPLACEMENTS:
+        return f"remove it: {REPLACEMENTS[name]}"
+    if name.isupper() and not _nearest(name.lower(), OF_THE_RING):
+        return "remove it if it is left from another backend, such as django-redis"
+    return None
+
+
+def _nearest(name: str, known: Iterable[str]) -> str | None:
+    import difflib  # for the error only
+
+    return next(iter(difflib.get_close_matches(name, sorted(known), n=1, cutoff=0.92)), None)
+
+
+@cache  # Django makes a cache object for each thread or request.
+def _warn_of_place(name: str) -> None:
+    log.warning("the setting %s of a cache has no effect: move it into its OPTIONS", name)
