@@ -32,8 +32,8 @@ from benchmarks.elastic_newcomer import Arrival, arrival
 from benchmarks.latency import MILLISECONDS, SHARE
 from benchmarks.open_loop import merged, percentile
 from dynamokv import ClientConfig, DistributedKVStore
+from dynamokv.config.parsing import number_of_bytes
 from dynamokv.limits import PARTITIONS_DEFAULT, MiB
-from dynamokv.parsing import number_of_bytes
 
 Progress = Callable[[str], None]
 

@@ -24,9 +24,9 @@ from benchmarks.member import config_of
 from benchmarks.workload import VALUE
 from dynamokv import AsyncNode, ClientConfig, Consistency, DistributedKVStore, JoinTimeout
 from dynamokv.limits import KiB
-from dynamokv.runtime import open as opening
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.startup import arrived
+from dynamokv.runtime.startup import member as opening
+from dynamokv.runtime.startup.readiness import arrived
 
 VALUE_BYTES: Final = 64 * KiB
 BATCH: Final = 16

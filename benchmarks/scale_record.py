@@ -32,9 +32,8 @@ from dynamokv.protocol.membership.topology_gossip import TopologyGossip
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import Settings
 from dynamokv.ring.quotas import zones_of
-from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.ring.record_codec import decode, encode
-from dynamokv.ring.record_parts import RingMember
 from dynamokv.ring.record_plan import candidate, plan_moves
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import SECOND, Schedule, nanoseconds

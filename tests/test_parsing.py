@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import pytest
 
-from dynamokv import parsing
-from dynamokv.parsing import Parser
+from dynamokv.config import parsing
+from dynamokv.config.parsing import Parser
 from dynamokv.types import Durability
 
 TYPED: Final[list[tuple[Parser, Any, Any]]] = [

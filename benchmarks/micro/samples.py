@@ -18,9 +18,9 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.node import Node
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import Settings
-from dynamokv.ring.conversion import convert
+from dynamokv.ring.legacy.conversion import convert
+from dynamokv.ring.legacy.topology import Member, Topology
 from dynamokv.ring.record import RingRecord
-from dynamokv.ring.topology import Member, Topology
 from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.types import Actor, ClusterId, NodeId
 from dynamokv.wire import keys as row_keys

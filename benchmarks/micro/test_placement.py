@@ -9,7 +9,7 @@ import pytest
 from benchmarks.micro.samples import NAME, Benchmark, node, topology
 from benchmarks.workload import KEYS, VALUE_BYTES
 from dynamokv.protocol.coordinator.batch import group
-from dynamokv.ring.record_parts import RingMember
+from dynamokv.ring.record import RingMember
 from dynamokv.ring.record_plan import plan_moves
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from benchmarks.micro.samples import NEWER, PLAIN, Benchmark
 from dynamokv.merkle.tree import Tree
-from dynamokv.protocol.anti_entropy.partition_tree import PartitionTree
-from dynamokv.protocol.anti_entropy.trees import MerkleTrees
+from dynamokv.protocol.anti_entropy.trees import MerkleTrees, PartitionTree
 from dynamokv.protocol.effects import Write
 from dynamokv.runtime.commit_queue import CommitQueue, Job
 from dynamokv.storage.memory import MemoryEngine

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from dynamokv.api import batches, calls, updates
 from dynamokv.api.blocking import BlockingStore, Bucket
 from dynamokv.api.calls import Call, Items, Key, Level, Scope
-from dynamokv.api.handle import Handle
+from dynamokv.api.handles import Handle
 from dynamokv.api.listing import AsyncListing
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.replies import receipt_in

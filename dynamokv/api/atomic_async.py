@@ -11,7 +11,7 @@ from dynamokv.api.atomic_blocking import AtomicBucket
 from dynamokv.api.atomic_calls import AsyncRun, AtomicEntry
 from dynamokv.api.blocking import Bucket
 from dynamokv.api.calls import Items, Key, Scope
-from dynamokv.api.handle import Handle
+from dynamokv.api.handles import Handle
 from dynamokv.api.pages import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.session import Access

@@ -13,10 +13,10 @@ from typing import Any, Final, TypeVar
 from dynamokv import errors, limits
 from dynamokv.api import atomic_calls, batches
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
+from dynamokv.api.gather import together
 from dynamokv.api.pages import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.session import Access
-from dynamokv.api.together import together
 from dynamokv.wire.atomic import ANY_VERSION, Action
 
 T = TypeVar("T")

@@ -9,7 +9,7 @@ from typing import Any
 from dynamokv.api import atomic_batches, atomic_calls, atomic_updates, pages
 from dynamokv.api.atomic_calls import AtomicEntry, Run
 from dynamokv.api.calls import Items, Key, Scope
-from dynamokv.api.handle import Handle
+from dynamokv.api.handles import Handle
 from dynamokv.api.pages import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.session import Access

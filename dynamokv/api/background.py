@@ -13,7 +13,7 @@ from dynamokv.api.lazy_session import LazySession
 from dynamokv.api.node import AsyncNode, Node
 from dynamokv.api.session import Session
 from dynamokv.runtime import metrics, owners
-from dynamokv.runtime.joining import Joining
+from dynamokv.runtime.startup.joining import Joining
 
 STARTUP_WAIT_SECONDS: Final = 3.0
 """How long a start waits for the join. A ring refuses wrong settings sooner, and a liveness probe

@@ -8,15 +8,15 @@ from pathlib import Path
 from typing import Any, Self
 
 from dynamokv.api import calls
-from dynamokv.api.closing import AsyncClosing, ThreadHandle
 from dynamokv.api.defaults import DEFAULT_CLUSTER, NO_ADDRESSES, given
+from dynamokv.api.handles import AsyncClosing, ThreadHandle
 from dynamokv.api.lazy_session import LazySession
 from dynamokv.api.management import AsyncManagement, BlockingManagement
 from dynamokv.api.session import Session
 from dynamokv.api.views import ClientView
 from dynamokv.config import ClientConfig
 from dynamokv.runtime import owners
-from dynamokv.runtime.client import open_client
+from dynamokv.runtime.startup.client import open_client
 from dynamokv.wire.messages import Management
 
 CONNECT_SECONDS = 10.0

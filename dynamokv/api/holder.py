@@ -21,7 +21,7 @@ from weakref import WeakSet
 
 from dynamokv.api import atomic_calls
 from dynamokv.api.calls import Call, Key, Scope
-from dynamokv.api.handle import Handle
+from dynamokv.api.handles import Handle
 from dynamokv.api.lease import REPLY_SECONDS, Candidacy, Lease, terms_of
 from dynamokv.api.scheduler import Scheduler, log
 from dynamokv.api.session import ANSWER_GRACE_SECONDS, Access

@@ -29,7 +29,7 @@ from dynamokv.runtime.thread import CLOSED, LoopThread
 from dynamokv.threads import check_may_wait
 
 if TYPE_CHECKING:
-    from dynamokv.runtime.joining import Joining
+    from dynamokv.runtime.startup.joining import Joining
 
 T = TypeVar("T")
 

@@ -11,8 +11,8 @@ from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import milliseconds
 from dynamokv.api.session import BlockingAccess, Session
+from dynamokv.config.parsing import member
 from dynamokv.errors import UsageError
-from dynamokv.parsing import member
 from dynamokv.runtime.management import manage
 from dynamokv.wire.messages import Management
 

@@ -7,25 +7,25 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from dynamokv.api import calls
-from dynamokv.api.closing import AsyncClosing, ThreadHandle
 from dynamokv.api.defaults import DEFAULT_CLUSTER, DEFAULT_WEIGHT, NO_ADDRESSES, given
+from dynamokv.api.handles import AsyncClosing, ThreadHandle
 from dynamokv.api.lazy_session import LazySession
 from dynamokv.api.limiting import Limiting
 from dynamokv.api.management import AsyncManagement, BlockingManagement
 from dynamokv.api.session import Session
 from dynamokv.api.views import NodeView
 from dynamokv.config import NodeConfig
-from dynamokv.parsing import rate_limit
+from dynamokv.config.parsing import rate_limit
 from dynamokv.runtime import metrics, owners, status
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.open import open_node
 from dynamokv.runtime.rate_limits import apply_limits, changed
-from dynamokv.runtime.rejoin import rejoin
+from dynamokv.runtime.startup.member import open_node
+from dynamokv.runtime.startup.rejoin import rejoin
 from dynamokv.types import RateLimit
 from dynamokv.wire.messages import Management
 
 if TYPE_CHECKING:
-    from dynamokv.runtime.shared import WorkerRuntime
+    from dynamokv.runtime.shared.host import WorkerRuntime
 
 JOIN_SECONDS = 30.0
 THREAD_NAME = "dynamokv-node"
@@ -59,7 +59,7 @@ def load_config(
 def _session(node: AsyncNode | Node, seconds: float, hint: str) -> Session:
     """The session of a member. Without a data directory, nothing ties it to its old place."""
     if node.config.shared:
-        from dynamokv.runtime.shared import open_shared  # most members are not shared
+        from dynamokv.runtime.shared.host import open_shared  # most members are not shared
 
         return Session(lambda: open_shared(node.config, seconds), hint)
     in_memory = node.config.data_dir is None

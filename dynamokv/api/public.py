@@ -9,11 +9,11 @@ from dynamokv.api.atomic_blocking import AtomicBucket
 from dynamokv.api.atomic_calls import AtomicEntry
 from dynamokv.api.blocking import BlockingStore, Bucket
 from dynamokv.api.client import Client, DistributedKVStore, connect
-from dynamokv.api.keys import new_secret, public_key
 from dynamokv.api.locks import Election, Lock
 from dynamokv.api.locks_async import AsyncElection, AsyncLock
 from dynamokv.api.node import AsyncNode, Node, join, join_async
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
+from dynamokv.api.secrets import new_secret, public_key
 from dynamokv.api.url import from_url
 
 __all__ = [

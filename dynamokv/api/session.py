@@ -37,7 +37,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.requests import is_repeated_write, is_write
 
 if TYPE_CHECKING:
-    from dynamokv.runtime.joining import Joining
+    from dynamokv.runtime.startup.joining import Joining
 
 T = TypeVar("T")
 
@@ -291,7 +291,9 @@ class Session(BlockingAccess):
 
     async def open_soon(self, seconds: float | None) -> None:
         """Begin to open the runtime, and wait at most so long. Raises the errors of that time."""
-        from dynamokv.runtime.joining import Joining  # a client need not load a member's modules
+        from dynamokv.runtime.startup.joining import (
+            Joining,  # a client need not load a member's modules
+        )
 
         self.note_loop()
         self.join, self._pid = Joining(self.open), _pid

@@ -15,13 +15,12 @@ from dataclasses import fields
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote
 
-from dynamokv import parsing
 from dynamokv.api.client import CONNECT_SECONDS, Client
 from dynamokv.classes import NamedTuple
-from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.config import ClientConfig, NodeConfig, parsing
+from dynamokv.config.sources import refuse_unknown
 from dynamokv.errors import ConfigError
 from dynamokv.security.secret import SECRET_PREFIX
-from dynamokv.sources import refuse_unknown
 
 if TYPE_CHECKING:
     from dynamokv.api.node import Node

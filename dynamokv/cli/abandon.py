@@ -8,8 +8,8 @@ from pathlib import Path
 
 from dynamokv import UsageError
 from dynamokv.cli.text import show
-from dynamokv.runtime.boot import remembered
 from dynamokv.runtime.clocks import SystemRng
+from dynamokv.runtime.startup.boot import remembered
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.file_names import parse_name
 from dynamokv.wire import keys as row_keys

@@ -17,11 +17,10 @@ from typing import Any, Final, TypeAlias
 from urllib.parse import quote
 
 import dynamokv
-from dynamokv import parsing
 from dynamokv.addresses import split_address
 from dynamokv.api.client import CONNECT_SECONDS
 from dynamokv.api.url import parse
-from dynamokv.config import ring_addresses, setting
+from dynamokv.config import parsing, ring_addresses, setting
 
 Store: TypeAlias = "dynamokv.Client | dynamokv.Node"
 """A client, or a process that is attached to a shared member."""

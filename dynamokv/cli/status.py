@@ -15,7 +15,7 @@ from typing import Any
 import dynamokv
 from dynamokv.cli import connection
 from dynamokv.cli.text import duration, milliseconds, show, size, table
-from dynamokv.runtime.health import health, why_degraded
+from dynamokv.runtime.status import health, why_degraded
 
 HELP = "show the members of a running ring, and how they do"
 HEADINGS = (

@@ -20,8 +20,8 @@ from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.membership import seeds
 from dynamokv.protocol.membership.former_members import FormerMembers
 from dynamokv.protocol.process_state import ProcessState
+from dynamokv.ring.record import addresses_of
 from dynamokv.ring.record_codec import decode
-from dynamokv.ring.record_parts import addresses_of
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.requests import CALL_ANSWERS, Trait, having

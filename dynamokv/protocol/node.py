@@ -6,7 +6,7 @@ Rules:
     - Deterministic: the same events on the same store, clock and random source give the same
       effects. So a simulation can replay every run.
     - Requests whose partitions have changed owners since are refused, and those of a newer topology
-      wait until this node has it (``membership/request_versions.py``).
+      wait until this node has it (``membership/request_gate.py``).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from dynamokv.merkle.messages import Answer, CompareRoots, Question, SameRoots
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.anti_entropy.tree_builder import TreeBuilder
-from dynamokv.protocol.atomic.coordinate import QUESTIONS, REQUESTS, AtomicCoordinator
+from dynamokv.protocol.atomic.dispatch import QUESTIONS, REQUESTS, AtomicCoordinator
 from dynamokv.protocol.atomic.replica import on_claim_stored
 from dynamokv.protocol.coordinator.fast_path import FastPath
 from dynamokv.protocol.coordinator.forward import ForwardOp
@@ -36,11 +36,11 @@ from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.hinted_handoff.delivery import HintDelivery, serve_hint
 from dynamokv.protocol.membership import readiness, shutdown
-from dynamokv.protocol.membership.answers import identify, report_other_ring
 from dynamokv.protocol.membership.joining import on_seed_resolved
 from dynamokv.protocol.membership.lifecycle import Lifecycle
-from dynamokv.protocol.membership.register import AcceptorState
-from dynamokv.protocol.membership.request_versions import RequestGate, take_due
+from dynamokv.protocol.membership.paxos import AcceptorState
+from dynamokv.protocol.membership.replies import identify, report_other_ring
+from dynamokv.protocol.membership.request_gate import RequestGate, take_due
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.backpressure import adapt_rate, on_slow_down
 from dynamokv.protocol.replica import serve_fetch, serve_replicate

@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from dynamokv.ring.consistent_hashing import partition_shift, position_of
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import JointOwners, MemberState, holders_of
+from dynamokv.ring.record import JointOwners, MemberState, RingRecord, holders_of
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 
@@ -23,7 +22,7 @@ class Ownership:
     Attributes:
         epoch: of the topology; 0 before there is one.
         version: the latest version of a partition. Requests carry it
-            (``membership/request_versions.py``).
+            (``membership/request_gate.py``).
         member_ids: the members, without lost ones.
         members_epoch: since this epoch, they are the same.
         copying: partitions that this node copies as a next owner, each with the epoch at which the

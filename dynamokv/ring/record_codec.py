@@ -19,13 +19,13 @@ from struct import iter_unpack, pack
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import (
+from dynamokv.ring.record import (
     U64_MAX,
     MemberState,
     MovePhase,
     PartitionMove,
     RingMember,
+    RingRecord,
     check_integer,
     check_integers,
     check_row,

@@ -6,8 +6,7 @@ from __future__ import annotations
 from collections import Counter
 
 from dynamokv.ring import planner
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import MemberState, RingMember
+from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.types import NodeId
 
 

@@ -26,9 +26,9 @@ from dynamokv.protocol.effects import After, Effect, Event
 from dynamokv.runtime.interfaces import Core, Listener, Writes
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
+from dynamokv.wire.message_size import chunks
 from dynamokv.wire.messages import Message
 from dynamokv.wire.requests import Trait, having, is_write
-from dynamokv.wire.weight import chunks
 
 log = get_logger("dynamokv.runtime")
 

@@ -82,7 +82,7 @@ def _stores() -> set[str]:
 
 def _locks() -> set[int]:
     """The locks of shared members."""
-    place = sys.modules.get("dynamokv.runtime.place")  # as above
+    place = sys.modules.get("dynamokv.runtime.shared.directory")  # as above
     return getattr(place, "descriptors", None) or set()
 
 

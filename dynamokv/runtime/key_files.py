@@ -16,14 +16,14 @@ from pathlib import Path
 from typing import Final
 
 from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.config.parsing import secrets_in
+from dynamokv.config.sources import decoded
 from dynamokv.errors import ConfigError
 from dynamokv.logs import get_logger
-from dynamokv.parsing import secrets_in
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.thread import in_thread
 from dynamokv.security.keyring import KeyPair, Keyring, Role, read_authorized, shown
 from dynamokv.security.secret import Secret
-from dynamokv.sources import decoded
 
 log = get_logger("dynamokv.runtime")
 

@@ -17,10 +17,10 @@ from dynamokv.logs import get_logger
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.runtime.background import Background
-from dynamokv.runtime.calls import Calls
+from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.executor import Executor
-from dynamokv.runtime.seeds import SeedLookUps
-from dynamokv.runtime.startup import Starting, Startup
+from dynamokv.runtime.startup.readiness import Starting, Startup
+from dynamokv.runtime.startup.seeds import SeedLookUps
 from dynamokv.runtime.thread import in_thread
 from dynamokv.runtime.timer import Timer
 from dynamokv.transport.greeting import why_refused

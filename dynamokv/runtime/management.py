@@ -19,7 +19,7 @@ from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import ChangeRefused, ChangeTimeout
 from dynamokv.logs import get_logger
-from dynamokv.ring.record_parts import named, undecidable
+from dynamokv.ring.record import named, undecidable
 from dynamokv.runtime.loop import Runtime
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m

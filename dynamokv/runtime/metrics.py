@@ -3,6 +3,8 @@ replication lag, queues and counters.
 
 The simulated ring of ``dynamokv.testing`` calls ``metrics_of`` too, so that its members report the
 same names as real ones.
+
+The answer to a client's ``StatusRequest``: a member's status and metrics, encoded.
 """
 
 from __future__ import annotations
@@ -14,10 +16,11 @@ from typing import Any
 from dynamokv.config import NodeConfig
 from dynamokv.ports import Stat
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.runtime.call_queue import CallQueue
+from dynamokv.runtime.calls.call_queue import CallQueue
 from dynamokv.runtime.latency import Window, percentile
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.status import horizons, members, tree_status
+from dynamokv.runtime.status import horizons, members, status_and_levels, tree_status
+from dynamokv.wire import codec
 
 WATCHED = (
     "read_repairs", "damaged_reads", "partitions_mended", "amnesia",
@@ -142,3 +145,14 @@ def _fraction(config: NodeConfig, used: int) -> float | None:
         return None
     free = volume.f_bavail * volume.f_frsize
     return used / (used + free) if used + free else 0.0
+
+
+def document(runtime: Runtime, config: NodeConfig) -> bytes:
+    """The whole answer. ``Executor`` sends it in a ``StatusReply``."""
+    return document_of(*status_and_levels(runtime, config), node_metrics(runtime, config))
+
+
+def document_of(status: dict[str, Any], levels: list[int], metrics: dict[str, Any]) -> bytes:
+    """Encode the answer; ``api.calls`` decodes it. ``levels``: the consistency levels at which the
+    member can serve."""
+    return codec.encode({"status": status, "healthy_at": levels, "metrics": metrics})

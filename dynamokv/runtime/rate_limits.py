@@ -37,8 +37,8 @@ from dynamokv.types import RateLimit
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic_batch import decode_call
 from dynamokv.wire.keys import is_lease_name
+from dynamokv.wire.message_size import weight_of
 from dynamokv.wire.requests import CALL_ANSWERS, Trait, having, is_of_lease_holder
-from dynamokv.wire.weight import weight_of
 
 CLIENTS_MAX: Final = 10_000
 """Clients whose use is remembered. The one that called least recently is forgotten first."""

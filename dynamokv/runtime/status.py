@@ -3,6 +3,11 @@ and the state of trees, hints and the store.
 
 The simulated ring of ``dynamokv.testing`` calls ``status_of`` too, so that its members report the
 same names as real ones.
+
+The health of a ring in one word, from a member's status: the same for the command, the page and
+the metrics.
+
+It only reads fields that members of earlier releases report too.
 """
 
 from __future__ import annotations
@@ -22,10 +27,8 @@ from dynamokv.protocol.failure_detector.reachability import (
 from dynamokv.protocol.membership.alerts import why_undecidable
 from dynamokv.protocol.membership.progress import changes, filling
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import MemberState, RingMember
+from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
-from dynamokv.runtime.health import why_degraded
 from dynamokv.runtime.loop import Runtime
 from dynamokv.types import NodeId
 
@@ -201,3 +204,24 @@ def status_of(
         "storage": dict(storage),
     }
     return found, levels
+
+
+def why_degraded(members: Mapping[str, Mapping[str, Any]]) -> str:
+    """Which members do not hold their copies as they should; empty if all do."""
+    faults = ((member["address"], _fault(member)) for member in members.values())
+    return ", ".join(f"{address} {fault}" for address, fault in faults if fault)
+
+
+def _fault(member: Mapping[str, Any]) -> str:
+    if member["membership"] == "lost":
+        return "is lost"
+    if member["state"] != "up":
+        return f"is {member['state']}"
+    return "has a full disk" if member.get("disk_full") else ""
+
+
+def health(status: Mapping[str, Any]) -> str:
+    """``well``, ``degraded`` (requests succeed, but a member is out of order) or ``not well``."""
+    if not status["healthy"]:
+        return "not well"
+    return "degraded" if why_degraded(status["members"]) else "well"

@@ -22,12 +22,12 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, TypeAlias
 
 from dynamokv.api import calls
-from dynamokv.api.closing import Closing
+from dynamokv.api.handles import Closing
 from dynamokv.config import ClientConfig
 from dynamokv.errors import JoinTimeout, UsageError
-from dynamokv.runtime.startup import LINKS_GRACE_SECONDS
+from dynamokv.runtime.startup.readiness import LINKS_GRACE_SECONDS
+from dynamokv.testing.participants import Participants, Which
 from dynamokv.testing.ring_nodes import SimulatedClient, SimulatedNode
-from dynamokv.testing.ring_places import Participants, Which
 from dynamokv.testing.ring_run import Run
 from dynamokv.testing.ring_session import SimulatedSession
 from dynamokv.testing.ring_settings import (

@@ -18,7 +18,7 @@ from typing import Any, Final, TypeAlias
 from dynamokv.api.management import AsyncManagement, BlockingManagement, checked
 from dynamokv.errors import ChangeRefused, ChangeTimeout, ClosedError
 from dynamokv.protocol.membership.progress import changes
-from dynamokv.ring.record_parts import named
+from dynamokv.ring.record import named
 from dynamokv.runtime.management import PAUSE_SECONDS, REQUESTS_SECONDS, VIEW_MS, View
 from dynamokv.runtime.status import members
 from dynamokv.testing.ring_session import SimulatedSession

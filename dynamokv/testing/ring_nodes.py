@@ -13,12 +13,12 @@ from typing import Any, Self
 
 from dynamokv.api import calls
 from dynamokv.api.calls import Scope
-from dynamokv.api.closing import AsyncClosing, Closing
+from dynamokv.api.handles import AsyncClosing, Closing
 from dynamokv.api.limiting import Limiting
 from dynamokv.api.views import ClientView, NodeView
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.protocol.node import Node
-from dynamokv.runtime import metrics, owners, status, status_reply
+from dynamokv.runtime import metrics, owners, status
 from dynamokv.runtime.rate_limits import changed, limit_core
 from dynamokv.testing.ring_changes import AsyncChanges, BlockingChanges
 from dynamokv.testing.ring_session import SimulatedSession
@@ -156,7 +156,7 @@ class SimulatedNode(_Member, BlockingChanges, Closing):
         self.asynchronous = AsyncSimulatedNode(session, scope, config)
         session.on_start = self._apply_limits
         self._apply_limits(session.process)
-        session.machine.describe = lambda: status_reply.document_of(*self._status(), self.metrics())
+        session.machine.describe = lambda: metrics.document_of(*self._status(), self.metrics())
 
     def close(self) -> None:
         """Stop the member cleanly. ``Ring.restart`` starts it again."""

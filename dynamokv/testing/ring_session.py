@@ -27,7 +27,7 @@ from dynamokv.errors import (
     UsageError,
 )
 from dynamokv.runtime.latency import Window
-from dynamokv.runtime.startup import LINKS_GRACE_SECONDS, all_linked
+from dynamokv.runtime.startup.readiness import LINKS_GRACE_SECONDS, all_linked
 from dynamokv.testing.ring_run import Run
 from dynamokv.testing.ring_scheduler import SimulatedScheduler
 from dynamokv.testing.simulation.process import Process

@@ -11,7 +11,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import ConfigError, UsageError
-from dynamokv.runtime.core_settings import core_settings
+from dynamokv.runtime.startup.core_settings import core_settings
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine

@@ -9,10 +9,13 @@ Rules:
     - A request has an ``id`` (unique for the sender, repeated in the reply), an ``epoch`` (of the
       sender's topology) and a ``budget_ms`` (time left; work past it is dropped).
     - Related lists are parallel lists of the same length: the cheapest form to encode and check.
+
+Why a request was refused, or failed.
 """
 
 from __future__ import annotations
 
+from enum import IntEnum
 from typing import Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
@@ -49,12 +52,51 @@ from dynamokv.wire.membership import RecoverState as RecoverState
 from dynamokv.wire.membership import SlowDown as SlowDown
 from dynamokv.wire.membership import TopologyReply as TopologyReply
 from dynamokv.wire.membership import TopologyRequest as TopologyRequest
-from dynamokv.wire.outcomes import FailedCode as FailedCode
-from dynamokv.wire.outcomes import PutError as PutError
-from dynamokv.wire.outcomes import RefusedReason as RefusedReason
 from dynamokv.wire.probes import Probe, ProbeAck, ProbeFor, ProbeNack
 from dynamokv.wire.rounds import Agreed, Horizons, Round
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
+
+
+class RefusedReason(IntEnum):
+    """Why a replica refused a request. Append only."""
+
+    STORAGE = 1
+    CLOCK_DRIFT = 2
+    NOT_READY = 3
+    EXPIRED = 4
+    OUTDATED = 5
+    LATER = 6
+    DIFFERS = 7
+
+
+class FailedCode(IntEnum):
+    """The error with which a request ended. Append only."""
+
+    UNAVAILABLE = 1
+    INDETERMINATE = 2
+    READ_FAILED = 3
+    OVERLOADED = 4
+    USAGE = 5
+    REGROUP = 6
+    """Not applied: the sender groups the names again, because they have other owners now."""
+    REPEAT = 7
+    """Perhaps applied. Sent again, the request is recognised by its token."""
+    RATE_LIMITED = 8
+    """Not applied. ``detail`` is the time after which to try again, in seconds."""
+
+    @property
+    def if_uncertain(self) -> FailedCode:
+        """The code instead of one that means "not applied", if that is not certain."""
+        can_repeat = self in (FailedCode.REGROUP, FailedCode.REPEAT)
+        return FailedCode.REPEAT if can_repeat else FailedCode.INDETERMINATE
+
+
+class PutError(IntEnum):
+    """Why one name of a write was refused while others were written. Append only."""
+
+    CONTEXT = 1
+    SIBLINGS = 2
+
 
 # --- between owners -------------------------------------------------------------------------------
 

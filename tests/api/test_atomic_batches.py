@@ -7,7 +7,7 @@ import pytest
 import dynamokv
 from dynamokv import limits
 from dynamokv.api import atomic_batches
-from dynamokv.api.together import together
+from dynamokv.api.gather import together
 from dynamokv.testing import Ring
 from tests.api.faces import FACES, Face, face_of
 

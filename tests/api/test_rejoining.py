@@ -8,7 +8,7 @@ import pytest
 
 import dynamokv
 from dynamokv.protocol.effects import Send
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState
 from dynamokv.runtime.loop import Runtime
 from dynamokv.wire.messages import ChangeRequest
 from tests.waiting import pass_time, until

@@ -16,7 +16,7 @@ import pytest
 
 import dynamokv
 from dynamokv import ConfigError, NodeConfig
-from dynamokv.runtime.place import SOCKET, Place
+from dynamokv.runtime.shared.directory import SOCKET, Place
 from tests.api.sharing import Worker, runner, sharing
 from tests.chaos.ring import free_addresses
 from tests.waiting import until

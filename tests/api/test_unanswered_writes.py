@@ -10,7 +10,7 @@ import pytest
 import dynamokv
 from dynamokv.api import session
 from dynamokv.api.replies import error_of
-from dynamokv.runtime.workers import Answer
+from dynamokv.runtime.shared.server import Answer
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 from tests.waiting import until

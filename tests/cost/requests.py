@@ -13,8 +13,7 @@ from benchmarks.micro import samples
 from benchmarks.workload import VALUE
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.anti_entropy.partition_tree import PartitionTree
-from dynamokv.protocol.anti_entropy.trees import MerkleTrees
+from dynamokv.protocol.anti_entropy.trees import MerkleTrees, PartitionTree
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.effects import Write
 from dynamokv.protocol.node import Node

@@ -11,10 +11,10 @@ from typing import Final
 
 from dynamokv import config
 from dynamokv.backup import exchange
+from dynamokv.config.sources import decoded
 from dynamokv.errors import ConfigError
 from dynamokv.security.keyring import read_authorized
 from dynamokv.security.secret import Secret
-from dynamokv.sources import decoded
 
 OBJECTS: Final = ("engine", "serializer")
 SETTINGS: Final = {

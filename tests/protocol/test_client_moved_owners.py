@@ -12,8 +12,7 @@ import pytest
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.client import LINK_SECONDS
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import RingMember
+from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode

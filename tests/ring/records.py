@@ -6,14 +6,15 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
-from dynamokv.ring.conversion import convert
-from dynamokv.ring.record import RingRecord, Step
-from dynamokv.ring.record_parts import (
+from dynamokv.ring.legacy.conversion import convert
+from dynamokv.ring.record import (
     JointOwners,
     MemberState,
     MovePhase,
     PartitionMove,
     RingMember,
+    RingRecord,
+    Step,
 )
 from dynamokv.types import NodeId
 from tests.ring import rings

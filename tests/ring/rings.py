@@ -7,7 +7,7 @@ from collections.abc import Callable
 from hashlib import sha256
 from typing import Any
 
-from dynamokv.ring.topology import Member, Topology
+from dynamokv.ring.legacy.topology import Member, Topology
 from dynamokv.types import ClusterId, NodeId
 
 CLUSTER_ID = ClusterId(bytes(range(16)))

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from dynamokv.ring.consistent_hashing import partition_of
-from dynamokv.ring.placement import place, tokens_of
-from dynamokv.ring.topology import Topology
+from dynamokv.ring.legacy.placement import place, tokens_of
+from dynamokv.ring.legacy.topology import Topology
 from dynamokv.types import NodeId
 from tests.ring.rings import digest, ring
 
@@ -62,7 +62,7 @@ def test_processes_agree() -> None:
     """Whatever their salt for the built-in hash is."""
     code = (
         "from tests.ring.rings import *\n"
-        "from dynamokv.ring.placement import place\n"
+        "from dynamokv.ring.legacy.placement import place\n"
         "print(hash('salted'), digest(place(ring(20, zone=lambda i: 'abcd'[i % 4]))))\n"
     )
     outputs = [

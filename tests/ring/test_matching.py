@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynamokv.ring.matching import match
+from dynamokv.ring.legacy.matching import match
 
 
 def test_the_nearest_bins_are_taken() -> None:

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from dynamokv import limits
 from dynamokv.ring.consistent_hashing import POSITION_BITS
-from dynamokv.ring.placement import place, tokens_of
-from dynamokv.ring.topology import Member, Topology
+from dynamokv.ring.legacy.placement import place, tokens_of
+from dynamokv.ring.legacy.topology import Member, Topology
 from dynamokv.types import NodeId
 from tests.ring.rings import copies, member, node_id, primaries, replaced, ring, topology
 
@@ -240,7 +240,7 @@ def test_tokens_that_collide_are_in_order_of_id(monkeypatch: pytest.MonkeyPatch)
     def coarse(node: NodeId, seed: int, count: int) -> tuple[int, ...]:
         return tuple(token >> 60 << 60 for token in tokens_of(node, seed, count))
 
-    monkeypatch.setattr("dynamokv.ring.placement.tokens_of", coarse)
+    monkeypatch.setattr("dynamokv.ring.legacy.placement.tokens_of", coarse)
     topology = ring(9, zone=lambda i: "ab"[i % 2])
     backwards = topology._replace(members=topology.members[::-1])
     assert place(backwards) == place(topology)

@@ -9,13 +9,14 @@ from typing import Any
 import pytest
 
 from dynamokv import limits
-from dynamokv.ring.record import RingRecord, Step
-from dynamokv.ring.record_parts import (
+from dynamokv.ring.record import (
     JointOwners,
     MemberState,
     MovePhase,
     PartitionMove,
     RingMember,
+    RingRecord,
+    Step,
 )
 from tests.ring.records import ids, newcomer, settled_record
 from tests.ring.rings import CONTEXT_KEY, node_id

@@ -14,11 +14,10 @@ from typing import Any
 import pytest
 
 from dynamokv import limits
-from dynamokv.ring.conversion import ConversionError, convert, read_stored
-from dynamokv.ring.placement import place
-from dynamokv.ring.record import RingRecord
+from dynamokv.ring.legacy.conversion import ConversionError, convert, read_stored
+from dynamokv.ring.legacy.placement import place
+from dynamokv.ring.record import MemberState, MovePhase, PartitionMove, RingMember, RingRecord
 from dynamokv.ring.record_codec import decode, encode, is_known
-from dynamokv.ring.record_parts import MemberState, MovePhase, PartitionMove, RingMember
 from dynamokv.types import ClusterId, NodeId
 from dynamokv.wire import codec
 from tests.ring.records import ids, newcomer, random_step, settled_record

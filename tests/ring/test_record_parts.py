@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dynamokv.ring.record_parts import JointOwners, MemberState, addresses_of, holders_of, named
+from dynamokv.ring.record import JointOwners, MemberState, addresses_of, holders_of, named
 from tests.ring.records import ids, settled_record
 from tests.ring.rings import node_id
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from dynamokv import limits
-from dynamokv.ring.topology import Topology, decode
+from dynamokv.ring.legacy.topology import Topology, decode
 from tests.ring.rings import CONTEXT_KEY, node_id, replaced, ring, stored
 
 

@@ -9,8 +9,7 @@ from typing import Any
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
 from dynamokv.protocol.overload.queue_delay import QueueDelay
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import RingMember
+from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.runtime.committer import Committer
 from dynamokv.runtime.executor import Executor, carry_on
 from dynamokv.types import ClusterId, NodeId

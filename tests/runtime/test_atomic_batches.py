@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from dynamokv.protocol.coordinator.batch import first_owner
-from dynamokv.runtime import batcher as batching
-from dynamokv.runtime.batcher import CALLS_MAX
+from dynamokv.runtime.calls import batcher as batching
+from dynamokv.runtime.calls.batcher import CALLS_MAX
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Action, AtomicDone, AtomicRequest

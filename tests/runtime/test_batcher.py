@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from dynamokv.runtime import batcher as batching
-from dynamokv.runtime.batcher import CALLS_MAX, Batcher
+from dynamokv.runtime.calls import batcher as batching
+from dynamokv.runtime.calls.batcher import CALLS_MAX, Batcher
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import name_of

@@ -10,8 +10,8 @@ import pytest
 from dynamokv import limits
 from dynamokv.limits import KiB, MiB
 from dynamokv.protocol.process_state import Settings
-from dynamokv.runtime.call_queue import CallQueue
-from dynamokv.runtime.client import client_core
+from dynamokv.runtime.calls.call_queue import CallQueue
+from dynamokv.runtime.startup.client import client_core
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.wire import messages as m

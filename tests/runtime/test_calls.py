@@ -7,7 +7,7 @@ from typing import Any, cast
 import pytest
 
 from dynamokv import limits
-from dynamokv.runtime.calls import Calls
+from dynamokv.runtime.calls.pending import Calls
 from dynamokv.wire import messages as m
 from tests.protocol.lone import Lone, get_request, put_request
 

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState
 from dynamokv.runtime.status import _joining
 
 

@@ -22,10 +22,10 @@ from dynamokv.errors import (
 )
 from dynamokv.ports import Row, StorageEngine
 from dynamokv.protocol.identity import Identity
-from dynamokv.runtime import startup
-from dynamokv.runtime.client import open_client
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.open import open_node
+from dynamokv.runtime.startup import readiness
+from dynamokv.runtime.startup.client import open_client
+from dynamokv.runtime.startup.member import open_node
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.transport.zeromq import ZeroMQTransport
@@ -159,7 +159,7 @@ async def test_who_waits_says_so_once_and_never_after_it_gave_up(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def said(patience: float, timeout: float) -> list[str]:
-        monkeypatch.setattr(startup, "PATIENCE_SECONDS", patience)
+        monkeypatch.setattr(readiness, "PATIENCE_SECONDS", patience)
         caplog.clear()
         with pytest.raises(JoinTimeout):
             await open_node(NodeConfig(seeds=(UNUSED, "127.0.0.1:2")), timeout)

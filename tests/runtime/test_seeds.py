@@ -11,9 +11,9 @@ import pytest
 
 import dynamokv
 from dynamokv.protocol.effects import SeedResolved
-from dynamokv.runtime import seeds
 from dynamokv.runtime.background import Background
-from dynamokv.runtime.seeds import SeedLookUps, processes
+from dynamokv.runtime.startup import seeds
+from dynamokv.runtime.startup.seeds import SeedLookUps, processes
 from dynamokv.transport.host_names import HostNames
 from tests.waiting import until_async
 

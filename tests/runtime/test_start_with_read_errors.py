@@ -12,7 +12,7 @@ import random
 import pytest
 
 from dynamokv.errors import CorruptionError, StorageError
-from dynamokv.runtime.boot import remembered
+from dynamokv.runtime.startup.boot import remembered
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import READS, Fault
 from dynamokv.testing.simulation.cluster import Cluster

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.runtime.batcher import Batcher
+from dynamokv.runtime.calls.batcher import Batcher
 from tests.simulation.mutants_patch import Edit, Mutant
 
 BATCHES: Final = (

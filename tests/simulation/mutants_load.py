@@ -12,9 +12,9 @@ from dynamokv.protocol.coordinator import read_repair
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.overload.admission import Admission
+from dynamokv.protocol.overload.background_rate import BackgroundRate
 from dynamokv.protocol.overload.credit import Credit
 from dynamokv.protocol.overload.queue_delay import QueueDelay
-from dynamokv.protocol.overload.rate_limiter import BackgroundRate
 from dynamokv.protocol.overload.retry_budget import RetryBudget
 from tests.protocol.coordinator import test_lost_answer
 from tests.simulation import strain

@@ -15,9 +15,9 @@ from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.quorum import Quorum
+from dynamokv.protocol.membership.join_server import Places
 from dynamokv.protocol.membership.joining import Seeker
 from dynamokv.protocol.membership.lifecycle import Lifecycle
-from dynamokv.protocol.membership.places import Places
 from dynamokv.protocol.node import Node
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record_codec import is_known

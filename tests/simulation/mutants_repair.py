@@ -7,10 +7,9 @@ from typing import Final
 from dynamokv.merkle import exchange as merkle_exchange
 from dynamokv.protocol.anti_entropy.damage import DamagedPartitions
 from dynamokv.protocol.anti_entropy.exchange import ExchangeSession
-from dynamokv.protocol.anti_entropy.partition_tree import PartitionTree
 from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.anti_entropy.slow_rounds import SlowRounds
-from dynamokv.protocol.anti_entropy.trees import MerkleTrees
+from dynamokv.protocol.anti_entropy.trees import MerkleTrees, PartitionTree
 from dynamokv.protocol.node import Node
 from dynamokv.runtime.commit_queue import CommitQueue
 from tests.protocol.anti_entropy import test_quarantine_repair, test_scheduler_damage

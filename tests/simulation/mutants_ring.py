@@ -14,13 +14,13 @@ from dynamokv.protocol.coordinator import quorum
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.hinted_handoff import delivery
-from dynamokv.protocol.membership import request_versions
+from dynamokv.protocol.membership import request_gate
 from dynamokv.protocol.membership.ballots import Ballots
 from dynamokv.protocol.membership.changes import Changes
 from dynamokv.protocol.membership.departures import Departures
 from dynamokv.protocol.membership.lifecycle import Lifecycle
+from dynamokv.protocol.membership.paxos import Acceptor, Proposer
 from dynamokv.protocol.membership.recovery import Recovery
-from dynamokv.protocol.membership.register import Acceptor, Proposer
 from dynamokv.protocol.node import Node
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
@@ -112,14 +112,14 @@ REQUESTS: Final = (
     Mutant(
         "versions may differ",
         "versions are equal: a replica refuses requests of earlier owners",
-        (Edit(request_versions.is_outdated, "return any(", "return False and any("),),
+        (Edit(request_gate.is_outdated, "return any(", "return False and any("),),
     ),
     Mutant(
         "a comparison is answered under a record that may be forgotten",
         "a record is durable before it is served",
         (
             Edit(
-                request_versions.has_to_wait,
+                request_gate.has_to_wait,
                 "known = state.stored_epoch if",
                 "known = state.epoch if",
             ),
@@ -141,7 +141,7 @@ REQUESTS: Final = (
         "a refusal names the epoch, and the asker fetches that record",
         (
             Edit(
-                request_versions.RequestGate.serve,
+                request_gate.RequestGate.serve,
                 "m.Refresh(message.id, state.epoch)",
                 "m.Refresh(message.id, 0)",
             ),
@@ -244,7 +244,7 @@ MOVES: Final = (
     Mutant(
         "a source may be of an earlier version",
         "a source knows the joint record",
-        (Edit(request_versions.has_to_wait, "known < message.epoch or", ""),),
+        (Edit(request_gate.has_to_wait, "known < message.epoch or", ""),),
     ),
     Mutant(
         "a source that cannot read all of its rows counts",

@@ -7,9 +7,8 @@ from dataclasses import replace
 import pytest
 
 from dynamokv.protocol import effects as e
-from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record import MovePhase, PartitionMove, RingRecord
 from dynamokv.ring.record_codec import encode
-from dynamokv.ring.record_parts import MovePhase, PartitionMove
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId

@@ -7,10 +7,10 @@ import pytest
 from dynamokv import limits
 from dynamokv.merkle import messages as trees
 from dynamokv.wire import messages as m
+from dynamokv.wire.message_size import MESSAGE_BYTES, chunks, weight_of
 from dynamokv.wire.messages import Message
 from dynamokv.wire.rounds import Horizons, Round, RoundStep
 from dynamokv.wire.votes import Accept, Promise
-from dynamokv.wire.weight import MESSAGE_BYTES, chunks, weight_of
 
 KEYS, VALUES = [b"k" * 10, b"k" * 20], [b"v" * 1000, b""]
 

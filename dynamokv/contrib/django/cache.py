@@ -38,12 +38,12 @@ from dynamokv.api.atomic_blocking import AtomicBucket
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key
 from dynamokv.api.values import CBOR
+from dynamokv.config.parsing import flag
 from dynamokv.contrib.django import mistakes, patterns, process, sessions
 from dynamokv.contrib.django.locks import CacheLock
 from dynamokv.contrib.django.sources import source_of
 from dynamokv.errors import ConfigError, DynamoKVError, UsageError, ValueTooLarge
 from dynamokv.logs import get_logger
-from dynamokv.parsing import flag
 
 log = get_logger("dynamokv.django")
 

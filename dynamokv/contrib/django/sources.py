@@ -28,13 +28,13 @@ import dynamokv
 from dynamokv.api import url
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.client import CONNECT_SECONDS, Client
-from dynamokv.api.closing import ThreadHandle
+from dynamokv.api.handles import ThreadHandle
 from dynamokv.api.node import Node
 from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.config.parsing import seconds
 from dynamokv.contrib.django import process
 from dynamokv.errors import ConfigError, DynamoKVError, HandleError, JoinTimeout, UsageError
 from dynamokv.logs import get_logger
-from dynamokv.parsing import seconds
 
 log = get_logger("dynamokv.django")
 

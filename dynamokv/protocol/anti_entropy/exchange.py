@@ -38,6 +38,7 @@ from dynamokv.protocol.tombstone_gc.horizons import KeptOut
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records
+from dynamokv.wire.message_size import weight_of
 from dynamokv.wire.messages import (
     Fetch,
     Fetched,
@@ -47,7 +48,6 @@ from dynamokv.wire.messages import (
     Replicated,
     Siblings,
 )
-from dynamokv.wire.weight import weight_of
 
 ANSWER_SECONDS = limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND
 """Additional seconds allowed for an answer that carries records."""

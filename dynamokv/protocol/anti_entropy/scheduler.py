@@ -46,7 +46,7 @@ from dynamokv.protocol.anti_entropy.root_comparison import RootComparison
 from dynamokv.protocol.anti_entropy.slow_rounds import SlowRounds
 from dynamokv.protocol.effects import Effect, ExchangeStored, LiftQuarantine
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record_parts import MovePhase
+from dynamokv.ring.record import MovePhase
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Refused
 

@@ -27,9 +27,9 @@ from dynamokv.protocol.process_state import NotAsked, ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import partition_of
+from dynamokv.wire.message_size import weight_of
 from dynamokv.wire.messages import Message
 from dynamokv.wire.requests import HEAVY_ANSWERS, Trait, having
-from dynamokv.wire.weight import weight_of
 
 _QUESTIONS = having(Trait.TAKES_CREDIT)
 """Messages that hold credit until they are answered."""

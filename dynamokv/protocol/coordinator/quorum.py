@@ -19,7 +19,7 @@ from typing import TypeAlias
 
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import NotAsked
-from dynamokv.ring.record_parts import JointOwners
+from dynamokv.ring.record import JointOwners
 from dynamokv.types import NodeId, replicas_needed
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import Failed, FailedCode

@@ -11,8 +11,8 @@ from dynamokv.protocol.effects import Effect, Send, Write
 from dynamokv.protocol.node_state import ClockDrift, NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.keys import partition_of
+from dynamokv.wire.message_size import weight_of
 from dynamokv.wire.messages import Replicate
-from dynamokv.wire.weight import weight_of
 
 
 def repair(

@@ -32,8 +32,8 @@ from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
+from dynamokv.wire.message_size import weight_of
 from dynamokv.wire.messages import Message
-from dynamokv.wire.weight import weight_of
 
 LOOK_AGAIN_SECONDS: Final = 300.0
 """If some hints could not be read, all are counted again after this time. The disk error may have

@@ -20,8 +20,8 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.membership import seeds
 from dynamokv.protocol.membership.changes import Changes, Wanted
-from dynamokv.protocol.membership.decisions import join_request
 from dynamokv.protocol.membership.founding import this_member
+from dynamokv.protocol.membership.replies import join_request
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m

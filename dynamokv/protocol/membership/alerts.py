@@ -5,8 +5,7 @@ from __future__ import annotations
 from dynamokv.protocol.effects import Effect, Report
 from dynamokv.protocol.membership.lost_owners import without_quorum
 from dynamokv.protocol.process_state import ProcessState
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import MemberState, undecidable
+from dynamokv.ring.record import MemberState, RingRecord, undecidable
 
 
 def why_undecidable(state: ProcessState) -> str:

@@ -14,7 +14,7 @@ import math
 from typing import Final
 
 from dynamokv.protocol.effects import BallotStored, Effect, Send, TopologyStored, Voted, Write
-from dynamokv.protocol.membership.register import Acceptor, AcceptorState, Chosen, Proposer
+from dynamokv.protocol.membership.paxos import Acceptor, AcceptorState, Chosen, Proposer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys

@@ -45,9 +45,8 @@ from dynamokv.protocol.membership.lost_owners import (
     without_quorum,
 )
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import RingRecord, Step, choose_voters
+from dynamokv.ring.record import MemberState, MovePhase, RingMember, RingRecord, Step, choose_voters
 from dynamokv.ring.record_codec import encode
-from dynamokv.ring.record_parts import MemberState, MovePhase, RingMember
 from dynamokv.ring.record_plan import plan_moves, voters_of
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire import codec

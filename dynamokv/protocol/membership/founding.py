@@ -1,13 +1,34 @@
-"""The first topology record of a ring."""
+"""The first topology record of a ring.
+
+Founder election: the seeds choose by Paxos which of them founds the ring.
+
+It is held if ``expect_members`` asks for most of the seeds, but not for all. Then any such majority
+founds a ring, and two of them never found one each. The seeds vote by address, in epoch 0 of the
+register that later chooses the records (``ballots``).
+
+Rules:
+    - Without that setting, the least seed is waited for (``joining``). It may be a ring of one that
+      restarts with two new seeds, which cannot know of it.
+    - The processes behind a shared name hold no election, because their addresses change.
+    - The value is the founder's seed, not its record. A record that another seed completed could
+      name a process that has ended, and no ring could be changed without that member.
+    - The least seed stands at once. Another one stands when all before it have been silent for a
+      while, if it has a data directory. Without one, it may have forgotten a ring.
+    - A seed that learns of another winner says so. The winner may have restarted since it stood,
+      and would wait for the lesser seed for ever.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
+from typing import Final
 
+from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.membership.ballots import Ballots
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring import planner
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import MemberState, RingMember
+from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import candidate, voters_of
 from dynamokv.types import ClusterId
 
@@ -53,3 +74,55 @@ def this_member(state: NodeState) -> RingMember:
         MemberState.UP,
         settings.durable,
     )
+
+
+SILENT_SECONDS: Final = 5.0
+"""How long all lesser seeds are silent before a seed stands as the founder: enough to restart."""
+
+
+class FounderElection:
+    """One seed's part in the election.
+
+    Attributes:
+        winner: the elected seed; empty while this process does not know it.
+    """
+
+    def __init__(self, state: NodeState, ballots: Ballots) -> None:
+        self.winner = ""
+        self._state = state
+        self._ballots = ballots
+        self._began = state.clock.monotonic()
+        self._heard_at: dict[bytes, float] = {}
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the founder of these seeds is elected."""
+        state = self._state
+        is_fixed = all(addresses == (seed,) for seed, addresses in state.seeds.items())
+        expected = state.settings.expect_members or 0
+        return is_fixed and expected < len(state.seeds) < 2 * expected
+
+    def heard(self, seed: bytes) -> None:
+        """This seed has answered."""
+        self._heard_at[seed] = self._state.clock.monotonic()
+
+    def is_turn_of(self, own: Collection[str], now: float) -> bool:
+        """Whether the process with these addresses has won, or stands in for silent seeds."""
+        if self.winner:
+            return self.winner in own
+        if not (self.is_held and self._state.settings.durable):
+            return False
+        for seed in sorted(self._state.seeds):
+            if now - self._heard_at.get(seed.encode(), self._began) < SILENT_SECONDS:
+                return False
+            if seed in own:
+                return True
+        return False
+
+    def stand(self, own: set[str], others: Collection[bytes]) -> list[Effect]:
+        """Ask the other seeds for their votes, unless an attempt is in progress."""
+        ballots = self._ballots
+        if ballots.is_busy:
+            return []
+        ballots.seeds = (self._state.node_id, *others)
+        return ballots.propose(min(own.intersection(self._state.seeds)).encode())

@@ -38,19 +38,17 @@ from dynamokv.protocol.effects import (
 )
 from dynamokv.protocol.membership import seeds
 from dynamokv.protocol.membership.ballots import Ballots
-from dynamokv.protocol.membership.decisions import (
+from dynamokv.protocol.membership.founding import FounderElection, founding_topology, this_member
+from dynamokv.protocol.membership.replies import (
     disagreement,
     join_request,
     member_of,
     no,
     taken,
 )
-from dynamokv.protocol.membership.founder_election import FounderElection
-from dynamokv.protocol.membership.founding import founding_topology, this_member
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.ring.record_codec import encode
-from dynamokv.ring.record_parts import RingMember
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys

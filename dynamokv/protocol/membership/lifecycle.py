@@ -34,20 +34,19 @@ from dynamokv.protocol.membership.address_change import Move
 from dynamokv.protocol.membership.alerts import losses
 from dynamokv.protocol.membership.ballots import Ballots
 from dynamokv.protocol.membership.changes import Changes
-from dynamokv.protocol.membership.decisions import same_name
 from dynamokv.protocol.membership.former_members import FormerMembers
 from dynamokv.protocol.membership.identity_rows import IdentityRows
+from dynamokv.protocol.membership.join_server import Places
 from dynamokv.protocol.membership.joining import Seeker
 from dynamokv.protocol.membership.management import Manager
-from dynamokv.protocol.membership.places import Places
+from dynamokv.protocol.membership.paxos import AcceptorState
 from dynamokv.protocol.membership.recovery import Recovery
-from dynamokv.protocol.membership.register import AcceptorState
+from dynamokv.protocol.membership.replies import same_name
 from dynamokv.protocol.membership.topology_gossip import TopologyGossip
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
-from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record import MemberState, RingRecord, addresses_of
 from dynamokv.ring.record_codec import decode, encode, is_known
-from dynamokv.ring.record_parts import MemberState, addresses_of
 from dynamokv.ring.record_plan import has_share, newcomers
 from dynamokv.types import NodeId
 from dynamokv.wire import codec

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from dataclasses import replace
 
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.types import Consistency, NodeId, replicas_needed
 
 

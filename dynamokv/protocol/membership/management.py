@@ -18,12 +18,11 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
-from dynamokv.protocol.membership.answers import done, refused
-from dynamokv.protocol.membership.places import Places
+from dynamokv.protocol.membership.join_server import Places
 from dynamokv.protocol.membership.recovery import Recovery
+from dynamokv.protocol.membership.replies import done, refused
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import MemberState, RingMember, named
+from dynamokv.ring.record import MemberState, RingMember, RingRecord, named
 from dynamokv.ring.record_plan import plan_moves
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import (

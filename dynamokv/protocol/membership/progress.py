@@ -13,7 +13,7 @@ from dynamokv.protocol.membership.alerts import why_undecidable
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.lost_owners import copies_needed, lost_members, without_quorum
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.types import NodeId
 

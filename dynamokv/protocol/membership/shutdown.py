@@ -16,8 +16,8 @@ from typing import Any
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_codec import encode
-from dynamokv.ring.record_parts import MemberState
 from dynamokv.wire import messages as m
 
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from dynamokv import limits
 from dynamokv.protocol.overload.admission import Admission
+from dynamokv.protocol.overload.background_rate import BackgroundRate
 from dynamokv.protocol.overload.credit import Credit
 from dynamokv.protocol.overload.hedging import Hedging
 from dynamokv.protocol.overload.queue_delay import QueueDelay
-from dynamokv.protocol.overload.rate_limiter import BackgroundRate
 from dynamokv.protocol.overload.retry_budget import RetryBudget
 
 

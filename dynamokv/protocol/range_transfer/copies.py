@@ -28,9 +28,9 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.protocol.effects import NO_ROWS, CopiesStored, Effect, Received, Requeue, Send, Write
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.overload.rate_limiter import PATIENT, USUAL
+from dynamokv.protocol.overload.background_rate import PATIENT, USUAL
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
-from dynamokv.ring.record_parts import MovePhase
+from dynamokv.ring.record import MovePhase
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire.messages import CopyReport, KnownEpoch
 

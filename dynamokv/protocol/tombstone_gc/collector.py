@@ -21,11 +21,11 @@ from dynamokv.causality.hlc import time_at
 from dynamokv.protocol.effects import NO_ROWS, Effect, Send, Write, WriteBarrier
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.tombstone_gc.horizon_gossip import HorizonGossip
+from dynamokv.protocol.tombstone_gc.interfaces import PendingHints, Reads, Trees
 from dynamokv.protocol.tombstone_gc.read_barrier import ReadBarrier
 from dynamokv.protocol.tombstone_gc.resync import Resync
 from dynamokv.protocol.tombstone_gc.round import RoundDriver, agreed
 from dynamokv.protocol.tombstone_gc.sweeper import TombstoneSweeper
-from dynamokv.protocol.tombstone_gc.views import PendingHints, Reads, Trees
 from dynamokv.wire.rounds import Agreed, Horizons, Round, RoundStep
 
 SHOW_GRACES = 10

@@ -26,9 +26,9 @@ from __future__ import annotations
 from dynamokv.ports import Row
 from dynamokv.protocol.effects import Effect, Send, Write, WriteBarrier
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.tombstone_gc.interfaces import Trees
 from dynamokv.protocol.tombstone_gc.resync import Resync
 from dynamokv.protocol.tombstone_gc.sweeper import TombstoneSweeper
-from dynamokv.protocol.tombstone_gc.views import Trees
 from dynamokv.types import NodeId
 from dynamokv.wire.rounds import Horizons
 

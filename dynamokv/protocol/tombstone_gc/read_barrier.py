@@ -20,7 +20,7 @@ from collections.abc import Callable
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
-from dynamokv.protocol.tombstone_gc.views import Reads
+from dynamokv.protocol.tombstone_gc.interfaces import Reads
 from dynamokv.wire.rounds import Agreed
 
 

@@ -34,9 +34,9 @@ from dynamokv.protocol.node_state import ClockDrift, NodeState
 from dynamokv.wire import horizon_rules
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records
+from dynamokv.wire.message_size import weight_of
 from dynamokv.wire.messages import Fetch, Fetched, Same
 from dynamokv.wire.rounds import Agreed, Round, RoundStep
-from dynamokv.wire.weight import weight_of
 
 ANSWER_SECONDS = limits.CATCH_UP_SECONDS + limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND
 BUDGET_MS = round(ANSWER_SECONDS * 1000)

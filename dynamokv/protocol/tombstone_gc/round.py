@@ -43,7 +43,7 @@ from collections.abc import Callable, Iterable
 from dynamokv import limits
 from dynamokv.protocol.effects import Effect, Send, WriteBarrier
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.tombstone_gc.views import Trees
+from dynamokv.protocol.tombstone_gc.interfaces import Trees
 from dynamokv.types import NodeId
 from dynamokv.wire.rounds import Agreed, Round, RoundStep
 

@@ -19,7 +19,7 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.effects import Effect, Write
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.tombstone_gc.views import Trees
+from dynamokv.protocol.tombstone_gc.interfaces import Trees
 from dynamokv.wire import horizon_rules
 from dynamokv.wire import keys as row_keys
 

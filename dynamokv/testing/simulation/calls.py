@@ -17,7 +17,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
-from dynamokv.runtime.calls import Calls
+from dynamokv.runtime.calls.pending import Calls
 from dynamokv.wire.messages import ManageRequest, Message
 
 if TYPE_CHECKING:

@@ -22,8 +22,8 @@ from random import Random
 from typing import Any, Final
 
 from dynamokv.protocol.process_state import Settings
-from dynamokv.runtime import boot
-from dynamokv.runtime.client import client_core
+from dynamokv.runtime.startup import boot
+from dynamokv.runtime.startup.client import client_core
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.clocks import NodeClock

@@ -16,7 +16,7 @@ from typing import Any, Final
 from dynamokv.errors import StorageError
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
 from dynamokv.ports import StorageEngine
-from dynamokv.runtime import boot
+from dynamokv.runtime.startup import boot
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.framing import SALT_BYTES
 from dynamokv.storage.lsm.options import LSMOptions

@@ -8,7 +8,7 @@ import pytest
 
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.merkle.tree import Tree
-from dynamokv.protocol.anti_entropy.partition_tree import TOLD_MAX, PartitionTree
+from dynamokv.protocol.anti_entropy.trees import TOLD_MAX, PartitionTree
 from dynamokv.wire.keys import name_of, row_key
 from dynamokv.wire.record import encode, is_passing
 from tests.protocol.lone import ELSE, NOW, record

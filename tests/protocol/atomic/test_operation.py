@@ -6,7 +6,7 @@ import pytest
 
 from dynamokv.causality.hlc import time_at
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.atomic import coordinate
+from dynamokv.protocol.atomic import dispatch
 from dynamokv.protocol.atomic.decision import REQUESTS_KEPT
 from dynamokv.protocol.atomic.operation import RIVAL_SECONDS, latest
 from dynamokv.wire import atomic
@@ -342,7 +342,7 @@ def test_a_request_whose_coordinator_is_lost_is_applied_once() -> None:
 
 def test_a_request_that_arrives_twice_is_served_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """One that did nothing might do something the second time."""
-    monkeypatch.setattr(coordinate, "SEEN_MAX", 2)
+    monkeypatch.setattr(dispatch, "SEEN_MAX", 2)
     one = Coordinator()
     requests = [read(names=[one.name_], id=id, epoch=one.state.version) for id in (5, 6, 7)]
     assert [bool(sent(Claim, one.receive(b"client", it))) for it in requests] == [True] * 3

@@ -8,7 +8,7 @@ from typing import Any
 
 from dynamokv import limits
 from dynamokv.protocol.coordinator.batch import common_owners, first_owner, group
-from dynamokv.ring.record_parts import JointOwners
+from dynamokv.ring.record import JointOwners
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import name_of

@@ -10,7 +10,7 @@ from typing import Any, Final
 import pytest
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.coordinator.fast_operations import FastGet, FastPut
+from dynamokv.protocol.coordinator.fast_path import FastGet, FastPut
 from dynamokv.protocol.effects import LOCAL, Effect
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m

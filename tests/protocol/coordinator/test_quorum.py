@@ -7,7 +7,7 @@ from itertools import product
 import pytest
 
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
-from dynamokv.ring.record_parts import JointOwners
+from dynamokv.ring.record import JointOwners
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from tests.ring.records import ids
 from tests.ring.rings import node_id

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.protocol import effects as e
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState
 from dynamokv.wire import messages as m
 from tests.protocol.lone import Lone, reply, sent
 

@@ -8,8 +8,7 @@ from typing import Any
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.node import Node
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import MovePhase
+from dynamokv.ring.record import MovePhase, RingRecord
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import codec

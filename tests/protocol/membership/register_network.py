@@ -12,7 +12,7 @@ from collections.abc import Callable
 from itertools import combinations
 from random import Random
 
-from dynamokv.protocol.membership.register import Acceptor, AcceptorState, Chosen, Proposer
+from dynamokv.protocol.membership.paxos import Acceptor, AcceptorState, Chosen, Proposer
 from dynamokv.types import NodeId
 from dynamokv.wire.votes import (
     NO_BALLOT,

@@ -14,7 +14,7 @@ from dynamokv.protocol.membership.ballots import (
     Ballots,
     read_votes,
 )
-from dynamokv.protocol.membership.register import AcceptorState
+from dynamokv.protocol.membership.paxos import AcceptorState
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m

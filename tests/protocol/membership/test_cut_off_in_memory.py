@@ -6,7 +6,7 @@ import pytest
 
 from dynamokv.limits import REMOVE_SECONDS
 from dynamokv.protocol.membership.lost_owners import expendable
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState
 from tests.protocol.membership.changing_ring import ChangingRing, record_of
 from tests.ring.records import ids, settled_record
 

@@ -11,7 +11,7 @@ import pytest
 
 from dynamokv.limits import FOUND_GRACE_SECONDS
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.membership.founder_election import SILENT_SECONDS
+from dynamokv.protocol.membership.founding import SILENT_SECONDS
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
 from dynamokv.wire.votes import Accept, Accepted, Prepare, Promise, Superseded

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from dynamokv.limits import FOUND_GRACE_SECONDS
-from dynamokv.runtime.startup import all_linked
+from dynamokv.runtime.startup.readiness import all_linked
 from dynamokv.testing.simulation.cluster import Cluster
 from tests.protocol.cluster import plain_cluster
 

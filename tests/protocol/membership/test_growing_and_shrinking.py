@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState
 from dynamokv.wire.messages import Management
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, record_of
 

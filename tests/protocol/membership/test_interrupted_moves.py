@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dynamokv.ring.record_parts import MovePhase
+from dynamokv.ring.record import MovePhase
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire.messages import Management
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, phases, record_of

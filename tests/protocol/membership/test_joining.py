@@ -9,8 +9,8 @@ import pytest
 
 from dynamokv.limits import FOUND_GRACE_SECONDS, HEARSAY_SECONDS, SEEK_SECONDS
 from dynamokv.protocol import effects as e
+from dynamokv.ring.record import RingMember
 from dynamokv.ring.record_codec import encode
-from dynamokv.ring.record_parts import RingMember
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason

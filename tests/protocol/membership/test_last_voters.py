@@ -6,9 +6,8 @@ from dataclasses import replace
 
 from dynamokv.protocol.membership.ballots import Ballots
 from dynamokv.protocol.membership.changes import Changes
-from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.record_codec import decode
-from dynamokv.ring.record_parts import MemberState
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
 from tests.protocol.lone import Bench

@@ -12,9 +12,8 @@ from dynamokv.limits import CLOCK_CEILING_STEP_MS, GOSSIP_SECONDS, UPKEEP_SECOND
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.identity import Identity
 from dynamokv.protocol.membership.former_members import LINGER_SECONDS
-from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.record_codec import encode
-from dynamokv.ring.record_parts import MemberState
 from dynamokv.types import ClusterId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m

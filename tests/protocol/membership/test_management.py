@@ -11,9 +11,8 @@ from dynamokv.limits import UPKEEP_SECONDS
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.membership import management, progress
-from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.record_codec import encode
-from dynamokv.ring.record_parts import MemberState
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason, Management

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.limits import REMOVE_SECONDS
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from tests.protocol.membership.changing_ring import ChangingRing, record_of

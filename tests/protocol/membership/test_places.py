@@ -11,10 +11,9 @@ import pytest
 from dynamokv.limits import OLD_PLACE_SECONDS, REPLACE_SECONDS, UPKEEP_SECONDS
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.membership.changes import Wanted
-from dynamokv.protocol.membership.places import CLAIM_SECONDS
-from dynamokv.ring.record import RingRecord
+from dynamokv.protocol.membership.join_server import CLAIM_SECONDS
+from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.record_codec import encode
-from dynamokv.ring.record_parts import MemberState
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
 from tests.protocol.joining import ROUTE, answered, request

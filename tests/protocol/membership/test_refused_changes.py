@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.membership.decisions import join_request
+from dynamokv.protocol.membership.replies import join_request
 from tests.protocol.membership.changing_ring import ChangingRing, record_of
 
 

@@ -10,7 +10,7 @@ from collections import Counter
 
 import pytest
 
-from dynamokv.protocol.membership.register import Acceptor, AcceptorState, Chosen, Proposer
+from dynamokv.protocol.membership.paxos import Acceptor, AcceptorState, Chosen, Proposer
 from dynamokv.types import NodeId
 from dynamokv.wire.votes import (
     NO_BALLOT,

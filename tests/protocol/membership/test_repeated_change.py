@@ -7,7 +7,7 @@ member that was asked repeats its request until it has the new record.
 from __future__ import annotations
 
 from dynamokv.protocol import effects as e
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState
 from dynamokv.wire import messages as m
 from tests.protocol.lone import Lone, of
 from tests.ring.records import ring_record

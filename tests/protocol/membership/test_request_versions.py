@@ -12,7 +12,7 @@ import pytest
 from dynamokv.limits import FOUND_GRACE_SECONDS, PARKED_MAX
 from dynamokv.merkle.messages import CompareRoot, CompareRoots
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.membership.request_versions import (
+from dynamokv.protocol.membership.request_gate import (
     Parked,
     has_to_wait,
     is_outdated,

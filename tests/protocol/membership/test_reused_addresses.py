@@ -11,7 +11,7 @@ from itertools import permutations
 import pytest
 
 from dynamokv.limits import REPLACE_SECONDS
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management

@@ -6,7 +6,7 @@ from dataclasses import replace
 from math import inf
 
 from dynamokv.protocol import effects as e
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from tests.protocol.lone import (

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from dynamokv.limits import UPKEEP_SECONDS
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.membership.voted_recovery import CHOICE_SECONDS
+from dynamokv.protocol.membership.recovery import CHOICE_SECONDS
+from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_codec import encode
-from dynamokv.ring.record_parts import MemberState
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
 from tests.protocol.lone import Lone, no_reply, only, reply, sent

@@ -12,7 +12,7 @@ from collections import Counter
 import pytest
 
 from dynamokv.limits import BACKGROUND_FLOOR, BACKGROUND_ROW_BYTES
-from dynamokv.protocol.overload.rate_limiter import BackgroundRate
+from dynamokv.protocol.overload.background_rate import BackgroundRate
 
 pytestmark = pytest.mark.unmeasured
 

@@ -11,7 +11,7 @@ from dynamokv.limits import (
     BACKGROUND_ROW_BYTES,
 )
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.overload.rate_limiter import (
+from dynamokv.protocol.overload.background_rate import (
     DECISION_SECONDS,
     LAG_SECONDS,
     PATIENT,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.overload.rate_limiter import DECISION_SECONDS, LAG_SECONDS, STEP
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.protocol.overload.background_rate import DECISION_SECONDS, LAG_SECONDS, STEP
+from dynamokv.ring.record import MemberState
 from dynamokv.wire import messages as m
 from tests.protocol.lone import CLIENT, sent
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dynamokv import limits
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.anti_entropy.exchange import COMPARED_ROW_BYTES
-from dynamokv.protocol.overload.rate_limiter import PATIENT, USUAL
+from dynamokv.protocol.overload.background_rate import PATIENT, USUAL
 from dynamokv.protocol.range_transfer.copies import REPORT_SECONDS
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState
 from dynamokv.wire.messages import Fetch
 from tests.protocol.anti_entropy.pair import Pair, held, row
 from tests.protocol.fakes import Store

@@ -21,7 +21,7 @@ from dynamokv.api.calls import Call as ApiCall
 from dynamokv.api.calls import Scope
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
 from dynamokv.protocol.effects import Effect, Event, PeerDown, PeerUp, Ready
-from dynamokv.runtime.batcher import Batcher
+from dynamokv.runtime.calls.batcher import Batcher
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.wire.atomic import UNIQUE_BYTES, dated_token

@@ -11,8 +11,7 @@ from typing import Final
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import MovePhase
+from dynamokv.ring.record import MovePhase, RingRecord
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import ClusterId
 from dynamokv.wire import messages as m

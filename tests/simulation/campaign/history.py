@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from dynamokv.causality.vector_clock import covers
-from dynamokv.ring.record_parts import JointOwners
+from dynamokv.ring.record import JointOwners
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire import record as records
 from dynamokv.wire.context import SEAL_BYTES, token_of

@@ -9,8 +9,7 @@ from collections import Counter
 from collections.abc import Callable
 from random import Random
 
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process

@@ -13,8 +13,7 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_parts import MemberState
+from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk

@@ -12,9 +12,8 @@ from dynamokv.causality.vector_clock import Context, Version
 from dynamokv.merkle.messages import Answer, Question
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
-from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record import MemberState, MovePhase, RingRecord
 from dynamokv.ring.record_codec import decode
-from dynamokv.ring.record_parts import MemberState, MovePhase
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Actor

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from dynamokv.causality.vector_clock import Dot
 from dynamokv.ports import Row
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.coordinator.fast_operations import FastOperation
+from dynamokv.protocol.coordinator.fast_path import FastOperation
 from dynamokv.protocol.coordinator.operation import Operation
 from dynamokv.protocol.effects import Effect, Event
 from dynamokv.protocol.node import Node

@@ -7,7 +7,7 @@ are gone. That they do go is looked at by ``quiet_phase.py``.
 
 from __future__ import annotations
 
-from dynamokv.ring.record_parts import holders_of
+from dynamokv.ring.record import holders_of
 from dynamokv.types import Consistency, NodeId
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import Acknowledged, Checker

@@ -23,10 +23,9 @@ from typing import Any, Final, get_args
 from dynamokv.merkle.messages import Answer, SameRoots
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
-from dynamokv.protocol.membership.request_versions import partitions_of
-from dynamokv.ring.record import RingRecord
+from dynamokv.protocol.membership.request_gate import partitions_of
+from dynamokv.ring.record import MemberState, MovePhase, RingRecord
 from dynamokv.ring.record_codec import decode, encode
-from dynamokv.ring.record_parts import MemberState, MovePhase
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import ClusterId, Consistency, NodeId, replicas_needed

@@ -13,11 +13,11 @@ from dynamokv.errors import CorruptionError, StorageError
 from dynamokv.ports import Clock, Reader, Rng, StorageEngine
 from dynamokv.protocol.identity import Identity, next_life
 from dynamokv.protocol.membership.ballots import read_votes
-from dynamokv.protocol.membership.register import AcceptorState
+from dynamokv.protocol.membership.paxos import AcceptorState
 from dynamokv.protocol.node import Node
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import Settings
-from dynamokv.ring.conversion import ConversionError, read_stored
+from dynamokv.ring.legacy.conversion import ConversionError, read_stored
 from dynamokv.ring.record import RingRecord
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.wire import codec

@@ -41,9 +41,9 @@ from xxhash import xxh3_64_intdigest
 
 from dynamokv import limits
 from dynamokv.ring.consistent_hashing import partition_shift
-from dynamokv.ring.matching import match
+from dynamokv.ring.legacy.matching import match
+from dynamokv.ring.legacy.topology import Topology
 from dynamokv.ring.quotas import Zone, zones_of
-from dynamokv.ring.topology import Topology
 from dynamokv.types import NodeId
 
 

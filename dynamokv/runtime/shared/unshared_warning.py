@@ -31,7 +31,7 @@ def warn_of_others(config: NodeConfig) -> None:
     server = next((name for name in SERVERS if name in sys.modules), None)
     if server is None:
         return
-    from dynamokv.runtime.place import IN_MEMORY, folder_of_user
+    from dynamokv.runtime.shared.directory import IN_MEMORY, folder_of_user
 
     file = os.open(
         folder_of_user(IN_MEMORY) / "alone", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600

@@ -17,7 +17,7 @@ from dynamokv.config import NodeConfig
 from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
 from dynamokv.runtime.rate_limits import apply_limits, changed
-from dynamokv.runtime.shared_settings import described
+from dynamokv.runtime.shared.settings import described
 from dynamokv.storage.ownership import PRIVATE, pass_on
 from dynamokv.transport import parts
 from dynamokv.transport.links import RCVMORE
@@ -27,8 +27,8 @@ from dynamokv.transport.watched import Watched
 from dynamokv.wire import codec
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
+from dynamokv.wire.message_size import chunks
 from dynamokv.wire.requests import Trait, having
-from dynamokv.wire.weight import chunks
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import Node

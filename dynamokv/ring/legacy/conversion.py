@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from dynamokv.ring.placement import place
-from dynamokv.ring.record import RingRecord
+from dynamokv.ring.legacy.placement import place
+from dynamokv.ring.legacy.topology import Topology
+from dynamokv.ring.legacy.topology import decode as decode_topology
+from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.ring.record_codec import decode
-from dynamokv.ring.record_parts import RingMember
-from dynamokv.ring.topology import Topology
-from dynamokv.ring.topology import decode as decode_topology
 
 
 def read_stored(fields: object) -> RingRecord:

@@ -29,7 +29,7 @@ from xxhash import xxh3_64_hexdigest
 from dynamokv.classes import NamedTuple
 from dynamokv.config import NodeConfig
 from dynamokv.errors import ConfigError, DiskFull, StorageError
-from dynamokv.runtime.shared_settings import is_fixed
+from dynamokv.runtime.shared.settings import is_fixed
 from dynamokv.storage.files import FULL
 from dynamokv.storage.ownership import open_private, owner_of, whose
 from dynamokv.types import Durability

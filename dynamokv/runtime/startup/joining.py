@@ -17,8 +17,8 @@ from typing import Any
 from dynamokv.config import NodeConfig
 from dynamokv.errors import ClosedError, JoinTimeout, Unavailable
 from dynamokv.logs import get_logger
-from dynamokv.runtime import startup
 from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.startup import readiness
 from dynamokv.runtime.status import node_status
 
 log = get_logger("dynamokv.runtime")
@@ -89,7 +89,7 @@ class Joining:
         return {**found, **waits, "state": "joining"}
 
     async def _join(self, attempt: Callable[[], Awaitable[object]]) -> None:
-        startup.on_start.set(self._on_start)
+        readiness.on_start.set(self._on_start)
         while self.error is None:
             try:
                 await attempt()

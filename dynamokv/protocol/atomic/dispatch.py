@@ -21,7 +21,7 @@ from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.operation import Operation
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import LOCAL, Effect, Origin
-from dynamokv.protocol.membership.request_versions import Handler
+from dynamokv.protocol.membership.request_gate import Handler
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.atomic import Action, AtomicRequest, Claim, Claimed, Outbid, Propose
 from dynamokv.wire.atomic_batch import AtomicBatch, ClaimAll, ProposeAll

@@ -1,15 +1,32 @@
-"""Context managers: ``with`` and ``async with`` for all handles that have to be closed."""
+"""The base class of all handles. A handle owns threads and sockets, so it cannot leave its
+process.
+
+Context managers: ``with`` and ``async with`` for all handles that have to be closed.
+"""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from types import TracebackType
-from typing import Self
+from typing import NoReturn, Self, SupportsIndex
 
-from dynamokv.api.handle import Handle
 from dynamokv.api.lazy_session import LazySession
 from dynamokv.api.session import Session
+from dynamokv.errors import UsageError
 from dynamokv.runtime.thread import LoopThread
+
+
+class Handle:
+    """A handle, which refuses to be copied or pickled."""
+
+    def __reduce_ex__(self, protocol: SupportsIndex) -> NoReturn:
+        """Refuse. ``pickle`` and ``copy`` call this method, and so does ``multiprocessing`` for its
+        arguments."""
+        raise UsageError(
+            f"a {type(self).__name__} cannot be copied, nor sent to another process: its threads "
+            "and sockets stay here. In this process, use the same object; for another one, send "
+            "its address as text, and open a handle there with dynamokv.connect([address])"
+        )
 
 
 class Closing(Handle, ABC):

@@ -31,12 +31,11 @@ from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import Connect, Effect, Origin, Report, Send, answer
 from dynamokv.protocol.membership.alerts import why_undecidable
 from dynamokv.protocol.membership.changes import Changes, Wanted, voting_without
-from dynamokv.protocol.membership.decisions import alive, disagreement, member_of, no, taken
 from dynamokv.protocol.membership.lost_owners import removed
+from dynamokv.protocol.membership.replies import alive, disagreement, member_of, no, taken
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import RingRecord, Step
+from dynamokv.ring.record import MemberState, RingMember, RingRecord, Step, addresses_of, named
 from dynamokv.ring.record_codec import encode
-from dynamokv.ring.record_parts import MemberState, RingMember, addresses_of, named
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import (

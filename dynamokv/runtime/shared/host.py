@@ -24,14 +24,14 @@ from dynamokv.errors import DataDirLocked, DynamoKVError, JoinTimeout
 from dynamokv.logs import get_logger
 from dynamokv.protocol.worker import WorkerNode
 from dynamokv.runtime import forked
-from dynamokv.runtime.client import client_state
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.open import compare, open_node
-from dynamokv.runtime.place import DATA_DIR_BYTES_MAX, SOCKET, Place, Start
-from dynamokv.runtime.shared_settings import differences, is_fixed
-from dynamokv.runtime.startup import arrived
+from dynamokv.runtime.shared.directory import DATA_DIR_BYTES_MAX, SOCKET, Place, Start
+from dynamokv.runtime.shared.server import Workers
+from dynamokv.runtime.shared.settings import differences, is_fixed
+from dynamokv.runtime.startup.client import client_state
+from dynamokv.runtime.startup.member import compare, open_node
+from dynamokv.runtime.startup.readiness import arrived
 from dynamokv.runtime.thread import in_thread
-from dynamokv.runtime.workers import Workers
 from dynamokv.transport.links import LOCAL
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import NodeId, RateLimit

@@ -16,8 +16,8 @@ from typing import Any, Final, Protocol
 from dynamokv.errors import ClosedError
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.process_state import ProcessState
-from dynamokv.runtime.batcher import Batcher
-from dynamokv.runtime.call_queue import UNSEEN_BYTES, CallQueue
+from dynamokv.runtime.calls.batcher import Batcher
+from dynamokv.runtime.calls.call_queue import UNSEEN_BYTES, CallQueue
 from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.latency import Window
 from dynamokv.runtime.timer import Timer

@@ -12,17 +12,18 @@ from dynamokv.addresses import spelled
 from dynamokv.config import CLUSTER_WIDE, NodeConfig
 from dynamokv.errors import ClusterMismatch, JoinTimeout
 from dynamokv.ports import StorageEngine
-from dynamokv.protocol.membership.decisions import same_name
+from dynamokv.protocol.membership.replies import same_name
 from dynamokv.ring.record import RingRecord
-from dynamokv.runtime import boot, forked, status_reply
+from dynamokv.runtime import forked, metrics
 from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.runtime.committer import Committer
-from dynamokv.runtime.core_settings import core_settings
 from dynamokv.runtime.key_files import open_keys
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.rate_limits import apply_limits
-from dynamokv.runtime.siblings import warn_of_others
-from dynamokv.runtime.startup import arrived
+from dynamokv.runtime.shared.unshared_warning import warn_of_others
+from dynamokv.runtime.startup import boot
+from dynamokv.runtime.startup.core_settings import core_settings
+from dynamokv.runtime.startup.readiness import arrived
 from dynamokv.runtime.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
@@ -114,7 +115,7 @@ async def _member(config: NodeConfig, timeout: float, in_memory: bool) -> Runtim
         forgot=engine.forgot,
     )
     runtime = Runtime(
-        loop, node, transport, committer, lambda running: status_reply.document(running, config)
+        loop, node, transport, committer, lambda running: metrics.document(running, config)
     )
     apply_limits(runtime, config)
     warn_of_others(config)

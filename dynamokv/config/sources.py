@@ -22,8 +22,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from dynamokv.classes import NamedTuple
+from dynamokv.config.parsing import path, stripped
 from dynamokv.errors import ConfigError
-from dynamokv.parsing import path, stripped
 
 ENV_PREFIX: Final = "DYNAMOKV_"
 ENV_CONFIG_FILE: Final = "DYNAMOKV_CONFIG"

@@ -15,7 +15,7 @@ from dynamokv.errors import DynamoKVError
 from dynamokv.logs import get_logger
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.management import end_requests
-from dynamokv.runtime.open import open_node
+from dynamokv.runtime.startup.member import open_node
 
 log = get_logger("dynamokv.runtime")
 

@@ -37,7 +37,7 @@ from dynamokv.classes import NamedTuple
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire import messages as m
-from dynamokv.wire.weight import weight_of
+from dynamokv.wire.message_size import weight_of
 
 LARGE_BYTES: Final = limits.CALLS_AT_ONCE_BYTES // limits.CALLS_AT_ONCE
 """Weight of a large call. If no call weighs more, ``CALLS_AT_ONCE`` of them fit into the byte

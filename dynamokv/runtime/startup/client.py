@@ -14,10 +14,10 @@ from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.runtime import forked
 from dynamokv.runtime.clocks import SystemClock, SystemRng
-from dynamokv.runtime.core_settings import core_settings
 from dynamokv.runtime.key_files import open_keys
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.startup import arrived
+from dynamokv.runtime.startup.core_settings import core_settings
+from dynamokv.runtime.startup.readiness import arrived
 from dynamokv.transport.zeromq import ZeroMQTransport
 
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
-from dynamokv.ring.record_parts import (
+from dynamokv.ring.record import (
     CONTEXT_KEY_BYTES,
     U64_MAX,
     RingMember,
