@@ -1,90 +1,131 @@
-"""Management calls, as the waiting caller sees them: members leave, are removed or given up, or a
-change is only planned.
+"""Management calls on the caller's side: leave, remove, recover and plan.
+
+``change`` is a generator without I/O. ``manage`` runs it on an event loop, and the simulated ring
+runs it in virtual time. Whoever runs the generator also closes it, so that a cancelled call drops
+its request.
 
 Rules:
-    - A call ends when the change is done. If its time is over first, the change goes on, and the
-      error says what it waits for. A call that waits for long logs the same.
-    - A client passes its call on to a member. The answer is lost if that member stops, and it may
-      be the one that leaves. So the client asks again, by id, and a member that is gone meanwhile
-      counts as success.
+    - A call returns when the change is done. After a timeout the change continues, and the error
+      says what the change waits for. A long call logs the same text.
+    - A client forwards its call to a member. The reply is lost if that member stops, and it may be
+      the member that leaves. So the client retries, by id, and a member that is gone by then counts
+      as success.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from typing import Any, Final
+from collections.abc import Generator, Sequence
+from contextlib import closing
+from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import ChangeRefused, ChangeTimeout
 from dynamokv.logs import get_logger
+from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record import named, undecidable
 from dynamokv.runtime.loop import Runtime
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management, Message
 
+T = TypeVar("T")
+
 log = get_logger("dynamokv.ring")
 
 REMIND_SECONDS: Final = 30.0
-"""A call that waits logs so often how far the change is."""
+"""A waiting call logs the progress of its change at this interval."""
 
 VIEW_MS: Final = 5000
-"""How long a client waits for a member's view of the changes."""
+"""Timeout of a client's request for a member's view of the changes."""
 
-PAUSE_SECONDS: Final = 0.5
-"""Pause before a client passes a call on again."""
-
+RETRY_SECONDS: Final = 0.5
+"""Pause before a client retries a call."""
 
 REQUESTS_SECONDS: Final = 5.0
-"""How long a member that has left waits for the requests that it still coordinates: their default
-timeout."""
-
-LOOK_SECONDS: Final = 0.01
-"""Time between two looks at them."""
+POLL_SECONDS: Final = 0.01
+"""A member that has left polls this long, at this interval, until the requests that it still
+coordinates are finished. Five seconds is their default timeout."""
 
 
 class View(NamedTuple):
-    """Members and changes by id, as a member sees them. Without members, none has answered."""
+    """Members and changes by id, as one member sees them. Empty if no member has answered."""
 
     members: dict[str, dict[str, Any]]
     changes: dict[str, dict[str, Any]]
 
+    @classmethod
+    def decode(cls, document: bytes) -> View:
+        """The view in a status document."""
+        status = codec.decode(document)["status"]
+        return cls(status["members"], status["changes"])
+
     def text(self, wanted: Sequence[str]) -> str:
-        """How far the changes of these members are, and what they wait for."""
+        """The progress of the changes of these members, and what the changes wait for."""
         if not self.members:
             return "no member answers"
         voters = [member for member in self.members.values() if member["voter"]]
         silent = [member["address"] for member in voters if member["state"] == "down"]
-        # Members of earlier releases do not know about disks.
+        # Members of earlier releases do not report their disks.
         full = [it["address"] for it in voters if it.get("disk_full") and it["state"] != "down"]
         if undecided := undecidable(silent, len(voters), full):
             return undecided
-        told = []
+        lines = []
         for node_id in wanted:
             if node_id not in self.members:
                 continue
-            name, change = self.members[node_id]["address"], self.changes.get(node_id)
-            if change is None:
-                told.append(f"the ring has not taken the change of {name} yet")
-            elif change["blocked_by"]:
-                told.append(f"{name}: {change['blocked_by']}")
+            name, progress = self.members[node_id]["address"], self.changes.get(node_id)
+            if progress is None:
+                lines.append(f"the voters have not accepted the change of {name} yet")
+            elif progress["blocked_by"]:
+                lines.append(f"{name}: {progress['blocked_by']}")
             else:
-                told.append(f"{name}: {change['partitions']} partitions are left to move")
-        return "; ".join(told) or "waiting for the other members"
+                lines.append(f"{name}: {progress['partitions']} partitions are left to move")
+        return "; ".join(lines) or "waiting for the other members"
 
 
-async def manage(
-    runtime: Runtime,
+class Wait(NamedTuple):
+    """A wait of at most ``seconds``. The generator receives the ticket's reply, or None."""
+
+    seconds: float
+    ticket: int | None = None
+
+
+Steps: TypeAlias = Generator[Wait, Message | None, T]
+
+
+class Caller(Protocol):
+    """The process that makes a management call, real or simulated."""
+
+    state: ProcessState
+
+    def time(self) -> float:
+        """Monotonic time, in seconds."""
+
+    def send(self, request: Message) -> int:
+        """Start a request, and return its ticket."""
+
+    def forget(self, ticket: int) -> None:
+        """Drop a request, whether it was answered or not."""
+
+    def own_view(self) -> View | None:
+        """The view of this process; None if it has to ask a member."""
+
+    def is_coordinating(self) -> bool:
+        """Whether this member has unfinished requests."""
+
+
+def change(
+    caller: Caller,
     action: Management,
     names: Sequence[str],
     timeout: float | None,
     *,
     newcomers: int = 0,
     accept_loss: bool = False,
-) -> dict[str, Any]:
-    """Run a management call, and return its result when the change is done.
+) -> Steps[dict[str, Any]]:
+    """The steps of a management call. They return its result when the change is done.
 
     Args:
         names: members, by address or by the start of their ids.
@@ -92,84 +133,145 @@ async def manage(
 
     Raises:
         ChangeRefused: nothing was changed.
-        ChangeTimeout: the change goes on.
+        ChangeTimeout: the change continues in the background.
     """
-    loop, topology = runtime.loop, runtime.state.topology
-    until = loop.time() + (limits.DURATION_MS_MAX / 1000 if timeout is None else timeout)
+    topology = caller.state.topology
+    seconds = limits.DURATION_MS_MAX / 1000 if timeout is None else timeout
+    until = caller.time() + seconds
     found = [named(topology, name) if topology is not None else None for name in names]
     wanted = [
         name if member is None else member.node_id.hex()
         for name, member in zip(names, found, strict=True)
     ]
     departs = action in (Management.LEAVE, Management.REMOVE) and None not in found
-    while (left := until - loop.time()) > 0:
+    while (left := until - caller.time()) > 0:
         budget_ms = max(1, round(left * 1000))
         request = m.ManageRequest(0, 0, budget_ms, action, wanted, newcomers, accept_loss)
-        reply = await _reply(runtime, request, until)
+        reply = yield from _reply(caller, request, until)
         if type(reply) is m.StatusReply:
             result: dict[str, Any] = codec.decode(reply.document)
-            if departs and wanted == [runtime.state.node_id.hex()]:
-                await end_requests(runtime)
+            if departs and wanted == [caller.state.node_id.hex()]:
+                yield from _finish_requests(caller)
             return result
         if reply is None:
             break
         assert type(reply) is m.Failed
-        view = await _view(runtime)
+        view = yield from _view(caller)
         if departs and view.members and not view.members.keys() & {*wanted}:
             return {}
         if reply.code == m.FailedCode.USAGE:
             raise ChangeRefused(reply.detail)
         if not view.members:
-            raise ChangeTimeout("no member answers, so it is not known whether the change goes on")
-        await asyncio.sleep(PAUSE_SECONDS)
-    text = (await _view(runtime)).text(wanted)
-    raise ChangeTimeout(f"not done within {timeout:g} s, and goes on: {text}")
+            raise ChangeTimeout(
+                "no member answers, so it is unknown whether the membership change has started: "
+                "check status() when the ring is reachable again"
+            )
+        yield Wait(RETRY_SECONDS)
+    view = yield from _view(caller)
+    raise ChangeTimeout(
+        f"the membership change was not done within {seconds:g} s, and continues in the "
+        f"background: {view.text(wanted)}"
+    )
 
 
-async def _reply(runtime: Runtime, request: m.ManageRequest, until: float) -> Message | None:
-    """The reply to a call; None if there is none in time."""
-    future: asyncio.Future[Message] = runtime.loop.create_future()
-    ticket = runtime.calls.manage(request, future)
+def _reply(caller: Caller, request: m.ManageRequest, until: float) -> Steps[Message | None]:
+    ticket = caller.send(request)
     try:
-        while (left := until - runtime.loop.time()) > 0:
-            done, _ = await asyncio.wait([future], timeout=min(left, REMIND_SECONDS))
-            if done:
-                return future.result()
+        while (left := until - caller.time()) > 0:
+            if (reply := (yield Wait(min(left, REMIND_SECONDS), ticket))) is not None:
+                return reply
             if left > REMIND_SECONDS:
-                log.warning("a change goes on: %s", (await _view(runtime)).text(request.members))
+                view = yield from _view(caller)
+                log.warning("a membership change is not done yet: %s", view.text(request.members))
         return None
     finally:
-        if not future.done():
-            runtime.calls.forget(ticket)
-            future.cancel()
+        caller.forget(ticket)
 
 
-async def end_requests(runtime: Runtime) -> None:
-    """Wait for the requests that this member still coordinates. The application may close it as
-    soon as it has left, and their clients would not know what became of them."""
-    until = runtime.loop.time() + REQUESTS_SECONDS
-    while True:
-        if not runtime.member.pending.operations or runtime.loop.time() >= until:
-            return
-        await asyncio.sleep(LOOK_SECONDS)
-
-
-async def _view(runtime: Runtime) -> View:
+def _view(caller: Caller) -> Steps[View]:
     """The view of this member, or, for a client, of any member that answers."""
-    document = runtime.describe() if runtime.committer is not None else await _ask_status(runtime)
-    if not document:
-        return View({}, {})
-    status = codec.decode(document)["status"]
-    return View(status["members"], status["changes"])
-
-
-async def _ask_status(runtime: Runtime) -> bytes:
-    """What any member says about itself; empty if none answers."""
-    future: asyncio.Future[Message] = runtime.loop.create_future()
-    ticket = runtime.calls.submit(m.StatusRequest(0, 0, VIEW_MS), future)
+    if (view := caller.own_view()) is not None:
+        return view
+    ticket = caller.send(m.StatusRequest(0, 0, VIEW_MS))
     try:
-        reply = await future
-    except asyncio.CancelledError:
-        runtime.calls.forget(ticket)
-        raise
-    return reply.document if type(reply) is m.StatusReply else b""
+        reply = yield Wait(VIEW_MS / 1000, ticket)
+    finally:
+        caller.forget(ticket)
+    return View.decode(reply.document) if type(reply) is m.StatusReply else View({}, {})
+
+
+def _finish_requests(caller: Caller) -> Steps[None]:
+    until = caller.time() + REQUESTS_SECONDS
+    while caller.is_coordinating() and caller.time() < until:
+        yield Wait(POLL_SECONDS)
+
+
+# --- on an event loop -----------------------------------------------------------------------------
+
+
+async def manage(
+    runtime: Runtime,
+    action: Management,
+    names: Sequence[str],
+    timeout: float | None,
+    **options: Any,
+) -> dict[str, Any]:
+    """Run ``change`` on the runtime's event loop."""
+    caller = _LoopCaller(runtime)
+    return await caller.run(change(caller, action, names, timeout, **options))
+
+
+async def finish_requests(runtime: Runtime) -> None:
+    """Wait for the requests that this member still coordinates. If the member closed first, their
+    clients would not learn the outcome."""
+    caller = _LoopCaller(runtime)
+    await caller.run(_finish_requests(caller))
+
+
+class _LoopCaller:
+    def __init__(self, runtime: Runtime) -> None:
+        self.state = runtime.state
+        self._runtime = runtime
+        self._replies: dict[int, asyncio.Future[Message]] = {}
+
+    def time(self) -> float:
+        return self._runtime.loop.time()
+
+    def send(self, request: Message) -> int:
+        calls, reply = self._runtime.calls, self._runtime.loop.create_future()
+        if type(request) is m.ManageRequest:
+            ticket = calls.manage(request, reply)
+        else:
+            ticket = calls.submit(request, reply)
+        self._replies[ticket] = reply
+        return ticket
+
+    def forget(self, ticket: int) -> None:
+        # Cancelling a finished future keeps asyncio from logging an error that nobody has read.
+        if self._replies.pop(ticket).cancel():
+            self._runtime.calls.forget(ticket)
+
+    def own_view(self) -> View | None:
+        runtime = self._runtime
+        return None if runtime.committer is None else View.decode(runtime.describe())
+
+    def is_coordinating(self) -> bool:
+        return bool(self._runtime.member.pending.operations)
+
+    async def run(self, steps: Steps[T]) -> T:
+        with closing(steps):
+            try:
+                wait = next(steps)
+                while True:
+                    wait = steps.send(await self._wait(wait))
+            except StopIteration as done:
+                result: T = done.value
+                return result
+
+    async def _wait(self, wait: Wait) -> Message | None:
+        if wait.ticket is None:
+            await asyncio.sleep(wait.seconds)
+            return None
+        reply = self._replies[wait.ticket]
+        await asyncio.wait([reply], timeout=wait.seconds)
+        return reply.result() if reply.done() else None

@@ -9,18 +9,21 @@ The object of a node stays valid when its process is restarted.
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Sequence
 from typing import Any, Self
 
 from dynamokv.api import calls
 from dynamokv.api.calls import Scope
 from dynamokv.api.handles import AsyncClosing, Closing
 from dynamokv.api.limiting import Limiting
+from dynamokv.api.management import AsyncManagement, BlockingManagement, checked
 from dynamokv.api.views import ClientView, NodeView
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.protocol.node import Node
 from dynamokv.runtime import metrics, owners, status
 from dynamokv.runtime.rate_limits import changed, limit_core
-from dynamokv.testing.ring_changes import AsyncChanges, BlockingChanges
+from dynamokv.testing.ring_changes import SimulatedCaller
 from dynamokv.testing.ring_session import SimulatedSession
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import RateLimit
@@ -52,6 +55,45 @@ class Place:
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.name}, {self.session.state}>"
+
+
+class _AsyncChanges(AsyncManagement):
+    session: SimulatedSession
+
+    async def _manage(
+        self, action: Management, names: Sequence[str], timeout: float | None, **options: Any
+    ) -> dict[str, Any]:
+        names, seconds = checked(names, timeout, **options)
+        lock = self.session.run.lock
+        events = SimulatedCaller(self.session).manage(action, names, seconds, **options)
+        try:
+            while True:
+                with lock:
+                    next(events)
+                await asyncio.sleep(0)
+        except StopIteration as done:
+            return dict(done.value)
+        finally:
+            with lock:
+                events.close()
+
+
+class _BlockingChanges(BlockingManagement):
+    session: SimulatedSession
+
+    def _manage(
+        self, action: Management, names: Sequence[str], timeout: float | None, **options: Any
+    ) -> dict[str, Any]:
+        names, seconds = checked(names, timeout, **options)
+        with self.session.run.lock:
+            events = SimulatedCaller(self.session).manage(action, names, seconds, **options)
+            try:
+                while True:
+                    next(events)
+            except StopIteration as done:
+                return dict(done.value)
+            finally:
+                events.close()
 
 
 class _Member(Place, Limiting):
@@ -126,7 +168,7 @@ class _Member(Place, Limiting):
         )
 
 
-class AsyncSimulatedNode(_Member, AsyncChanges, AsyncClosing):
+class AsyncSimulatedNode(_Member, _AsyncChanges, AsyncClosing):
     """A member for asyncio applications. Virtual time passes while a task waits for it."""
 
     @property
@@ -148,7 +190,7 @@ class AsyncSimulatedNode(_Member, AsyncChanges, AsyncClosing):
         await self._manage(Management.LEAVE, [self.node_id], timeout)
 
 
-class SimulatedNode(_Member, BlockingChanges, Closing):
+class SimulatedNode(_Member, _BlockingChanges, Closing):
     """A member. ``asynchronous`` is the same member for asyncio applications."""
 
     def __init__(self, session: SimulatedSession, scope: Scope, config: NodeConfig) -> None:
@@ -173,7 +215,7 @@ class _Client(Place):
         self.config = config
 
 
-class AsyncSimulatedClient(_Client, AsyncChanges, AsyncClosing):
+class AsyncSimulatedClient(_Client, _AsyncChanges, AsyncClosing):
     """A client for asyncio applications. Virtual time passes while a task waits for it."""
 
     @property
@@ -207,7 +249,7 @@ class AsyncSimulatedClient(_Client, AsyncChanges, AsyncClosing):
         return await self._run(calls.ask_metrics(self._scope))
 
 
-class SimulatedClient(_Client, BlockingChanges, Closing):
+class SimulatedClient(_Client, _BlockingChanges, Closing):
     """A client. ``asynchronous`` is the same client for asyncio applications."""
 
     def __init__(self, session: SimulatedSession, scope: Scope, config: ClientConfig) -> None:

@@ -11,7 +11,7 @@ import pytest
 
 import dynamokv
 from dynamokv.testing import Ring
-from dynamokv.testing.ring_changes import PATIENCE_SECONDS
+from dynamokv.testing.ring_changes import CHANGE_SECONDS
 from tests.support.fingerprint import Fingerprint
 
 ROWS = {f"k{number}": number for number in range(50)}
@@ -128,13 +128,16 @@ def test_a_change_goes_on_after_its_timeout(ring: Ring) -> None:
     assert names(ring) == ["n2", "n3"]
 
 
-def test_a_call_without_a_timeout_ends_too(ring: Ring) -> None:
+def test_a_call_without_a_timeout_logs_its_progress_and_times_out(
+    ring: Ring, caplog: pytest.LogCaptureFixture
+) -> None:
     """Nothing could heal the ring while the only thread of a test waits."""
     ring.partition(["n1"])
     began = ring.seconds
-    with pytest.raises(dynamokv.ChangeTimeout, match="goes on"):
+    with pytest.raises(dynamokv.ChangeTimeout, match="continues in the background"):
         ring[0].leave()
-    assert PATIENCE_SECONDS <= ring.seconds - began < PATIENCE_SECONDS + 1
+    assert CHANGE_SECONDS <= ring.seconds - began < CHANGE_SECONDS + 1
+    assert caplog.text.count("a membership change is not done yet: 2 of the 3") == 1
 
 
 def test_most_members_are_given_up(ring: Ring) -> None:

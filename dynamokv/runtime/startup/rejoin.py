@@ -14,7 +14,7 @@ from dynamokv.config import NodeConfig
 from dynamokv.errors import DynamoKVError
 from dynamokv.logs import get_logger
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.management import end_requests
+from dynamokv.runtime.management import finish_requests
 from dynamokv.runtime.startup.member import open_node
 
 log = get_logger("dynamokv.runtime")
@@ -29,7 +29,7 @@ async def rejoin(lost: Runtime, config: NodeConfig, timeout: float) -> Runtime:
     log.warning("this member was away for too long and lost its place: joining again as a new one")
     topology = lost.state.topology
     others = [member.address for member in topology.members] if topology is not None else []
-    await end_requests(lost)
+    await finish_requests(lost)
     await _close(lost)
     seeds = tuple(dict.fromkeys([*config.seeds, *others]))
     # Without ``expect_members``, it cannot found a ring of its own by mistake.

@@ -45,17 +45,11 @@ class SimulatedCalls(Calls):
         ticket = self._ticket + 1
 
         def submit() -> None:
-            self.submit(request, _Waiter(partial(self._hand_over, ticket)))
-
-        self._process.do(submit)
-        return ticket
-
-    def change(self, request: ManageRequest) -> int:
-        """Submit a call about the members of the ring. Returns its ticket."""
-        ticket = self._ticket + 1
-
-        def submit() -> None:
-            self.manage(request, _Waiter(partial(self._hand_over, ticket)))
+            waiter = _Waiter(partial(self._hand_over, ticket))
+            if type(request) is ManageRequest:
+                self.manage(request, waiter)
+            else:
+                self.submit(request, waiter)
 
         self._process.do(submit)
         return ticket

@@ -90,7 +90,7 @@ class ClientOperations:
         """Have an operator ask for a change of the ring, who waits as long as the budget says. The
         change goes on then."""
         self._asking = user
-        ticket = user.calls.change(request)
+        ticket = user.calls.begin(request)
         self._asking = None
         self.open[user, ticket] = Open(user, sys.maxsize, done)
         early, self._early = self._early, []
