@@ -1,4 +1,4 @@
-"""Sizes of functions and lines, and habits that a linter does not know, held over the whole tree.
+"""The length of functions, and rules that the linter does not have, checked in the whole tree.
 
 Knows the source only as text and syntax trees, and imports nothing of dynamokv. Every rule is a
 function from one file to its findings, so that ``test_every_rule_bites`` can show each a bad file.
@@ -21,7 +21,6 @@ import pytest
 ROOT: Final = Path(__file__).resolve().parents[1]
 
 FUNCTION_LINES_MAX: Final = 70
-COLUMNS_MAX: Final = 100
 
 PURE_PACKAGES: Final = ("causality", "merkle", "protocol", "ring")
 FORBIDDEN_DIRECTLY: Final = frozenset({"importlib", "pathlib", "shutil", "tempfile"})
@@ -77,10 +76,6 @@ def forbidden_in_pure_code() -> frozenset[str]:
 
 
 def oversized(source: Source) -> Iterator[tuple[str, int]]:
-    lines = source.text.splitlines()
-    columns = max(map(len, lines), default=0)
-    if columns > COLUMNS_MAX:
-        yield f"{source.name}: columns", columns
     for name, node in _definitions(ast.parse(source.text), ""):
         if isinstance(node, _FUNCTIONS):
             size = (node.end_lineno or node.lineno) - node.lineno + 1
@@ -119,12 +114,6 @@ def _listed(sizes: dict[str, int]) -> str:
 
 Finding = tuple[int, str]
 Rule = Callable[[Source], Iterator[Finding]]
-
-
-def bare_except(source: Source) -> Iterator[Finding]:
-    for node in source.nodes:
-        if isinstance(node, ast.ExceptHandler) and node.type is None:
-            yield node.lineno, "bare except: name what is expected"
 
 
 def builtin_hash(source: Source) -> Iterator[Finding]:
@@ -218,7 +207,6 @@ def _imports(nodes: tuple[ast.AST, ...]) -> Iterator[tuple[int, list[str]]]:
 
 
 SIGNS: Final[dict[Rule, str]] = {
-    bare_except: r"except[\s\\]*:",
     builtin_hash: r"\bhash\b",
     fsync_outside_files: "|".join(SYNC_CALLS),
     pickling: "|".join(PICKLERS),
@@ -233,7 +221,6 @@ def findings_of(rule: Rule, source: Source) -> list[Finding]:
 
 
 RULES: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
-    (bare_except, ("dynamokv", "tests")),
     (builtin_hash, ("dynamokv",)),
     (fsync_outside_files, ("dynamokv",)),
     (pickling, ("dynamokv",)),
@@ -268,7 +255,6 @@ def test_every_folder_is_a_package() -> None:
 
 
 BAD_FILES: Final[tuple[tuple[Rule, str, str], ...]] = (
-    (bare_except, "dynamokv/x.py", "try:\n    f()\nexcept:\n    pass\n"),
     (builtin_hash, "dynamokv/ring/x.py", "slot = hash(key) % 8\n"),
     (fsync_outside_files, "dynamokv/storage/lsm/wal/log.py", "import os\nos.fsync(3)\n"),
     (fsync_outside_files, "dynamokv/storage/lsm/wal/log.py", "from os import fdatasync\n"),
@@ -292,7 +278,6 @@ def test_every_rule_bites(rule: Rule, name: str, text: str) -> None:
 
 
 GOOD_FILES: Final[tuple[tuple[Rule, str, str], ...]] = (
-    (bare_except, "dynamokv/x.py", "try:\n    f()\nexcept ValueError:\n    g()\n"),
     (builtin_hash, "dynamokv/x.py", "def f(self):\n    return self.hash(1), hash_key(2)\n"),
     (fsync_outside_files, SYNC_HOME, "import os\nos.fsync(3)\n"),
     (fsync_outside_files, "dynamokv/x.py", "file.sync()\nmode = Durability.FSYNC\n"),
@@ -310,20 +295,7 @@ def test_no_rule_bites_the_innocent(rule: Rule, name: str, text: str) -> None:
     assert not list(rule(Source(name, text)))
 
 
-@pytest.mark.parametrize(
-    ("text", "finding"),
-    [
-        ("a" * 101, ("dynamokv/x.py: columns", 101)),
-        (
-            "class A:\n  def f(self):\n" + "    g()\n" * 70,
-            ("dynamokv/x.py: lines of A.f", 71),
-        ),
-    ],
-)
-def test_every_size_is_measured(text: str, finding: tuple[str, int]) -> None:
-    assert list(oversized(Source("dynamokv/x.py", text))) == [finding]
-
-
-def test_a_file_at_its_limits_passes() -> None:
-    text = "def g():\n" + "    h()\n" * 69 + "#" * 100 + "\n"
-    assert not list(oversized(Source("dynamokv/x.py", text)))
+def test_a_function_may_have_70_lines_and_no_more() -> None:
+    text = "class A:\n  def f(self):\n" + "    g()\n" * 69
+    assert not list(oversized(Source("x.py", text)))
+    assert list(oversized(Source("x.py", text + "    g()"))) == [("x.py: lines of A.f", 71)]

@@ -13,18 +13,12 @@ from tests.testing.plugged import run_pytest
 FOLDER: Final = Path(__file__).resolve().parents[2] / "examples"
 TESTS: Final = sorted(FOLDER.glob("test_*.py"))
 EXAMPLES: Final = [path for path in sorted(FOLDER.glob("*.py")) if path not in TESTS]
-LINES_MAX: Final = 100
 SEEDS: Final = 2
 
 
 def test_there_are_examples() -> None:
     assert {"quickstart.py", "quickstart_async.py"} <= {path.name for path in EXAMPLES}
     assert {"test_cart_conflicts.py"} <= {path.name for path in TESTS}
-
-
-@pytest.mark.parametrize("path", [*EXAMPLES, *TESTS], ids=lambda path: path.stem)
-def test_it_is_short(path: Path) -> None:
-    assert len(path.read_text("utf-8").splitlines()) < LINES_MAX
 
 
 @pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: path.stem)

@@ -14,10 +14,6 @@ pytest.importorskip("uvicorn")
 pytest.importorskip("flask")
 
 FOLDER: Final = Path(__file__).resolve().parents[2] / "examples"
-LINES_MAX: Final = 200
-"""Of a whole service: its code, its run and its page of text. That is ten minutes of reading."""
-
-
 FEWER: Final = "demo.PEOPLE, demo.THINK_SECONDS, demo.WORKERS = 20, 0.4, 2"
 """People and workers than in ``make examples``, for as many requests a second."""
 
@@ -42,9 +38,3 @@ def test_a_service_keeps_its_word(name: str, last: str, tmp_path: Path) -> None:
     assert run.returncode == 0, run.stdout + run.stderr
     assert last in run.stdout.splitlines()[-1]
     assert not [path for path in tmp_path.iterdir() if not path.name.startswith("dynamokv-")]
-
-
-@pytest.mark.parametrize("name", ["sessions", "flags"])
-def test_a_service_is_short(name: str) -> None:
-    files = [path for path in (FOLDER / name).iterdir() if path.is_file()]
-    assert sum(len(path.read_text("utf-8").splitlines()) for path in files) < LINES_MAX

@@ -7,8 +7,8 @@ import pytest
 from tests.simulation.campaign.checkers.locks import OneHolder, Tenure
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play
-from tests.simulation.mutants_locks import LOCKS
-from tests.simulation.mutants_run import try_seed
+from tests.simulation.mutants.locks import LOCKS
+from tests.simulation.mutants.run import try_seed
 
 
 def tenure(holder, token, *, held=False, responsive=True, over=False):

@@ -1,7 +1,8 @@
-"""Each checker is shown histories that are wrong, and must say so; and some that are only strange,
-and must say nothing."""
+"""Each checker reports histories that are wrong, and accepts those that are only unusual."""
 
 from __future__ import annotations
+
+from random import Random
 
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.types import Consistency
@@ -20,6 +21,7 @@ from tests.simulation.histories import (
     token_of_read,
     token_of_write,
 )
+from tests.simulation.linearizability import NEVER, Call, is_linearizable, why_not_a_counter
 
 
 def siblings(story: Story) -> tuple[bytes, bytes]:
@@ -388,3 +390,40 @@ def test_a_write_that_ends_when_nobody_wants_it_to() -> None:
         version = Version(Dot(A, 1), b"one", False, ends_ms)
         story.minted(b"one", records.encode(KeyState((version,), {A: 1})), ttl_ms=ttl_ms)
         assert story.broken == ([] if right else [Rule.ERASURE])
+
+
+def test_what_one_copy_had_may_be_lost_with_it_and_what_a_quorum_had_may_not() -> None:
+    for level, broken in ((Consistency.ONE, []), (Consistency.QUORUM, [Rule.ACKNOWLEDGED])):
+        story = Story()
+        one, two = siblings(story)
+        story.told(b"two", token_of_read(two), level)
+        story.history.lost_a_copy()
+        story.end(one, one)
+        assert story.broken == broken
+
+
+def test_what_is_acknowledged_after_a_copy_was_lost_stays() -> None:
+    story = Story()
+    story.history.lost_a_copy()
+    one, two = siblings(story)
+    story.told(b"two", token_of_read(two), Consistency.ONE)
+    story.end(one, one)
+    assert story.broken == [Rule.ACKNOWLEDGED]
+
+
+def increment(state):
+    return (state or 0) + 1, (state or 0) + 1
+
+
+def test_both_checkers_give_the_same_verdict_on_random_histories():
+    random, verdicts = Random(1), []
+    for _ in range(2_000):
+        calls = []
+        for _ in range(random.randint(1, 5)):
+            begin = random.randint(0, 10)
+            answer = (begin + random.randint(0, 8), random.randint(1, 4))
+            end, told = answer if random.random() < 0.7 else (NEVER, None)
+            calls.append(Call(begin, end, increment, told, "incr"))
+        verdicts.append(is_linearizable(calls))
+        assert verdicts[-1] == (not why_not_a_counter(calls)), calls
+    assert 200 < sum(verdicts) < 1_800

@@ -10,15 +10,15 @@ import pytest
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict
 from dynamokv.types import NodeId
-from tests.simulation import mutants_run
 from tests.simulation.campaign.plan import draw
-from tests.simulation.mutants import main
-from tests.simulation.mutants_patch import Edit, Misfit, Mutant
-from tests.simulation.mutants_protocol import PROTOCOL
-from tests.simulation.mutants_ring import RING
-from tests.simulation.mutants_run import KINDS, MUTANTS, hunt_all, try_seed
-from tests.simulation.mutants_storage import STORAGE
-from tests.simulation.mutants_unseen import REDUNDANT, UNSEEN
+from tests.simulation.mutants import run
+from tests.simulation.mutants.__main__ import main
+from tests.simulation.mutants.patch import Edit, Misfit, Mutant
+from tests.simulation.mutants.protocol import PROTOCOL
+from tests.simulation.mutants.ring import RING
+from tests.simulation.mutants.run import KINDS, MUTANTS, hunt_all, try_seed
+from tests.simulation.mutants.storage import STORAGE
+from tests.simulation.mutants.unseen import REDUNDANT, UNSEEN
 
 QUICK = {
     "join drops what the other side lacks": 10,
@@ -136,8 +136,8 @@ def test_a_survivor_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
         return tried[-1]
 
     monkeypatch.setitem(MUTANTS, harmless.name, harmless)
-    monkeypatch.setattr(mutants_run, "try_seed", remembered)
-    monkeypatch.setattr(mutants_run, "draw", partial(draw, seconds=0.5))
+    monkeypatch.setattr(run, "try_seed", remembered)
+    monkeypatch.setattr(run, "draw", partial(draw, seconds=0.5))
     out = io.StringIO()
     assert hunt_all([harmless], range(1), 1, out) == 1
     assert "harmless survives 1 seeds: nothing" in out.getvalue()

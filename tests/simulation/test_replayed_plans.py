@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play, replay
-from tests.simulation.mutants_atomic import UNSTAGED
+from tests.simulation.mutants.atomic import UNSTAGED
 
 
 def test_a_replaced_member_ends_its_reads_without_a_context() -> None:

@@ -24,7 +24,7 @@ from dynamokv.wire.votes import (
     VoteRequest,
 )
 from tests.protocol.membership.register_network import Network, TwoValues
-from tests.simulation.mutants_patch import Edit
+from tests.simulation.mutants.patch import Edit
 
 A, B, C = b"a", b"b", b"c"
 

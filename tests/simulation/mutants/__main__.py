@@ -2,7 +2,7 @@
 time, and see how many seeds it takes until a campaign finds it.
 
 A safeguard that no seed misses is either not needed or not tested. Those of which that is known
-(``mutants_unseen``) are hunted only by name.
+(``unseen.py``) are hunted only by name.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ import os
 import sys
 
 from tests.simulation.campaign.many import quietly
-from tests.simulation.mutants_run import MUTANTS, hunt_all
-from tests.simulation.mutants_unseen import REDUNDANT, UNSEEN
+from tests.simulation.mutants.run import MUTANTS, hunt_all
+from tests.simulation.mutants.unseen import REDUNDANT, UNSEEN
 
 SEEDS = 2_000
 

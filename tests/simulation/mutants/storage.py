@@ -19,8 +19,7 @@ from dynamokv.storage.lsm.sstable.builder import TableBuilder
 from dynamokv.storage.lsm.store import Store
 from dynamokv.storage.lsm.wal.log import WriteAheadLog
 from dynamokv.storage.lsm.write_stall import WriteStall
-from tests.simulation.mutants_patch import Edit, Mutant
-from tests.simulation.shown import shown_by
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 from tests.storage.lsm import test_quarantine_end
 
 COMMITS: Final = (

@@ -1,5 +1,4 @@
-"""The trial of collecting, and the tests that take the place of campaigns, find nothing wrong in
-the product itself."""
+"""The trials that detect mutants in place of a campaign find no fault in the product itself."""
 
 from __future__ import annotations
 
@@ -8,8 +7,10 @@ from functools import cache
 import pytest
 
 from tests.simulation.collecting_trial import nothing_deleted_returns
-from tests.simulation.mutants_run import MUTANTS, try_seed
-from tests.simulation.shown import shown_by
+from tests.simulation.mutants.patch import shown_by
+from tests.simulation.mutants.run import MUTANTS, try_seed
+from tests.simulation.reads_across_rounds import EPISODES, Race
+from tests.simulation.stale_copy import a_read_repairs
 
 AT_ONCE = [name for name, it in MUTANTS.items() if getattr(it.trial, "__name__", "") == "once"]
 
@@ -40,3 +41,15 @@ def test_tests_that_show_mutants_do() -> None:
 
 def test_a_test_that_passes_shows_nothing() -> None:
     assert shown_by(lambda: None)(0)[1] == []
+
+
+def test_reads_bring_copies_up_to_date() -> None:
+    assert [a_read_repairs(seed)[1] for seed in range(3)] == [[], [], []]
+
+
+@pytest.mark.parametrize("seed", range(3, 7))
+def test_no_deleted_value_is_read(seed: int) -> None:
+    race = Race(seed)
+    assert race.play() == []
+    assert race.reads > EPISODES
+    assert sum(one.state.counters["collected"] for one in race.members) > 0

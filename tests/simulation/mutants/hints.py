@@ -11,8 +11,7 @@ from dynamokv.protocol.hinted_handoff.delivery import HintDelivery
 from dynamokv.protocol.hinted_handoff.hint_store import HintStore
 from tests.protocol.hinted_handoff import test_delivery
 from tests.simulation.collecting_trial import nothing_deleted_returns
-from tests.simulation.mutants_patch import Edit, Mutant
-from tests.simulation.shown import shown_by
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 HINTS: Final = (
     Mutant(

@@ -10,8 +10,7 @@ from dynamokv.protocol.coordinator import new_versions
 from dynamokv.protocol.coordinator.put import PutOp
 from tests.protocol import test_replica
 from tests.protocol.coordinator import test_put_again, test_put_restarts
-from tests.simulation.mutants_patch import Edit, Mutant
-from tests.simulation.shown import shown_by
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 PUTS: Final = (
     Mutant(

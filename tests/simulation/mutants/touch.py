@@ -9,8 +9,7 @@ from dynamokv.causality.vector_clock import Version, join
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import record as records
 from tests.causality import test_expiry
-from tests.simulation.mutants_patch import Edit, Mutant
-from tests.simulation.shown import shown_by
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 TOUCHES: Final = (
     Mutant(

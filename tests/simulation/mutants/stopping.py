@@ -13,8 +13,7 @@ from dynamokv.protocol.overload.queue_delay import QueueDelay, _Sender
 from tests.protocol import test_requests_while_stopping
 from tests.protocol.membership import test_shutdown
 from tests.protocol.overload import test_queue_delay
-from tests.simulation.mutants_patch import Edit, Mutant
-from tests.simulation.shown import shown_by
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 STOPPING: Final = (
     Mutant(

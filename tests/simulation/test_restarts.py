@@ -1,4 +1,4 @@
-"""A member misses ten thousand writes, and has them soon after it is back, a page at a time."""
+"""Restarts that campaigns rarely draw: twice within milliseconds, elsewhere, or far behind."""
 
 from __future__ import annotations
 
@@ -12,9 +12,53 @@ from dynamokv.protocol.coordinator import batch
 from dynamokv.protocol.effects import Effect, Event
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
+from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import name_of
 from tests.protocol.cluster import disk_of, plain_cluster
+from tests.simulation.campaign.plan import Plan
+from tests.simulation.campaign.run import replay
+from tests.testing.simulation.clusters import put, put_of, values
+
+DISK_SECONDS = 0.1
+SET_BACK_MS = 5_000
+
+
+def test_two_lives_give_no_two_writes_the_same_name() -> None:
+    """Both find the identity of the life before them, which stopped cleanly, and a clock that was
+    set back since: so both begin at the same time."""
+    cluster = Cluster(memory=True)
+    one, other, _ = cluster.ring(3)
+    machine = cluster.stop(one)
+    machine.clock.jump(-SET_BACK_MS)
+    machine.commit_latency.set(nanoseconds(DISK_SECONDS), nanoseconds(DISK_SECONDS))
+    one = cluster.start(machine)
+    cluster.run(DISK_SECONDS / 2)
+    if one.ready:
+        one.request(put_of("k", "not heard of by its disk"))
+        cluster.run(DISK_SECONDS / 4)
+    cluster.kill(one)
+    one = cluster.start(machine)
+    cluster.run(DISK_SECONDS / 2)
+    cluster.run_until(lambda: one.ready)
+    put(cluster, one, "k", "kept")
+    assert values(cluster, other, "k") == ["kept"]
+
+
+def test_a_member_that_returns_at_another_address_is_accepted() -> None:
+    """Before its death was noticed, it was refused as a copy of its own data directory."""
+    replay(
+        Plan(
+            seed=6987,
+            clients=0,
+            notice_us=200_000,
+            hot_keys=1,
+            cold_keys=0,
+            operations_per_second=0.0,
+            families=(("kill", 1.0), ("restart elsewhere", 3.0)),
+        )
+    )
+
 
 COUNT = 10_000
 SECONDS = 10.0

@@ -41,8 +41,7 @@ from tests.protocol.range_transfer import test_copies, test_leftovers
 from tests.protocol.tombstone_gc import test_collector_topology
 from tests.ring import test_record
 from tests.runtime import test_executor
-from tests.simulation.mutants_patch import Edit, Mutant
-from tests.simulation.shown import shown_by
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 OTHER_RING: Final = replace(test_lifecycle.RING, epoch=9, cluster_id=bytes(16))
 

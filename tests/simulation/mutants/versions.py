@@ -12,8 +12,7 @@ from dynamokv.protocol.coordinator import new_versions
 from dynamokv.wire import context as tokens
 from dynamokv.wire import record as records
 from tests.protocol.coordinator import test_put
-from tests.simulation.mutants_patch import Edit, Mutant
-from tests.simulation.shown import shown_by
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 from tests.wire import test_record
 
 VERSIONS: Final = (

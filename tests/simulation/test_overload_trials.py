@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.simulation.mutants_load import LOAD
-from tests.simulation.mutants_run import try_seed
-from tests.simulation.strain import SCENARIOS, Outcome
+from tests.simulation.mutants.load import LOAD
+from tests.simulation.mutants.run import try_seed
+from tests.simulation.overload_trials import SCENARIOS, Outcome
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)

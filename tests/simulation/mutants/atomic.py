@@ -33,8 +33,7 @@ from tests.protocol.atomic import (
 from tests.protocol.atomic.coordinating import OTHER
 from tests.simulation.campaign.plan import draw
 from tests.simulation.campaign.run import play
-from tests.simulation.mutants_patch import Edit, Mutant
-from tests.simulation.shown import shown_by
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 LATER_TERM: Final = term_of(1, 2, OTHER)
 

@@ -25,22 +25,22 @@ from typing import Final, TextIO
 from tests.simulation.campaign.many import quietly
 from tests.simulation.campaign.plan import draw
 from tests.simulation.campaign.run import play
-from tests.simulation.mutants_atomic import ATOMIC
-from tests.simulation.mutants_batches import BATCHES
-from tests.simulation.mutants_collecting import COLLECTING
-from tests.simulation.mutants_hints import HINTS
-from tests.simulation.mutants_listing import LISTINGS
-from tests.simulation.mutants_liveness import LIVENESS
-from tests.simulation.mutants_load import LOAD
-from tests.simulation.mutants_locks import LOCKS
-from tests.simulation.mutants_patch import Mutant, Trial
-from tests.simulation.mutants_protocol import PROTOCOL
-from tests.simulation.mutants_puts import PUTS
-from tests.simulation.mutants_repair import REPAIR
-from tests.simulation.mutants_ring import RING
-from tests.simulation.mutants_stopping import STOPPING
-from tests.simulation.mutants_storage import STORAGE
-from tests.simulation.mutants_touch import TOUCHES
+from tests.simulation.mutants.atomic import ATOMIC
+from tests.simulation.mutants.batches import BATCHES
+from tests.simulation.mutants.collecting import COLLECTING
+from tests.simulation.mutants.hints import HINTS
+from tests.simulation.mutants.listing import LISTINGS
+from tests.simulation.mutants.liveness import LIVENESS
+from tests.simulation.mutants.load import LOAD
+from tests.simulation.mutants.locks import LOCKS
+from tests.simulation.mutants.patch import Mutant, Trial
+from tests.simulation.mutants.protocol import PROTOCOL
+from tests.simulation.mutants.puts import PUTS
+from tests.simulation.mutants.repair import REPAIR
+from tests.simulation.mutants.ring import RING
+from tests.simulation.mutants.stopping import STOPPING
+from tests.simulation.mutants.storage import STORAGE
+from tests.simulation.mutants.touch import TOUCHES
 
 KINDS: Final = (
     *(PROTOCOL, PUTS, LIVENESS, HINTS, REPAIR, RING),

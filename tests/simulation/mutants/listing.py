@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.protocol.coordinator.scan import Scans
-from tests.simulation.mutants_patch import Edit, Mutant
+from tests.simulation.mutants.patch import Edit, Mutant
 
 LISTINGS: Final = (
     Mutant(

@@ -1,15 +1,12 @@
 """A mutant: a safeguard that is taken out of the product while a campaign runs.
 
-Knows: how the source of one function is changed and put in place. Must not know: which functions,
-what finds it.
-
 Rules:
-    - A mutant is a change of text, the smallest that a programmer could have made by mistake. What
-      it stands for is read in one look, as in a diff.
-    - The text to replace stands in its function exactly once. So a mutant whose target was renamed,
-      moved or written anew fails; it never just does nothing.
-    - The code of the function itself is exchanged, so whoever holds the function, by whatever name,
-      runs the mutant.
+    - A mutant is the smallest change of text that a programmer could have made by mistake.
+    - The text to replace occurs exactly once in its function. So a mutant whose target was renamed
+      or rewritten fails, and never silently does nothing.
+    - The function's code object is replaced, so every reference to the function runs the mutant.
+    - If no campaign can detect a mutant, because too many rare events must coincide, a test of the
+      rule detects it instead (``shown_by``).
 """
 
 from __future__ import annotations
@@ -23,6 +20,8 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from types import CodeType, FunctionType
 from typing import Any, TypeAlias
+
+import pytest
 
 Trial: TypeAlias = Callable[[int], tuple[str, list[str]]]
 
@@ -119,3 +118,16 @@ class Mutant:
             for edit in self.edits:
                 stack.enter_context(edit.applied())
             yield
+
+
+def shown_by(test: Callable[..., None], *arguments: Any) -> Callable[[int], tuple[str, list[str]]]:
+    """A trial for ``Mutant``: the test, which is the same whatever the seed."""
+
+    def once(_seed: int) -> tuple[str, list[str]]:
+        try:
+            test(*arguments)
+        except (Exception, pytest.fail.Exception) as error:  # it may fail before an assertion
+            return test.__name__, [f"{test.__name__}: {error!r}"]
+        return test.__name__, []
+
+    return once

@@ -24,9 +24,8 @@ from tests.protocol.tombstone_gc import (
     test_resync_under_writes,
 )
 from tests.simulation.collecting_trial import nothing_deleted_returns
-from tests.simulation.mutants_patch import Edit, Mutant
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 from tests.simulation.reads_across_rounds import no_deleted_value_is_read
-from tests.simulation.shown import shown_by
 
 ROUNDS: Final = (
     Mutant(

@@ -17,9 +17,8 @@ from dynamokv.protocol.overload.credit import Credit
 from dynamokv.protocol.overload.queue_delay import QueueDelay
 from dynamokv.protocol.overload.retry_budget import RetryBudget
 from tests.protocol.coordinator import test_lost_answer
-from tests.simulation import strain
-from tests.simulation.mutants_patch import Edit, Mutant
-from tests.simulation.shown import shown_by
+from tests.simulation import overload_trials
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 LOAD: Final = (
     Mutant(
@@ -32,13 +31,13 @@ LOAD: Final = (
                 "if False:",
             ),
         ),
-        trial=strain.large_values,
+        trial=overload_trials.large_values,
     ),
     Mutant(
         "credit is never taken",
         "what a linked but silent peer is sent is bounded",
         (Edit(Credit.take, "window.questions[id] = question", "pass"),),
-        trial=strain.one_is_silent,
+        trial=overload_trials.one_is_silent,
     ),
     Mutant(
         "credit never comes back",
@@ -50,25 +49,25 @@ LOAD: Final = (
                 "window.questions.get(id) if window is not None else None",
             ),
         ),
-        trial=strain.one_is_silent,
+        trial=overload_trials.one_is_silent,
     ),
     Mutant(
         "credit comes back with time",
         "a silent peer still holds what it was sent",
         (Edit(Credit.has_room, "now >= self._windows[peer].next_probe", "True"),),
-        trial=strain.one_is_silent,
+        trial=overload_trials.one_is_silent,
     ),
     Mutant(
         "work goes on past its deadline",
         "a request that is over when it is read is refused without any work",
         (Edit(QueueDelay.is_over, "sender.age_ms > budget_ms", "False"),),
-        trial=strain.one_was_held_for_long,
+        trial=overload_trials.one_was_held_for_long,
     ),
     Mutant(
         "a queue that stands is no reason to refuse",
         "a member that does not keep up refuses to coordinate, so that what it took is in time",
         (Edit(QueueDelay.is_behind, "late_since is not None and", "False and"),),
-        trial=strain.three_times_too_much,
+        trial=overload_trials.three_times_too_much,
     ),
     Mutant(
         "hedges have no budget",
@@ -80,7 +79,7 @@ LOAD: Final = (
                 "min(missing, len(self.spare))",
             ),
         ),
-        trial=strain.everybody_is_slow,
+        trial=overload_trials.everybody_is_slow,
     ),
     Mutant(
         "who owes answers is asked first all the same",
@@ -92,7 +91,7 @@ LOAD: Final = (
                 "owner in state.slow",
             ),
         ),
-        trial=strain.one_is_slow,
+        trial=overload_trials.one_is_slow,
     ),
     Mutant(
         "who lost an answer is never asked again",
@@ -112,19 +111,19 @@ LOAD: Final = (
         "retries have no budget",
         "requests go on from an overloaded owner in one of ten cases",
         (Edit(ForwardOp.on_reply, "not state.load.retries.spend(1)", "False"),),
-        trial=strain.everybody_is_full,
+        trial=overload_trials.everybody_is_full,
     ),
     Mutant(
         "a budget is never spent",
         "extra work is a share of the work",
         (Edit(RetryBudget.spend, "self.tokens -= granted", "pass"),),
-        trial=strain.everybody_is_full,
+        trial=overload_trials.everybody_is_full,
     ),
     Mutant(
         "background ignores pressure",
         "background work yields while the event loop is late",
         (Edit(BackgroundRate.tick, "if is_hindered or self.hinders_peer:", "if False:"),),
-        trial=strain.repair_under_pressure,
+        trial=overload_trials.repair_under_pressure,
     ),
     Mutant(
         "reads repair as fast as they find something",
@@ -136,6 +135,6 @@ LOAD: Final = (
                 "if True:",
             ),
         ),
-        trial=strain.repair_under_pressure,
+        trial=overload_trials.repair_under_pressure,
     ),
 )

@@ -10,8 +10,7 @@ from dynamokv.protocol.failure_detector.detector import FailureDetector
 from dynamokv.protocol.failure_detector.members import MemberTable
 from dynamokv.protocol.failure_detector.reachability import next_boot
 from tests.protocol.failure_detector import test_detector_answers
-from tests.simulation.mutants_patch import Edit, Mutant
-from tests.simulation.shown import shown_by
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 LIVENESS: Final = (
     Mutant(

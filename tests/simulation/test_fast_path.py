@@ -14,7 +14,7 @@ from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.many import Campaign, play_some, run_campaign
 from tests.simulation.campaign.plan import Plan, draw
 from tests.simulation.campaign.run import play
-from tests.simulation.mutants_patch import Edit
+from tests.simulation.mutants.patch import Edit
 
 SECONDS = 1.0
 

@@ -1,4 +1,4 @@
-"""Mutants of what members agree on: quorums, identity, topology; and, from ``mutants_versions``,
+"""Mutants of what members agree on: quorums, identity, topology; and, from ``versions.py``,
 versions.
 
 Each names the rule that its safeguard keeps; the sections are those of the protocol's rules.
@@ -30,10 +30,9 @@ from tests.protocol.membership import (
     test_one_ring,
     test_places,
 )
-from tests.simulation import test_first_words
-from tests.simulation.mutants_patch import Edit, Mutant
-from tests.simulation.mutants_versions import VERSIONS
-from tests.simulation.shown import shown_by
+from tests.simulation import test_restarts
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
+from tests.simulation.mutants.versions import VERSIONS
 from tests.simulation.stale_copy import a_read_repairs
 
 IDENTITY: Final = (
@@ -63,7 +62,7 @@ IDENTITY: Final = (
                 "self.state.topology",
             ),
         ),
-        trial=shown_by(test_first_words.test_two_lives_give_no_two_writes_the_same_name),
+        trial=shown_by(test_restarts.test_two_lives_give_no_two_writes_the_same_name),
     ),
     Mutant(
         "time goes back with the wall clock",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.runtime.calls.batcher import Batcher
-from tests.simulation.mutants_patch import Edit, Mutant
+from tests.simulation.mutants.patch import Edit, Mutant
 
 BATCHES: Final = (
     Mutant(

@@ -14,8 +14,7 @@ from dynamokv.testing import Ring
 from tests.api import test_leases
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play
-from tests.simulation.mutants_patch import Edit, Mutant, Trial
-from tests.simulation.shown import shown_by
+from tests.simulation.mutants.patch import Edit, Mutant, Trial, shown_by
 
 
 def tenures(seed: int) -> tuple[str, list[str]]:

@@ -28,7 +28,7 @@ from tests.simulation.campaign.plan import Plan, draw
 from tests.simulation.campaign.run import play, replay
 from tests.simulation.campaign.shrink import shrink
 from tests.simulation.campaign.summary import Pace, Summary
-from tests.simulation.mutants_run import MUTANTS
+from tests.simulation.mutants.run import MUTANTS
 from tests.waiting import until
 
 NAMES = {
