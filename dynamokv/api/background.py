@@ -1,11 +1,14 @@
 """Members that join in the background, so that the server around them can open its port.
 
-Their start waits a moment, which is enough if the ring is there and has little to copy. After that,
-``status()`` says what the member waits for, and other calls raise ``Unavailable`` until it serves.
+The start waits for ``startup_wait``, which is enough if the ring is up and has little to copy.
+After that, ``status()`` says what the member waits for, and other calls raise ``Unavailable`` until
+it serves. Only the awaited calls of start-up code wait for the join, because that code cannot
+retry.
 """
 
 from __future__ import annotations
 
+from contextvars import ContextVar
 from typing import Any, Final, Self
 
 from dynamokv.api import calls
@@ -22,6 +25,10 @@ with the defaults of Kubernetes allows ten times as long."""
 CHILD_WAIT_SECONDS: Final = 1.0
 """A child that was forked during a background join waits so long for its own. The member may serve
 by then, and attaching to it takes far less."""
+
+calls_wait_for_join: Final = ContextVar("calls_wait_for_join", default=False)
+"""True in an application's start-up code, and in the tasks that it starts. A server runs request
+handlers in other contexts."""
 
 
 def _checked(startup_wait: float | None) -> float | None:
@@ -56,6 +63,11 @@ class BackgroundAsyncNode(AsyncNode):
         """The owners of each partition; none before this member has found its ring."""
         join = self._session.joining
         return super().ring() if join is None else owners.ring(join.member())
+
+    async def _open(self) -> None:
+        if calls_wait_for_join.get() and self._session.joining is not None:
+            await self.start()
+        await super()._open()
 
 
 class BackgroundNode(Node):

@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mutabl
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
 from typing import Any, Final, TypeAlias
 
-from dynamokv.api.background import STARTUP_WAIT_SECONDS, BackgroundAsyncNode
+from dynamokv.api.background import STARTUP_WAIT_SECONDS, BackgroundAsyncNode, calls_wait_for_join
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.node import AsyncNode, refresh
 from dynamokv.contrib import web
@@ -106,8 +106,9 @@ def lifespan(
     """The ``lifespan`` of an application that is a member: its store is ``app.state.kv``.
 
     The server opens its port when the member has joined, or after ``startup_wait``. The member then
-    goes on joining in the background: ``/readyz`` says what it waits for, and calls raise
-    ``Unavailable``. ``await app.state.kv.start()`` waits until it serves.
+    continues to join in the background: ``/readyz`` says what it waits for, and calls of request
+    handlers raise ``Unavailable``. Awaited calls wait for the join if they come from a lifespan
+    that wraps this lifespan, or from a task that was started there.
 
     Args:
         address, settings: as for ``join_async``.
@@ -126,9 +127,11 @@ def lifespan(
             else BackgroundAsyncNode(address, startup_wait, **settings)
         )
         async with store as app.state.kv:
+            calls_wait_for_join.set(True)
             try:
                 yield
             finally:
+                calls_wait_for_join.set(False)  # reset() fails if another task ends the lifespan
                 del app.state.kv  # a later request must not find a closed store
 
     return run

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import os
 import socket
 from collections.abc import AsyncIterator
@@ -12,6 +13,7 @@ from pathlib import Path
 import httpx2
 import pytest
 from fastapi import FastAPI
+from fastapi.testclient import TestClient
 
 import dynamokv
 from dynamokv.contrib import asgi, wsgi
@@ -41,6 +43,11 @@ async def served(
         yield app.state.kv, http
 
 
+def as_handler(call):
+    """Run a call as a server runs a request handler: outside the context of the lifespan."""
+    return asyncio.create_task(call, context=contextvars.Context())
+
+
 async def answer(http: httpx2.AsyncClient, path: str, text: str) -> httpx2.Response:
     """The first answer that contains the text."""
     async with asyncio.timeout(SECONDS):
@@ -64,11 +71,46 @@ async def test_probes_answer_until_the_ring_comes(seed: str, shared: bool, tmp_p
         assert (await http.get("/status.json")).json()["status"]["state"] == "joining"
         for call in (kv.put("k", 1), kv.atomic("a").incr("n"), kv.lock("l").acquire()):
             with pytest.raises(dynamokv.Unavailable, match="still joining"):
-                await call
+                await as_handler(call)
         async with dynamokv.AsyncNode(seed, durability="os"):
             await kv.start()
             await kv.put("k", 1)
             await answer(http, "/readyz", '"ready": true')
+
+
+@pytest.mark.asyncio
+async def test_start_up_code_waits_for_the_join(seed: str) -> None:
+    async def found_ring_later(http):
+        await answer(http, "/readyz", seed)
+        return await dynamokv.join_async(seed, durability="os")
+
+    async with served(seeds=[seed], **QUICK) as (kv, http):
+        founder = asyncio.create_task(found_ring_later(http))
+        await kv.put("k", 1)
+        async with await founder as other:
+            assert await other.get("k") == 1
+
+
+def test_tasks_of_the_lifespan_wait_for_the_join_and_request_handlers_do_not(seed: str) -> None:
+    @asynccontextmanager
+    async def lifespan(app):
+        async with asgi.lifespan(seeds=[seed], **QUICK)(app):
+            kv = app.state.kv
+            app.state.work = asyncio.gather(kv.atomic().incr("n"), kv.lock("l").acquire())
+            yield
+
+    app = FastAPI(lifespan=lifespan)
+
+    @app.get("/")
+    async def handler():
+        return await app.state.kv.get("k")
+
+    with TestClient(app) as http:
+        with pytest.raises(dynamokv.Unavailable, match="still joining"):
+            http.get("/")
+        with dynamokv.join(seed, durability="os"):
+            until(app.state.work.done, "the tasks have their results")
+            assert app.state.work.result() == [1, True]
 
 
 @pytest.mark.asyncio
@@ -93,7 +135,7 @@ async def test_a_late_timeout_is_tried_again_and_a_late_refusal_fails_liveness(
             live = await answer(http, "/livez", "partitions")
         assert live.status_code == (await http.get("/readyz")).status_code == 503
         with pytest.raises(dynamokv.Unavailable, match=r"could not join.*partitions"):
-            await kv.get("k")
+            await as_handler(kv.get("k"))
 
 
 @pytest.mark.asyncio
