@@ -3,27 +3,27 @@ signatures."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from dynamokv.api import batches, calls, updates
+from dynamokv.api import batches, calls, listing, updates
 from dynamokv.api.blocking import BlockingStore, Bucket
 from dynamokv.api.calls import Call, Items, Key, Level, Scope
 from dynamokv.api.handles import Handle
-from dynamokv.api.listing import AsyncListing
+from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.replies import receipt_in
 from dynamokv.api.resolvers import Resolver
-from dynamokv.api.session import Access
+from dynamokv.api.sessions.session import Access
 
 if TYPE_CHECKING:
-    from dynamokv.api.atomic_async import AsyncAtomicBucket
-    from dynamokv.api.locks_async import AsyncElection, AsyncLock
+    from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
+    from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
 
 T = TypeVar("T")
 
 
-class AsyncStore(Handle, AsyncListing):
+class AsyncStore(Handle):
     """The calls as coroutines. They only run on the event loop that the store was opened on."""
 
     _scope: Scope
@@ -205,6 +205,43 @@ class AsyncStore(Handle, AsyncListing):
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
         return await self._run(batches.batch_delete(self._session, options, keys, timeout))
 
+    def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
+        """All keys that begin with ``prefix``, in pages, at background priority. A key that is
+        there from the start to the end is shown once; one that is written or deleted meanwhile may
+        be shown.
+
+        The order looks random, but never changes. So ``after``, the last key that was shown,
+        continues a listing: later, elsewhere, or after an error.
+
+        Keys are shown as text, and as bytes if they are none, or if ``prefix`` is bytes.
+
+        Raises:
+            ReadFailed, Unavailable: not enough replicas of the next page answered.
+        """
+        return self._paged(Pages(self._scope, prefix, after), Pages.keys)
+
+    def items(
+        self, prefix: Key = "", *, after: Key | None = None
+    ) -> AsyncIterator[tuple[Key, Any]]:
+        """``keys``, each with its value as ``get`` returns it. Raises what ``get`` raises."""
+        return self._paged(Pages(self._scope, prefix, after), Pages.items)
+
+    async def buckets(self, *, atomic: bool = False) -> list[Key]:
+        """The names of all buckets that have keys. It may read many pages, as ``keys`` does.
+
+        Args:
+            atomic: list the names for ``atomic()`` instead of those for ``bucket()``.
+        """
+        return await self._run(listing.buckets(self._session, self._scope, bool(atomic)))
+
+    async def estimated_count(self) -> int:
+        """The number of keys: exact up to some thousands, and beyond that within a few percent."""
+        return await self._run(listing.estimated_count(self._session, self._scope))
+
+    def __aiter__(self) -> AsyncIterator[Key]:
+        """``keys()``."""
+        return self.keys()
+
     def bucket(
         self,
         name: Key,
@@ -223,7 +260,7 @@ class AsyncStore(Handle, AsyncListing):
     ) -> AsyncAtomicBucket:
         """A namespace whose keys are linearizable: counters, add if absent, compare and set."""
         # Imported at the first use, because every application waits for its imports.
-        from dynamokv.api.atomic_async import AsyncAtomicBucket
+        from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
 
         return AsyncAtomicBucket(self._run, self._scope.atomic(name, ttl, timeout), self._session)
 
@@ -240,7 +277,7 @@ class AsyncStore(Handle, AsyncListing):
         Raises:
             InvalidKey: the name is not 1 to 1,024 bytes of ``str`` or ``bytes``.
         """
-        from dynamokv.api.locks_async import AsyncLock
+        from dynamokv.api.locks.asynchronous import AsyncLock
 
         return AsyncLock(self, name, ttl, on_lost)
 
@@ -250,9 +287,16 @@ class AsyncStore(Handle, AsyncListing):
         """Stand for an election with one winner in the whole ring at a time: ``async with
         kv.elect("scheduler") as election: ...``, where ``election.held`` says whether
         this candidate has won. Arguments and errors are those of ``lock``."""
-        from dynamokv.api.locks_async import AsyncElection
+        from dynamokv.api.locks.asynchronous import AsyncElection
 
         return AsyncElection(self, name, ttl, on_lost)
+
+    async def _paged(
+        self, found: Pages, page: Callable[[Pages, Access], Call[list[T]]]
+    ) -> AsyncIterator[T]:
+        while not found.over:
+            for one in await self._run(page(found, self._session)):
+                yield one
 
     async def _run(self, call: Call[T]) -> T:
         session = self._session

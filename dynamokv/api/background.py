@@ -12,9 +12,9 @@ from contextvars import ContextVar
 from typing import Any, Final, Self
 
 from dynamokv.api import calls
-from dynamokv.api.lazy_session import LazySession
 from dynamokv.api.node import AsyncNode, Node
-from dynamokv.api.session import Session
+from dynamokv.api.sessions.lazy import LazySession
+from dynamokv.api.sessions.session import Session
 from dynamokv.runtime import metrics, owners
 from dynamokv.runtime.startup.joining import Joining
 

@@ -6,13 +6,15 @@ an error into ``BatchResult.errors``.
 A large batch is sent in parts, one after the other. Without a ``timeout``, each part has the
 default timeout, so that a batch may have any size. With a ``timeout``, it applies to the whole
 batch. Keys of parts that were not sent by then fail without any effect.
+
+Concurrent calls in one: the requests of all are sent at the same time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from math import ceil
-from typing import Any
+from typing import Any, TypeVar
 
 from dynamokv import errors, limits
 from dynamokv.api import calls
@@ -22,6 +24,8 @@ from dynamokv.api.replies import error_of, put_error, receipt_of
 from dynamokv.api.resolvers import keep_all
 from dynamokv.api.values import encode_value
 from dynamokv.wire import messages as m
+
+T = TypeVar("T")
 
 
 def batch_get(
@@ -246,3 +250,25 @@ def names_of(scope: Scope, keys: Iterable[Key], result: BatchResult[Any]) -> dic
         taken.add(name)
         names[key] = name
     return names
+
+
+def together(calls: Sequence[Call[T]]) -> Call[list[T]]:
+    """Run calls concurrently: the next request of each, then the next, until all have ended.
+    Returns their results in order, or raises the first error."""
+    results: dict[int, T] = {}
+    failures: list[errors.DynamoKVError] = []
+    replies: dict[int, Any] = dict.fromkeys(range(len(calls)))
+    while replies:
+        requests: dict[int, Any] = {}
+        for at, reply in replies.items():
+            try:
+                requests[at] = calls[at].send(reply)
+            except StopIteration as done:
+                results[at] = done.value
+            except errors.DynamoKVError as error:
+                failures.append(error)
+        answers = (yield [*requests.values()]) if requests else []
+        replies = dict(zip(requests, answers, strict=True))
+    if failures:
+        raise failures[0]
+    return [results[at] for at in range(len(calls))]

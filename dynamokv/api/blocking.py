@@ -7,27 +7,27 @@ kv``. Any thread may use it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from dynamokv.api import batches, calls, updates
+from dynamokv.api import batches, calls, listing, updates
 from dynamokv.api.calls import Call, Items, Key, Level, Scope
 from dynamokv.api.handles import Handle
-from dynamokv.api.listing import BlockingListing
+from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.resolvers import Resolver
-from dynamokv.api.session import Access
+from dynamokv.api.sessions.session import Access
 
 if TYPE_CHECKING:
-    from dynamokv.api.atomic_blocking import AtomicBucket
-    from dynamokv.api.locks import Election, Lock
+    from dynamokv.api.atomic.blocking import AtomicBucket
+    from dynamokv.api.locks.blocking import Election, Lock
 
 T = TypeVar("T")
 
 _MISSING = object()
 
 
-class BlockingStore(Handle, BlockingListing):
+class BlockingStore(Handle):
     """The calls, each of which waits for its result. Any thread may call."""
 
     _scope: Scope
@@ -189,6 +189,41 @@ class BlockingStore(Handle, BlockingListing):
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
         return self._run(batches.batch_delete(self._session, options, keys, timeout))
 
+    def keys(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[Key]:
+        """All keys that begin with ``prefix``, in pages, at background priority. A key that is
+        there from the start to the end is shown once; one that is written or deleted meanwhile may
+        be shown.
+
+        The order looks random, but never changes. So ``after``, the last key that was shown,
+        continues a listing: later, elsewhere, or after an error.
+
+        Keys are shown as text, and as bytes if they are none, or if ``prefix`` is bytes.
+
+        Raises:
+            ReadFailed, Unavailable: not enough replicas of the next page answered.
+        """
+        return self._paged(Pages(self._scope, prefix, after), Pages.keys)
+
+    def items(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[tuple[Key, Any]]:
+        """``keys``, each with its value as ``get`` returns it. Raises what ``get`` raises."""
+        return self._paged(Pages(self._scope, prefix, after), Pages.items)
+
+    def buckets(self, *, atomic: bool = False) -> list[Key]:
+        """The names of all buckets that have keys. It may read many pages, as ``keys`` does.
+
+        Args:
+            atomic: list the names for ``atomic()`` instead of those for ``bucket()``.
+        """
+        return self._run(listing.buckets(self._session, self._scope, bool(atomic)))
+
+    def estimated_count(self) -> int:
+        """The number of keys: exact up to some thousands, and beyond that within a few percent."""
+        return self._run(listing.estimated_count(self._session, self._scope))
+
+    def __iter__(self) -> Iterator[Key]:
+        """``keys()``."""
+        return self.keys()
+
     def bucket(
         self,
         name: Key,
@@ -207,7 +242,7 @@ class BlockingStore(Handle, BlockingListing):
     ) -> AtomicBucket:
         """A namespace whose keys are linearizable: counters, add if absent, compare and set."""
         # Imported at the first use, because every application waits for its imports.
-        from dynamokv.api.atomic_blocking import AtomicBucket
+        from dynamokv.api.atomic.blocking import AtomicBucket
 
         return AtomicBucket(self._run, self._scope.atomic(name, ttl, timeout), self._session)
 
@@ -224,7 +259,7 @@ class BlockingStore(Handle, BlockingListing):
         Raises:
             InvalidKey: the name is not 1 to 1,024 bytes of ``str`` or ``bytes``.
         """
-        from dynamokv.api.locks import Lock
+        from dynamokv.api.locks.blocking import Lock
 
         return Lock(self, name, ttl, on_lost)
 
@@ -234,7 +269,7 @@ class BlockingStore(Handle, BlockingListing):
         """Stand for an election with one winner in the whole ring at a time: ``with
         kv.elect("scheduler") as election: ...``, where ``election.held`` says whether
         this candidate has won. Arguments and errors are those of ``lock``."""
-        from dynamokv.api.locks import Election
+        from dynamokv.api.locks.blocking import Election
 
         return Election(self, name, ttl, on_lost)
 
@@ -259,6 +294,10 @@ class BlockingStore(Handle, BlockingListing):
     def __contains__(self, key: Key) -> bool:
         """Whether there is a value."""
         return self.read(key).exists
+
+    def _paged(self, found: Pages, page: Callable[[Pages, Access], Call[list[T]]]) -> Iterator[T]:
+        while not found.over:
+            yield from self._run(page(found, self._session))
 
     def _run(self, call: Call[T]) -> T:
         session = self._session

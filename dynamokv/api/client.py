@@ -10,9 +10,9 @@ from typing import Any, Self
 from dynamokv.api import calls
 from dynamokv.api.defaults import DEFAULT_CLUSTER, NO_ADDRESSES, given
 from dynamokv.api.handles import AsyncClosing, ThreadHandle
-from dynamokv.api.lazy_session import LazySession
 from dynamokv.api.management import AsyncManagement, BlockingManagement
-from dynamokv.api.session import Session
+from dynamokv.api.sessions.lazy import LazySession
+from dynamokv.api.sessions.session import Session
 from dynamokv.api.views import ClientView
 from dynamokv.config import ClientConfig
 from dynamokv.runtime import owners

@@ -1,124 +1,172 @@
-"""Calls that list keys, for both APIs; a test compares their signatures. Stores and buckets have
-them.
+"""Listings: the keys of a store or bucket, page by page, and what follows from them.
 
-There is no ``__len__``: no member knows the exact number of keys, and an empty store would be
-false.
+Keys come ordered by partition, which is a hash, and then by name. This order is fixed when the ring
+is founded. So the last key of a page is enough to go on after it, in any process and at any time.
+
+Rules:
+    - A page has a bounded size, and the next one is requested when it is used up. So a listing
+      needs the same memory for any number of keys.
+    - Small partitions share a page. Otherwise listing an empty store would take as many requests as
+      there are partitions.
 """
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Callable, Iterator
-from typing import Any, TypeVar
+import sys
+import warnings
+from typing import Any, Final
 
-from dynamokv.api import pages
-from dynamokv.api.calls import Call, Key, Scope
-from dynamokv.api.pages import Pages
-from dynamokv.api.session import Access
+from dynamokv.api import batches
+from dynamokv.api.calls import Call, Key, Scope, is_shown
+from dynamokv.api.replies import error_of
+from dynamokv.api.sessions.session import Access
+from dynamokv.wire import keys as row_keys
+from dynamokv.wire import messages as m
 
-T = TypeVar("T")
+COUNTED: Final = 4096
+"""Keys from which the number of all keys is estimated. Its standard error is then 1.6 %."""
 
+WILDCARD: Final = "*"
+"""What users of Redis put into the argument of ``keys``. Here it is an ordinary character."""
 
-class AsyncListing(ABC):
-    """The calls for ``async for`` and ``await``."""
+_GONE: Final = object()
 
-    _scope: Scope
-    _session: Access
-
-    def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
-        """All keys that begin with ``prefix``, in pages, at background priority. A key that is
-        there from the start to the end is shown once; one that is written or deleted meanwhile may
-        be shown.
-
-        The order looks random, but never changes. So ``after``, the last key that was shown,
-        continues a listing: later, elsewhere, or after an error.
-
-        Keys are shown as text, and as bytes if they are none, or if ``prefix`` is bytes.
-
-        Raises:
-            ReadFailed, Unavailable: not enough replicas of the next page answered.
-        """
-        return self._paged(Pages(self._scope, prefix, after), Pages.keys)
-
-    def items(
-        self, prefix: Key = "", *, after: Key | None = None
-    ) -> AsyncIterator[tuple[Key, Any]]:
-        """``keys``, each with its value as ``get`` returns it. Raises what ``get`` raises."""
-        return self._paged(Pages(self._scope, prefix, after), Pages.items)
-
-    async def buckets(self, *, atomic: bool = False) -> list[Key]:
-        """The names of all buckets that have keys. It may read many pages, as ``keys`` does.
-
-        Args:
-            atomic: list the names for ``atomic()`` instead of those for ``bucket()``.
-        """
-        return await self._run(pages.buckets(self._session, self._scope, bool(atomic)))
-
-    async def estimated_count(self) -> int:
-        """The number of keys: exact up to some thousands, and beyond that within a few percent."""
-        return await self._run(pages.estimated_count(self._session, self._scope))
-
-    def __aiter__(self) -> AsyncIterator[Key]:
-        """``keys()``."""
-        return self.keys()
-
-    async def _paged(
-        self, found: Pages, page: Callable[[Pages, Access], Call[list[T]]]
-    ) -> AsyncIterator[T]:
-        while not found.over:
-            for one in await self._run(page(found, self._session)):
-                yield one
-
-    @abstractmethod
-    async def _run(self, call: Call[T]) -> T:
-        """Run a call to its end."""
+_ATOMIC: Final = row_keys.atomic_name(b"", b"")[0]
+"""Added to the length of the bucket's name in the storage name of an atomic key."""
 
 
-class BlockingListing(ABC):
-    """The calls, each of which waits for its result."""
+class Pages:
+    """One listing, and how far it is.
 
-    _scope: Scope
-    _session: Access
+    Args:
+        prefix: of the keys. If it is bytes, all keys are shown as bytes. Text with a ``*`` that
+            no key begins with gives a ``UserWarning``, because it was probably meant as a pattern.
+        after: a key; those up to it are left out.
 
-    def keys(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[Key]:
-        """All keys that begin with ``prefix``, in pages, at background priority. A key that is
-        there from the start to the end is shown once; one that is written or deleted meanwhile may
-        be shown.
+    Attributes:
+        over: there are no more pages.
+        start: where the next page begins; empty for the first one.
+        partitions: the number of partitions of the ring.
 
-        The order looks random, but never changes. So ``after``, the last key that was shown,
-        continues a listing: later, elsewhere, or after an error.
+    Raises:
+        InvalidKey, KeyTooLarge: one of the arguments is no valid key.
+    """
 
-        Keys are shown as text, and as bytes if they are none, or if ``prefix`` is bytes.
+    def __init__(self, scope: Scope, prefix: Key = "", after: Key | None = None) -> None:
+        self.over = False
+        self.start = b""
+        self.partitions = 0
+        self._scope = scope
+        self._text = isinstance(prefix, str)
+        everything = isinstance(prefix, (str, bytes)) and not prefix
+        self._prefix = scope.prefix if everything else scope.name(prefix)
+        self._after = None if after is None else scope.name(after)
+        self._width = 1
+        self._pattern = prefix if isinstance(prefix, str) and WILDCARD in prefix else None
+        if after is not None:
+            self._pattern = None  # the listing may have found its keys earlier
 
-        Raises:
-            ReadFailed, Unavailable: not enough replicas of the next page answered.
-        """
-        return self._paged(Pages(self._scope, prefix, after), Pages.keys)
+    def rows(self, session: Access) -> Call[list[tuple[bytes, bytes]]]:
+        """The next page of row keys, with their records, which are without values."""
+        state, scope = session.running().state, self._scope
+        self.partitions = len(state.owners)
+        if not self.start:
+            self.start = row_keys.partition_range(0)[0]
+            if self._after is not None:
+                self.start = state.locate(self._after)[0] + b"\0"
+        first = row_keys.partition_of(self.start)
+        until = min(first + self._width, self.partitions)
+        reply = yield m.Scan(0, 0, scope.budget_ms, False, self.start, until, self._prefix)
+        if type(reply) is not m.Scanned:
+            raise error_of(reply)
+        self.start = reply.following
+        done = row_keys.partition_of(self.start)
+        self._width = max(1, 2 * (done - first))
+        self.over = done >= self.partitions
+        pairs = zip(reply.keys, reply.records, strict=True)
+        return [(key, record) for key, record in pairs if is_shown(scope, record)]
 
-    def items(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[tuple[Key, Any]]:
-        """``keys``, each with its value as ``get`` returns it. Raises what ``get`` raises."""
-        return self._paged(Pages(self._scope, prefix, after), Pages.items)
+    def names(self, session: Access) -> Call[list[bytes]]:
+        """The storage names of the next page."""
+        rows = yield from self.rows(session)
+        return [key[row_keys.ROW_PREFIX_BYTES :] for key, _ in rows]
 
-    def buckets(self, *, atomic: bool = False) -> list[Key]:
-        """The names of all buckets that have keys. It may read many pages, as ``keys`` does.
+    def keys(self, session: Access) -> Call[list[Key]]:
+        """The next page of keys."""
+        names = yield from self.names(session)
+        if names:
+            self._pattern = None
+        elif self.over and self._pattern:
+            # Not an error: an application may have keys with this character, and none just now.
+            warnings.warn(not_a_pattern(self._pattern), stacklevel=_depth_in_library())
+        return [self._key(name[len(self._scope.prefix) :]) for name in names]
 
-        Args:
-            atomic: list the names for ``atomic()`` instead of those for ``bucket()``.
-        """
-        return self._run(pages.buckets(self._session, self._scope, bool(atomic)))
+    def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
+        """The next page of keys, with their values."""
+        keys = yield from self.keys(session)
+        found = yield from batches.batch_get(session, self._scope, keys, _GONE, None, None)
+        found.raise_for_errors()
+        return [(key, value) for key in keys if (value := found[key]) is not _GONE]
 
-    def estimated_count(self) -> int:
-        """The number of keys: exact up to some thousands, and beyond that within a few percent."""
-        return self._run(pages.estimated_count(self._session, self._scope))
+    def _key(self, key: bytes) -> Key:
+        return shown(key) if self._text else key
 
-    def __iter__(self) -> Iterator[Key]:
-        """``keys()``."""
-        return self.keys()
 
-    def _paged(self, found: Pages, page: Callable[[Pages, Access], Call[list[T]]]) -> Iterator[T]:
-        while not found.over:
-            yield from self._run(page(found, self._session))
+def not_a_pattern(prefix: str) -> str:
+    """The hint for a prefix with a wildcard that no key begins with."""
+    meant = prefix.partition(WILDCARD)[0]
+    cure = f"use the prefix {meant!r}" if meant else "leave it out to list all keys"
+    if prefix.rstrip(WILDCARD) != meant:
+        cure += ", and filter the result"
+    return f"no key begins with {prefix!r}: this is a prefix, not a pattern; {cure}"
 
-    @abstractmethod
-    def _run(self, call: Call[T]) -> T:
-        """Run a call to its end."""
+
+def _depth_in_library() -> int:
+    """The ``stacklevel`` at which a warning of the caller names a line of the application."""
+    depth, frame = 1, sys._getframe(1)
+    while frame.f_back and frame.f_globals.get("__name__", "").startswith("dynamokv."):
+        depth, frame = depth + 1, frame.f_back
+    return depth
+
+
+def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
+    """The names of all ordinary buckets with keys, or of all atomic ones, sorted by their bytes."""
+    pages = Pages(scope._replace(prefix=b""))
+    found: set[bytes] = set()
+    while not pages.over:
+        names = yield from pages.names(session)
+        found.update(map(_bucket_prefix, names))
+        if row_keys.is_data_row(pages.start):
+            # The page ended within a bucket of this partition. If it is known, skip the rest.
+            prefix = _bucket_prefix(pages.start[row_keys.ROW_PREFIX_BYTES :])
+            if prefix in found:
+                partition = row_keys.partition_of(pages.start)
+                pages.start = row_keys.prefix_range(partition, prefix)[1]
+    wanted = [it for it in found if (it[0] >= _ATOMIC) == atomic and not row_keys.is_lease_name(it)]
+    return [shown(bucket) for bucket in sorted(it[1:] for it in wanted) if bucket]
+
+
+def _bucket_prefix(name: bytes) -> bytes:
+    """The part of a storage name that all keys of its bucket share."""
+    return name[: 1 + name[0] % _ATOMIC]
+
+
+def estimated_count(session: Access, scope: Scope) -> Call[int]:
+    """The number of keys, estimated from those in the first partitions. Hashing spreads the keys
+    evenly over all partitions, so every part of them is a fair sample."""
+    pages, count = Pages(scope), 0
+    while not pages.over:
+        count += len((yield from pages.names(session)))
+        whole = row_keys.partition_of(pages.start)
+        if count >= COUNTED and pages.start == row_keys.partition_range(whole)[0]:
+            return round(count * pages.partitions / whole)
+    return count
+
+
+def shown(key: bytes) -> Key:
+    """A key or the name of a bucket as text, or as bytes if it is none. The store does not know
+    what the application passed: both are the same key."""
+    try:
+        return key.decode()
+    except UnicodeDecodeError:
+        return key

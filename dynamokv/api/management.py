@@ -10,7 +10,7 @@ from dynamokv import limits
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import milliseconds
-from dynamokv.api.session import BlockingAccess, Session
+from dynamokv.api.sessions.session import BlockingAccess, Session
 from dynamokv.config.parsing import member
 from dynamokv.errors import UsageError
 from dynamokv.runtime.management import manage

@@ -8,11 +8,10 @@ from typing import TYPE_CHECKING, Any, Self, cast
 
 from dynamokv.api import calls
 from dynamokv.api.defaults import DEFAULT_CLUSTER, DEFAULT_WEIGHT, NO_ADDRESSES, given
-from dynamokv.api.handles import AsyncClosing, ThreadHandle
-from dynamokv.api.lazy_session import LazySession
-from dynamokv.api.limiting import Limiting
+from dynamokv.api.handles import AsyncClosing, Limiting, ThreadHandle
 from dynamokv.api.management import AsyncManagement, BlockingManagement
-from dynamokv.api.session import Session
+from dynamokv.api.sessions.lazy import LazySession
+from dynamokv.api.sessions.session import Session
 from dynamokv.api.views import NodeView
 from dynamokv.config import NodeConfig
 from dynamokv.config.parsing import rate_limit

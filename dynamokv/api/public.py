@@ -4,13 +4,13 @@ eagerly or at their first use, both times from here."""
 from __future__ import annotations
 
 from dynamokv.api.asynchronous import AsyncBucket, AsyncStore
-from dynamokv.api.atomic_async import AsyncAtomicBucket
-from dynamokv.api.atomic_blocking import AtomicBucket
-from dynamokv.api.atomic_calls import AtomicEntry
+from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
+from dynamokv.api.atomic.blocking import AtomicBucket
+from dynamokv.api.atomic.calls import AtomicEntry
 from dynamokv.api.blocking import BlockingStore, Bucket
 from dynamokv.api.client import Client, DistributedKVStore, connect
-from dynamokv.api.locks import Election, Lock
-from dynamokv.api.locks_async import AsyncElection, AsyncLock
+from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
+from dynamokv.api.locks.blocking import Election, Lock
 from dynamokv.api.node import AsyncNode, Node, join, join_async
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.secrets import new_secret, public_key

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
-from dynamokv.api.limiting import Limiting
+from dynamokv.api.handles import Limiting
 from dynamokv.api.management import AsyncManagement, BlockingManagement
-from dynamokv.api.session import STUCK, VIEW_SECONDS
+from dynamokv.api.sessions.session import STUCK, VIEW_SECONDS
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import ReadFailed
 from dynamokv.types import RateLimit

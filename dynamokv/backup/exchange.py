@@ -30,10 +30,10 @@ from typing import Any, BinaryIO, Final, cast
 
 import cbor2
 
-from dynamokv.api import atomic_calls
+from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Scope
-from dynamokv.api.pages import shown
+from dynamokv.api.listing import shown
 from dynamokv.api.values import decode_value, encode_value
 from dynamokv.backup.creation import SHARE, Progress, Report
 from dynamokv.backup.pace import Pace

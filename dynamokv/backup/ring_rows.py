@@ -17,14 +17,14 @@ from collections.abc import Iterator, Sequence
 from itertools import repeat
 from typing import Final, TypeVar
 
-from dynamokv.api import atomic_calls
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.batches import together
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call, Scope
-from dynamokv.api.gather import together
-from dynamokv.api.pages import Pages
+from dynamokv.api.listing import Pages
 from dynamokv.api.replies import error_of
 from dynamokv.api.resolvers import keep_all
-from dynamokv.api.session import Access
+from dynamokv.api.sessions.session import Access
 from dynamokv.backup.pace import Pace
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.errors import ReadFailed

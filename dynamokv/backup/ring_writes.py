@@ -22,11 +22,11 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final
 
+from dynamokv.api.batches import together
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call, Scope
-from dynamokv.api.gather import together
 from dynamokv.api.replies import error_of, put_error
-from dynamokv.api.session import Access
+from dynamokv.api.sessions.session import Access
 from dynamokv.backup.pace import Pace
 from dynamokv.backup.ring_rows import ask_atomic, read_records
 from dynamokv.causality.hlc import wall_ms_of

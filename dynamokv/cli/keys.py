@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from itertools import islice
 from os import fsencode
 
-from dynamokv.api.pages import WILDCARD, not_a_pattern, shown
+from dynamokv.api.listing import WILDCARD, not_a_pattern, shown
 from dynamokv.backup.plain_values import JSON_TYPES, plain
 from dynamokv.cli import key, task
 from dynamokv.cli.text import printable

@@ -15,8 +15,7 @@ from typing import Any, Self
 
 from dynamokv.api import calls
 from dynamokv.api.calls import Scope
-from dynamokv.api.handles import AsyncClosing, Closing
-from dynamokv.api.limiting import Limiting
+from dynamokv.api.handles import AsyncClosing, Closing, Limiting
 from dynamokv.api.management import AsyncManagement, BlockingManagement, checked
 from dynamokv.api.views import ClientView, NodeView
 from dynamokv.config import ClientConfig, NodeConfig

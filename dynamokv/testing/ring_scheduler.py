@@ -13,8 +13,8 @@ import threading
 import time
 from typing import Any, Final
 
-from dynamokv.api.lease import Future
-from dynamokv.api.scheduler import Action, Scheduler, Task
+from dynamokv.api.locks.lease import Future
+from dynamokv.api.sessions.scheduler import Action, Scheduler, Task
 from dynamokv.errors import UsageError
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.testing.ring_run import Run

@@ -15,9 +15,9 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from dynamokv.api.application_loop import ON_THE_LOOP, running_loop
 from dynamokv.api.replies import error_without_answer
-from dynamokv.api.session import ANSWER_GRACE_SECONDS, Access, ViewAccess
+from dynamokv.api.sessions.application_loop import ON_THE_LOOP, running_loop
+from dynamokv.api.sessions.session import ANSWER_GRACE_SECONDS, Access, ViewAccess
 from dynamokv.errors import (
     ClosedDuringWrite,
     ClosedError,

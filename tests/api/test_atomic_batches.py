@@ -6,8 +6,8 @@ import pytest
 
 import dynamokv
 from dynamokv import limits
-from dynamokv.api import atomic_batches
-from dynamokv.api.gather import together
+from dynamokv.api.atomic import batches as atomic_batches
+from dynamokv.api.batches import together
 from dynamokv.testing import Ring
 from tests.api.faces import FACES, Face, face_of
 

@@ -9,7 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import dynamokv
-from dynamokv.api import atomic_calls, atomic_updates, turns
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.atomic import turns
+from dynamokv.api.atomic import updates as atomic_updates
 from dynamokv.testing import Ring
 from dynamokv.wire.atomic import Action
 from tests import waiting

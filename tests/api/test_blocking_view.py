@@ -12,7 +12,7 @@ import pytest
 
 import dynamokv
 from dynamokv import ClosedError, UsageError
-from dynamokv.api.application_loop import ApplicationLoop
+from dynamokv.api.sessions.application_loop import ApplicationLoop
 from dynamokv.api.views import ClientView, NodeView
 from dynamokv.testing import Ring
 from tests import waiting

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import dynamokv
-from dynamokv.api import pages
+from dynamokv.api import listing as pages
 from dynamokv.testing.ring import Ring
 
 KEYS = [f"user:{number}" for number in range(700)]

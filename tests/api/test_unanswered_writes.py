@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import dynamokv
-from dynamokv.api import session
 from dynamokv.api.replies import error_of
+from dynamokv.api.sessions import session
 from dynamokv.runtime.shared.server import Answer
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m

@@ -15,9 +15,9 @@ import pytest
 import dynamokv
 from dynamokv import ClosedError, ConfigError, from_url
 from dynamokv.api import client as clients
-from dynamokv.api import lazy_session
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.session import Session
+from dynamokv.api.sessions import lazy
+from dynamokv.api.sessions.session import Session
 from dynamokv.api.url import parse
 from tests import waiting
 from tests.documents import ROOT
@@ -184,8 +184,8 @@ def test_equal_settings_share_a_connection_that_the_last_handle_closes(url, atte
 def test_concurrent_callers_share_an_error_and_the_next_call_tries_again(
     url, attempts, monkeypatch
 ):
-    waiters, wait = [], lazy_session._Connection.wait
-    monkeypatch.setattr(lazy_session._Connection, "wait", lambda it: waiters.append(0) or wait(it))
+    waiters, wait = [], lazy._Connection.wait
+    monkeypatch.setattr(lazy._Connection, "wait", lambda it: waiters.append(0) or wait(it))
     lost = dynamokv.JoinTimeout("no member answered")
     attempts.errors.append(lost)
     attempts.go_on.clear()

@@ -18,7 +18,7 @@ import pytest
 from flask import session
 
 import dynamokv
-from dynamokv.api.atomic_blocking import AtomicBucket
+from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.contrib import flask_store
 from dynamokv.contrib.flask import Sessions
 from dynamokv.testing import Ring

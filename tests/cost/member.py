@@ -10,7 +10,7 @@ import cbor2
 from benchmarks.micro import samples
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.calls import Scope
-from dynamokv.api.session import Session
+from dynamokv.api.sessions.session import Session
 from dynamokv.runtime.clocks import SystemClock
 from dynamokv.runtime.commit_queue import CommitQueue
 from dynamokv.runtime.loop import Runtime

@@ -33,8 +33,8 @@ from django.core.cache.backends.redis import RedisSerializer
 from django.utils.module_loading import import_string
 
 from dynamokv import limits
-from dynamokv.api import atomic_calls
-from dynamokv.api.atomic_blocking import AtomicBucket
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key
 from dynamokv.api.values import CBOR

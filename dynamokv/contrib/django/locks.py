@@ -19,8 +19,8 @@ from types import SimpleNamespace
 from typing import Any, Self
 from uuid import uuid4
 
-from dynamokv.api.atomic_blocking import AtomicBucket
-from dynamokv.api.atomic_calls import AtomicEntry
+from dynamokv.api.atomic.blocking import AtomicBucket
+from dynamokv.api.atomic.calls import AtomicEntry
 from dynamokv.errors import DynamoKVError
 
 

@@ -16,7 +16,7 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
-from dynamokv.api import atomic_calls
+from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call as ApiCall
 from dynamokv.api.calls import Scope
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable

@@ -13,7 +13,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.api.calls import Scope
-from dynamokv.api.lease import Candidacy, Lease, terms_of
+from dynamokv.api.locks.lease import Candidacy, Lease, terms_of
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.testing.ring_run import Run
 from dynamokv.testing.ring_scheduler import SimulatedScheduler

@@ -1,4 +1,4 @@
-"""Mutants of locks and elections. The rules are those of ``api/lease.py``.
+"""Mutants of locks and elections. The rules are those of ``api/locks/lease.py``.
 
 Those that the checker of locks can see are hunted in runs with many users of locks. The
 others cost time and no safety, or need a reply to be lost at one moment: they have a test.
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from dynamokv.api.lease import Lease
+from dynamokv.api.locks.lease import Lease
 from dynamokv.testing import Ring
 from tests.api import test_leases
 from tests.simulation.campaign.plan import Plan

@@ -6,16 +6,17 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Any
 
-from dynamokv.api import atomic_batches, atomic_calls, atomic_updates, pages
-from dynamokv.api.atomic_blocking import AtomicBucket
-from dynamokv.api.atomic_calls import AsyncRun, AtomicEntry
+from dynamokv.api import listing
+from dynamokv.api.atomic import batches, calls, updates
+from dynamokv.api.atomic.blocking import AtomicBucket
+from dynamokv.api.atomic.calls import AsyncRun, AtomicEntry
+from dynamokv.api.atomic.turns import run_steps_async
 from dynamokv.api.blocking import Bucket
 from dynamokv.api.calls import Items, Key, Scope
 from dynamokv.api.handles import Handle
-from dynamokv.api.pages import Pages
+from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.session import Access
-from dynamokv.api.steps import run_steps_async
+from dynamokv.api.sessions.session import Access
 
 
 class AsyncAtomicBucket(Handle):
@@ -50,13 +51,13 @@ class AsyncAtomicBucket(Handle):
         read when its page is."""
         found = Pages(self._scope, prefix, after)
         while not found.over:
-            page = atomic_batches.page_of_items(self._session, self._scope, found)
+            page = batches.page_of_items(self._session, self._scope, found)
             for item in await self._run(page):
                 yield item
 
     async def estimated_count(self) -> int:
         """The number of keys: exact up to some thousands, and beyond that within a few percent."""
-        return await self._run(pages.estimated_count(self._session, self._scope))
+        return await self._run(listing.estimated_count(self._session, self._scope))
 
     def __aiter__(self) -> AsyncIterator[Key]:
         """``keys()``."""
@@ -64,13 +65,13 @@ class AsyncAtomicBucket(Handle):
 
     async def get(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
         """The value of a key, or ``default``."""
-        return await self._run(atomic_calls.get(self._scope, key, default, timeout))
+        return await self._run(calls.get(self._scope, key, default, timeout))
 
     async def read(
         self, key: Key, default: Any = None, *, timeout: float | None = None
     ) -> AtomicEntry[Any]:
         """The value with its ``version``, for ``compare_and_set``, and its ``ttl``."""
-        return await self._run(atomic_calls.read(self._scope, key, default, timeout))
+        return await self._run(calls.read(self._scope, key, default, timeout))
 
     async def put(
         self,
@@ -94,7 +95,7 @@ class AsyncAtomicBucket(Handle):
             Unavailable: not applied, because no majority of the owners can be reached.
         """
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
-        return (await self._run(atomic_calls.write(self._scope, key, value, **options))).version
+        return (await self._run(calls.write(self._scope, key, value, **options))).version
 
     async def delete(
         self,
@@ -110,7 +111,7 @@ class AsyncAtomicBucket(Handle):
             version: delete only if the key still has this version, of a ``read`` or a ``put``.
         """
         options: Any = {"version": version, "request": request, "timeout": timeout}
-        return await self._run(atomic_calls.delete(self._scope, key, **options))
+        return await self._run(calls.delete(self._scope, key, **options))
 
     async def add(
         self,
@@ -137,14 +138,14 @@ class AsyncAtomicBucket(Handle):
     ) -> bool:
         """Write a value if the key has this ``version`` of a ``read``, or 0 for no value. Returns
         whether it was written."""
-        version = atomic_calls.required_version(version)
+        version = calls.required_version(version)
         options: Any = {"version": version, "ttl": ttl, "request": request, "timeout": timeout}
-        return (await self._run(atomic_calls.write(self._scope, key, value, **options))).applied
+        return (await self._run(calls.write(self._scope, key, value, **options))).applied
 
     async def pop(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
         """Delete a key, and return the value that it had, or ``default``. It takes turns and times
         out as ``update`` does."""
-        steps = atomic_updates.pop(self._session.connection, self._scope, key, default, timeout)
+        steps = updates.pop(self._session.connection, self._scope, key, default, timeout)
         return await run_steps_async(steps, self._run, self._session)
 
     async def incr(
@@ -160,7 +161,7 @@ class AsyncAtomicBucket(Handle):
         """Add ``delta`` to an integer, or to ``default`` if there is no value. Returns the result.
         The ``ttl`` counts only if there is no value, so a window of time ends when it should."""
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
-        return await self._run(atomic_calls.increment(self._scope, key, delta, default, **options))
+        return await self._run(calls.increment(self._scope, key, delta, default, **options))
 
     async def decr(
         self,
@@ -174,14 +175,14 @@ class AsyncAtomicBucket(Handle):
     ) -> int:
         """``incr`` by ``-delta``."""
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
-        return await self.incr(key, atomic_calls.negated(delta), default, **options)
+        return await self.incr(key, calls.negated(delta), default, **options)
 
     async def touch(
         self, key: Key, ttl: float | None = None, *, timeout: float | None = None
     ) -> bool:
         """Let a value end ``ttl`` seconds from now, or never without a ``ttl`` here and in the
         bucket. Returns whether there is a value. Its version stays."""
-        return await self._run(atomic_calls.touch(self._scope, key, ttl, timeout))
+        return await self._run(calls.touch(self._scope, key, ttl, timeout))
 
     async def update(
         self,
@@ -206,7 +207,7 @@ class AsyncAtomicBucket(Handle):
             UsageError: not applied, because ``fn`` changed the value in place and returned None.
             Indeterminate, Unavailable: as for ``put``.
         """
-        steps = atomic_updates.update(
+        steps = updates.update(
             self._session.connection, self._scope, key, fn, default, ttl, timeout
         )
         return await run_steps_async(steps, self._run, self._session)
@@ -216,23 +217,23 @@ class AsyncAtomicBucket(Handle):
     ) -> BatchResult[Any]:
         """The values of many keys, each read by itself: together they are no snapshot. A key that
         fails has its error in ``.errors``; the others are not affected."""
-        return await self._run(atomic_batches.batch_get(self._scope, keys, default, timeout))
+        return await self._run(batches.batch_get(self._scope, keys, default, timeout))
 
     async def batch_put(
         self, items: Items, *, ttl: float | None = None, timeout: float | None = None
     ) -> BatchResult[int]:
         """Write many keys, given as a mapping or as pairs, and return their versions. It is no
         transaction: a key that fails has its error in ``.errors``; the others are not affected."""
-        return await self._run(atomic_batches.batch_put(self._scope, items, ttl, timeout))
+        return await self._run(batches.batch_put(self._scope, items, ttl, timeout))
 
     async def batch_delete(
         self, keys: Iterable[Key], *, timeout: float | None = None
     ) -> BatchResult[bool]:
         """Delete many keys, and return for each whether it had a value. It is no transaction: a key
         that fails has its error in ``.errors``; the others are not affected."""
-        return await self._run(atomic_batches.batch_delete(self._scope, keys, timeout))
+        return await self._run(batches.batch_delete(self._scope, keys, timeout))
 
     async def clear(self) -> int:
         """Delete all keys of the bucket, page by page, and return their number. A key that is
         written meanwhile may stay. After an error, some keys may be deleted: call it again."""
-        return await self._run(atomic_batches.clear(self._session, self._scope))
+        return await self._run(batches.clear(self._session, self._scope))

@@ -16,19 +16,28 @@ import math
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TypeVar
+from typing import Any, Protocol, TypeVar
 from weakref import WeakSet
 
-from dynamokv.api import atomic_calls
+from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.handles import Handle
-from dynamokv.api.lease import REPLY_SECONDS, Candidacy, Lease, terms_of
-from dynamokv.api.scheduler import Scheduler, log
-from dynamokv.api.session import ANSWER_GRACE_SECONDS, Access
+from dynamokv.api.locks.lease import REPLY_SECONDS, Candidacy, Lease, terms_of
+from dynamokv.api.sessions.scheduler import Scheduler, log
+from dynamokv.api.sessions.session import ANSWER_GRACE_SECONDS, Access
 from dynamokv.errors import DynamoKVError, UsageError
 from dynamokv.wire.atomic import Action
 
 L = TypeVar("L", bound=Lease)
+
+
+class Store(Protocol):
+    """What a lock needs from the blocking or asyncio store that made it."""
+
+    _scope: Scope
+    _session: Access
+
+    def _run(self, call: Call[Any]) -> Any: ...
 
 
 class Holder(Handle, abc.ABC):
@@ -38,17 +47,13 @@ class Holder(Handle, abc.ABC):
     """Whether it belongs to the blocking API."""
 
     def __init__(
-        self,
-        session: Access,
-        scope: Scope,
-        name: Key,
-        ttl: float,
-        on_lost: Callable[[], object] | None,
+        self, store: Store, name: Key, ttl: float, on_lost: Callable[[], object] | None
     ) -> None:
         if on_lost is not None and not callable(on_lost):
             raise UsageError(f"on_lost must be a function without arguments, not {on_lost!r}")
-        self._session = session
-        self._terms = terms_of(scope, name, ttl)
+        self._store = store
+        self._session = store._session
+        self._terms = terms_of(store._scope, name, ttl)
         self._on_lost = on_lost
         self._lease: Lease | None = None
         # By scheduler, because a forked child must not wait behind the leases of its parent.

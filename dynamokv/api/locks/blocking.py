@@ -7,18 +7,14 @@ import inspect
 import threading
 from collections.abc import Callable
 from types import TracebackType
-from typing import TYPE_CHECKING
 
 from dynamokv.api.calls import Key
-from dynamokv.api.holder import Holder, acquire_seconds, timeout_of
-from dynamokv.api.lease import Lease
-from dynamokv.api.session import STUCK
+from dynamokv.api.locks.holder import Holder, Store, acquire_seconds, timeout_of
+from dynamokv.api.locks.lease import Lease
+from dynamokv.api.sessions.session import STUCK
 from dynamokv.errors import ClosedError, Indeterminate, UsageError
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.threads import check_may_wait
-
-if TYPE_CHECKING:
-    from dynamokv.api.blocking import BlockingStore
 
 
 class BlockingHolder(Holder):
@@ -27,12 +23,11 @@ class BlockingHolder(Holder):
     _blocks = True
 
     def __init__(
-        self, store: BlockingStore, name: Key, ttl: float, on_lost: Callable[[], object] | None
+        self, store: Store, name: Key, ttl: float, on_lost: Callable[[], object] | None
     ) -> None:
         if inspect.iscoroutinefunction(on_lost):
             raise UsageError("on_lost of a blocking handle cannot be async: pass a plain function")
-        super().__init__(store._session, store._scope, name, ttl, on_lost)
-        self._store = store
+        super().__init__(store, name, ttl, on_lost)
 
     def _caller(self) -> object:
         return threading.current_thread()
@@ -108,7 +103,8 @@ class Lock(BlockingHolder):
         Raises:
             ReadFailed, Unavailable: no majority answered.
         """
-        return self._store._run(self._locked())
+        locked: bool = self._store._run(self._locked())
+        return locked
 
     def __enter__(self) -> Lock:
         self.acquire()

@@ -7,31 +7,27 @@ import contextlib
 import inspect
 import threading
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
-from dynamokv.api.calls import Key
-from dynamokv.api.holder import Holder, acquire_seconds, timeout_of
-from dynamokv.api.lease import REPLY_SECONDS, Lease
-from dynamokv.api.scheduler import log
+from dynamokv.api.locks.holder import Holder, Store, acquire_seconds, timeout_of
+from dynamokv.api.locks.lease import REPLY_SECONDS, Lease
+from dynamokv.api.sessions.scheduler import log
 from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
-
-if TYPE_CHECKING:
-    from dynamokv.api.asynchronous import AsyncStore
 
 _tasks: set[asyncio.Task[None]] = set()
 """Running ``on_lost`` coroutines. The event loop holds only weak references to its tasks."""
 
 
+class _OpeningStore(Store, Protocol):
+    async def _open(self) -> None: ...
+
+
 class AsyncHolder(Holder):
     """A holder whose callers are tasks."""
 
-    def __init__(
-        self, store: AsyncStore, name: Key, ttl: float, on_lost: Callable[[], object] | None
-    ) -> None:
-        super().__init__(store._session, store._scope, name, ttl, on_lost)
-        self._store = store
+    _store: _OpeningStore
 
     def _caller(self) -> object:
         with contextlib.suppress(RuntimeError):  # a simulated ring also runs without a loop
@@ -145,7 +141,8 @@ class AsyncLock(AsyncHolder):
         Raises:
             ReadFailed, Unavailable: no majority answered.
         """
-        return await self._store._run(self._locked())
+        locked: bool = await self._store._run(self._locked())
+        return locked
 
     async def __aenter__(self) -> AsyncLock:
         await self.acquire()

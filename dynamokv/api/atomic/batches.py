@@ -11,12 +11,13 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, TypeVar
 
 from dynamokv import errors, limits
-from dynamokv.api import atomic_calls, batches
+from dynamokv.api import batches
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
-from dynamokv.api.gather import together
-from dynamokv.api.pages import Pages
+from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.session import Access
+from dynamokv.api.sessions.session import Access
 from dynamokv.wire.atomic import ANY_VERSION, Action
 
 T = TypeVar("T")

@@ -21,8 +21,8 @@ import threading
 from collections.abc import Callable, Coroutine, Hashable
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from dynamokv.api.scheduler import Scheduler
-from dynamokv.api.session import BlockingAccess, Session, closed_error
+from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.api.sessions.session import BlockingAccess, Session, closed_error
 from dynamokv.errors import ClosedError, UsageError
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.thread import CLOSED, LoopThread

@@ -6,14 +6,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from dynamokv.api import atomic_batches, atomic_calls, atomic_updates, pages
-from dynamokv.api.atomic_calls import AtomicEntry, Run
+from dynamokv.api import listing
+from dynamokv.api.atomic import batches, calls, updates
+from dynamokv.api.atomic.calls import AtomicEntry, Run
+from dynamokv.api.atomic.turns import run_steps
 from dynamokv.api.calls import Items, Key, Scope
 from dynamokv.api.handles import Handle
-from dynamokv.api.pages import Pages
+from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.session import Access
-from dynamokv.api.steps import run_steps
+from dynamokv.api.sessions.session import Access
 
 _MISSING = object()
 
@@ -40,12 +41,12 @@ class AtomicBucket(Handle):
         read when its page is."""
         found = Pages(self._scope, prefix, after)
         while not found.over:
-            page = atomic_batches.page_of_items(self._session, self._scope, found)
+            page = batches.page_of_items(self._session, self._scope, found)
             yield from self._run(page)
 
     def estimated_count(self) -> int:
         """The number of keys: exact up to some thousands, and beyond that within a few percent."""
-        return self._run(pages.estimated_count(self._session, self._scope))
+        return self._run(listing.estimated_count(self._session, self._scope))
 
     def __iter__(self) -> Iterator[Key]:
         """``keys()``."""
@@ -53,13 +54,13 @@ class AtomicBucket(Handle):
 
     def get(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
         """The value of a key, or ``default``."""
-        return self._run(atomic_calls.get(self._scope, key, default, timeout))
+        return self._run(calls.get(self._scope, key, default, timeout))
 
     def read(
         self, key: Key, default: Any = None, *, timeout: float | None = None
     ) -> AtomicEntry[Any]:
         """The value with its ``version``, for ``compare_and_set``, and its ``ttl``."""
-        return self._run(atomic_calls.read(self._scope, key, default, timeout))
+        return self._run(calls.read(self._scope, key, default, timeout))
 
     def put(
         self,
@@ -83,7 +84,7 @@ class AtomicBucket(Handle):
             Unavailable: not applied, because no majority of the owners can be reached.
         """
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
-        return (self._run(atomic_calls.write(self._scope, key, value, **options))).version
+        return (self._run(calls.write(self._scope, key, value, **options))).version
 
     def delete(
         self,
@@ -99,7 +100,7 @@ class AtomicBucket(Handle):
             version: delete only if the key still has this version, of a ``read`` or a ``put``.
         """
         options: Any = {"version": version, "request": request, "timeout": timeout}
-        return self._run(atomic_calls.delete(self._scope, key, **options))
+        return self._run(calls.delete(self._scope, key, **options))
 
     def add(
         self,
@@ -126,14 +127,14 @@ class AtomicBucket(Handle):
     ) -> bool:
         """Write a value if the key has this ``version`` of a ``read``, or 0 for no value. Returns
         whether it was written."""
-        version = atomic_calls.required_version(version)
+        version = calls.required_version(version)
         options: Any = {"version": version, "ttl": ttl, "request": request, "timeout": timeout}
-        return (self._run(atomic_calls.write(self._scope, key, value, **options))).applied
+        return (self._run(calls.write(self._scope, key, value, **options))).applied
 
     def pop(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
         """Delete a key, and return the value that it had, or ``default``. It takes turns and times
         out as ``update`` does."""
-        steps = atomic_updates.pop(self._session.connection, self._scope, key, default, timeout)
+        steps = updates.pop(self._session.connection, self._scope, key, default, timeout)
         return run_steps(steps, self._run, self._session)
 
     def incr(
@@ -149,7 +150,7 @@ class AtomicBucket(Handle):
         """Add ``delta`` to an integer, or to ``default`` if there is no value. Returns the result.
         The ``ttl`` counts only if there is no value, so a window of time ends when it should."""
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
-        return self._run(atomic_calls.increment(self._scope, key, delta, default, **options))
+        return self._run(calls.increment(self._scope, key, delta, default, **options))
 
     def decr(
         self,
@@ -163,12 +164,12 @@ class AtomicBucket(Handle):
     ) -> int:
         """``incr`` by ``-delta``."""
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
-        return self.incr(key, atomic_calls.negated(delta), default, **options)
+        return self.incr(key, calls.negated(delta), default, **options)
 
     def touch(self, key: Key, ttl: float | None = None, *, timeout: float | None = None) -> bool:
         """Let a value end ``ttl`` seconds from now, or never without a ``ttl`` here and in the
         bucket. Returns whether there is a value. Its version stays."""
-        return self._run(atomic_calls.touch(self._scope, key, ttl, timeout))
+        return self._run(calls.touch(self._scope, key, ttl, timeout))
 
     def update(
         self,
@@ -193,7 +194,7 @@ class AtomicBucket(Handle):
             UsageError: not applied, because ``fn`` changed the value in place and returned None.
             Indeterminate, Unavailable: as for ``put``.
         """
-        steps = atomic_updates.update(
+        steps = updates.update(
             self._session.connection, self._scope, key, fn, default, ttl, timeout
         )
         return run_steps(steps, self._run, self._session)
@@ -203,26 +204,26 @@ class AtomicBucket(Handle):
     ) -> BatchResult[Any]:
         """The values of many keys, each read by itself: together they are no snapshot. A key that
         fails has its error in ``.errors``; the others are not affected."""
-        return self._run(atomic_batches.batch_get(self._scope, keys, default, timeout))
+        return self._run(batches.batch_get(self._scope, keys, default, timeout))
 
     def batch_put(
         self, items: Items, *, ttl: float | None = None, timeout: float | None = None
     ) -> BatchResult[int]:
         """Write many keys, given as a mapping or as pairs, and return their versions. It is no
         transaction: a key that fails has its error in ``.errors``; the others are not affected."""
-        return self._run(atomic_batches.batch_put(self._scope, items, ttl, timeout))
+        return self._run(batches.batch_put(self._scope, items, ttl, timeout))
 
     def batch_delete(
         self, keys: Iterable[Key], *, timeout: float | None = None
     ) -> BatchResult[bool]:
         """Delete many keys, and return for each whether it had a value. It is no transaction: a key
         that fails has its error in ``.errors``; the others are not affected."""
-        return self._run(atomic_batches.batch_delete(self._scope, keys, timeout))
+        return self._run(batches.batch_delete(self._scope, keys, timeout))
 
     def clear(self) -> int:
         """Delete all keys of the bucket, page by page, and return their number. A key that is
         written meanwhile may stay. After an error, some keys may be deleted: call it again."""
-        return self._run(atomic_batches.clear(self._session, self._scope))
+        return self._run(batches.clear(self._session, self._scope))
 
     def __getitem__(self, key: Key) -> Any:
         """``get``, but raises ``KeyError`` if there is no value."""
@@ -242,4 +243,4 @@ class AtomicBucket(Handle):
 
     def __contains__(self, key: Key) -> bool:
         """Whether there is a value. It costs one read."""
-        return self._run(atomic_calls.exists(self._scope, key))
+        return self._run(calls.exists(self._scope, key))

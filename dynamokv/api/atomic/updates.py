@@ -21,10 +21,10 @@ from random import Random
 from typing import Any, Final, TypeAlias
 
 from dynamokv import errors
-from dynamokv.api import atomic_calls, updates
+from dynamokv.api import updates
+from dynamokv.api.atomic import calls
+from dynamokv.api.atomic.turns import PATIENCE_SECONDS, Steps, Turn, Wait, next_number
 from dynamokv.api.calls import Key, Scope, milliseconds
-from dynamokv.api.steps import Steps, Wait
-from dynamokv.api.turns import PATIENCE_SECONDS, Turn, next_number
 from dynamokv.api.values import PLAIN
 from dynamokv.wire.atomic import Action
 
@@ -64,7 +64,7 @@ def update(
         raise errors.UsageError(f"update() takes a function of the value, not {fn!r}")
 
     def value_of(content: bytes) -> Any:
-        return atomic_calls.decode(scope, content) if content else _copy_of(default)
+        return calls.decode(scope, content) if content else _copy_of(default)
 
     def change(content: bytes) -> tuple[bytes, Any]:
         found = value_of(content)
@@ -78,7 +78,7 @@ def update(
                 "update() does not await its function: nothing was written. read() the key, await "
                 "what is needed, and compare_and_set() with the .version of that read"
             )
-        return atomic_calls.encode(scope, value), value
+        return calls.encode(scope, value), value
 
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
     return _Attempts(session, scope, key, timeout).run(change, ttl_ms)
@@ -88,7 +88,7 @@ def pop(session: object, scope: Scope, key: Key, default: Any, timeout: float | 
     """Delete the value, and return it."""
 
     def change(content: bytes) -> tuple[bytes | None, Any]:
-        return (b"", atomic_calls.decode(scope, content)) if content else (None, default)
+        return (b"", calls.decode(scope, content)) if content else (None, default)
 
     return _Attempts(session, scope, key, timeout).run(change, 0)
 
@@ -119,7 +119,7 @@ class _Attempts:
                     _, version, found, _, streak = seen
                 else:
                     number = next_number()
-                    done = yield atomic_calls.ask(scope, key, self._budget(), Action.READ)
+                    done = yield calls.ask(scope, key, self._budget(), Action.READ)
                     version, found, streak = done.version, done.content, 0
                     turn.pass_on(number, version, found, 0.0, streak)
                 content, result = change(found)
@@ -128,7 +128,7 @@ class _Attempts:
                 options = (self._budget(), Action.WRITE, content, version, ttl_ms, True)
                 number, began = next_number(), self._now()
                 turn.forget()
-                done = yield atomic_calls.ask(scope, key, *options)
+                done = yield calls.ask(scope, key, *options)
                 seconds = self._now() - began
                 if done.applied:
                     version = done.version if content else 0

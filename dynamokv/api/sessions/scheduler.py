@@ -19,8 +19,8 @@ import threading
 from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeAlias
 
-from dynamokv.api.application_loop import ApplicationLoop, running_loop
 from dynamokv.api.calls import Call
+from dynamokv.api.sessions.application_loop import ApplicationLoop, running_loop
 from dynamokv.logs import get_logger
 from dynamokv.ports import Rng
 from dynamokv.runtime.greenlets import is_beside

@@ -24,9 +24,9 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, Final, Protocol, TypeVar
 
-from dynamokv.api import atomic_calls
+from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Key, Scope, milliseconds
-from dynamokv.api.scheduler import Scheduler, Task, Timer, log
+from dynamokv.api.sessions.scheduler import Scheduler, Task, Timer, log
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import ClosedError, DynamoKVError, Indeterminate, InvalidKey, UsageError
 from dynamokv.runtime.thread import CLOSED

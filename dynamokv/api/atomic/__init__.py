@@ -1,0 +1,1 @@
+"""Atomic buckets: linearizable keys, for counters and compare-and-set."""

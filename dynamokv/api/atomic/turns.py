@@ -1,0 +1,256 @@
+"""Turn taking: the callers of one handle read and then write an atomic key one at a time.
+
+Of many concurrent attempts only one can win, so the others would be wasted. Turns only save that
+work: each write still names the version that it replaces. So a race in this file costs an attempt
+and never an update, and no lock is needed that a signal handler or a fork could find taken.
+
+Rules:
+    - A caller may start from what the caller before it has read or written, but only if that
+      request was sent after its own call began. Then it is as recent as a read of its own.
+    - A caller that keeps the others waiting for ``PATIENCE_SECONDS`` loses its place, and goes on
+      beside them. Its function may be waiting for one of them, or its event loop may have stopped.
+    - A forked child has no queues, because it has none of their threads.
+
+Calls that wait between their requests, for both APIs.
+
+Such a call is a generator of steps: it yields a call to run, or a ``Wait``. However it ends, also
+by a cancellation or Ctrl-C, the generator is closed, so that its ``finally`` runs at once.
+
+Rule: in a simulated ring, a pause passes in virtual time. The wait for a turn lets no virtual time
+pass: the caller ahead does that with its requests, and would otherwise lose its time to the others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections.abc import Callable, Generator
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from threading import get_ident
+from typing import Any, Final, TypeAlias
+
+from dynamokv.api.atomic.calls import AsyncRun, Run
+from dynamokv.api.calls import Call
+from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.api.sessions.session import Access
+from dynamokv.classes import NamedTuple
+from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.threads import check_may_wait
+
+PATIENCE_SECONDS: Final = 0.25
+"""Far longer than a write with a quick function takes, and a small part of the default timeout."""
+
+next_number: Final = count().__next__
+"""Numbers the beginnings of calls and requests in this process, in their order."""
+
+
+class Seen(NamedTuple):
+    """What a key held when a request was decided.
+
+    Attributes:
+        number: of the request, taken before it was sent.
+        version, content: 0 and empty if there was no value.
+        seconds: how long the request took.
+        streak: writes in a row since the key was last read.
+    """
+
+    number: int
+    version: int
+    content: bytes
+    seconds: float
+    streak: int
+
+
+class _Queue(list["Turn"]):
+    """The callers of one key. It is the turn of the first."""
+
+    seen: Seen | None = None
+
+
+_queues: dict[tuple[object, bytes], _Queue] = {}
+os.register_at_fork(after_in_child=_queues.clear)
+
+
+class Turn:
+    """The place of one call in the queue of a key.
+
+    Args:
+        session: of the handle. All its bucket objects share their queues.
+        name: the storage name of the key.
+
+    Attributes:
+        wake: set by a caller that waits; any thread calls it when the turn may have come.
+    """
+
+    __slots__ = ("_key", "_number", "_queue", "thread", "wake")
+
+    def __init__(self, session: object, name: bytes) -> None:
+        self.wake: Callable[[], object] | None = None
+        self.thread = get_ident()
+        self._number = next_number()
+        self._key = session, name
+        self._queue = _queues.setdefault(self._key, _Queue())
+
+    def enter(self) -> bool:
+        """Go to the end of the queue. Returns whether it was empty."""
+        self._queue.append(self)
+        return len(self._queue) == 1
+
+    @property
+    def ahead(self) -> Turn | None:
+        """The caller whose turn it is; None if this one need not wait."""
+        first = self._queue[:1]
+        return first[0] if first and first[0] is not self and self in self._queue else None
+
+    @property
+    def seen(self) -> Seen | None:
+        """What this caller may start from instead of a read."""
+        seen = self._queue.seen
+        return seen if seen is not None and seen.number > self._number else None
+
+    def pass_on(
+        self, number: int, version: int, content: bytes, seconds: float, streak: int
+    ) -> None:
+        """Leave a ``Seen`` for the callers that wait, if there are any."""
+        if len(self._queue) > 1:
+            self._queue.seen = Seen(number, version, content, seconds, streak)
+
+    def forget(self) -> None:
+        """A write is about to outdate what was seen."""
+        self._queue.seen = None
+
+    def leave(self) -> None:
+        """Leave the queue, and wake the next caller. It may be called again, by any thread."""
+        queue = self._queue
+        try:  # noqa: SIM105 (every update would pay a microsecond for ``suppress``)
+            queue.remove(self)
+        except ValueError:
+            pass
+        first = queue[:1]
+        if not first:
+            if _queues.get(self._key) is queue:
+                _queues.pop(self._key, None)
+        elif (wake := first[0].wake) is not None:
+            wake()
+
+
+class Wait(NamedTuple):
+    """A pause of ``seconds``. With a ``turn``, the wait ends when that has come."""
+
+    seconds: float
+    turn: Turn | None = None
+
+
+Steps: TypeAlias = Generator[Call[Any] | Wait, Any, Any]
+
+
+def run_steps(steps: Steps, run: Run, session: Access) -> Any:
+    """The result of the steps, on this thread."""
+    try:
+        session.running()  # Connecting has a timeout of its own.
+        step = next(steps)
+        while True:
+            if not isinstance(step, Wait):
+                step = steps.send(run(step))
+                continue
+            if step.turn is None:
+                _pause(session.scheduler(), step.seconds)
+            else:
+                _wait_for_turn(step.turn, step.seconds)
+            step = next(steps)
+    except StopIteration as done:
+        return done.value
+    finally:
+        steps.close()
+
+
+async def run_steps_async(steps: Steps, run: AsyncRun, session: Access) -> Any:
+    """The result of the steps, in this task."""
+    try:
+        if not session.opened:
+            await run(_nothing())  # Connecting has a timeout of its own.
+        step = next(steps)
+        while True:
+            if not isinstance(step, Wait):
+                step = steps.send(await run(step))
+                continue
+            if step.turn is None:
+                await _pause_async(session.scheduler(), step.seconds)
+            else:
+                await _wait_for_turn_async(step.turn, step.seconds)
+            step = next(steps)
+    except StopIteration as done:
+        return done.value
+    finally:
+        steps.close()
+
+
+def _nothing() -> Call[None]:
+    yield from ()
+
+
+def _pause(scheduler: Scheduler, seconds: float) -> None:
+    if seconds > 0:
+        with suppress(TimeoutError):
+            scheduler.wait(ThreadFuture(), seconds)
+
+
+async def _pause_async(scheduler: Scheduler, seconds: float) -> None:
+    if seconds > 0:
+        over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+        def begin() -> None:
+            scheduler.call_later(seconds, partial(_end, over))
+
+        scheduler.post(begin)
+        with suppress(TimeoutError):
+            await scheduler.wait_async(over, seconds)
+
+
+def _end(wait: asyncio.Future[None]) -> None:
+    if not wait.done():
+        wait.set_result(None)
+
+
+def _wait_for_turn(turn: Turn, seconds: float) -> None:
+    check_may_wait()
+    woken = threading.Lock()
+    woken.acquire()
+
+    def wake() -> None:
+        with suppress(RuntimeError):  # woken already
+            woken.release()
+
+    turn.wake = wake
+    ahead = turn.ahead
+    if ahead is None:
+        return
+    if ahead.thread == turn.thread:
+        # This call comes from that caller's function, or from a signal handler that interrupts it.
+        turn.leave()
+    else:
+        woken.acquire(timeout=seconds)
+
+
+async def _wait_for_turn_async(turn: Turn, seconds: float) -> None:
+    loop = asyncio.get_running_loop()
+    woken: asyncio.Future[None] = loop.create_future()
+    end = partial(_end, woken)
+
+    def wake() -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            if threading.get_ident() == turn.thread:
+                end()
+            else:
+                loop.call_soon_threadsafe(end)
+
+    turn.wake = wake
+    if turn.ahead is not None:
+        timer = loop.call_later(seconds, end)
+        try:
+            await woken
+        finally:
+            timer.cancel()

@@ -1,0 +1,1 @@
+"""Locks and leader elections, built on leases in atomic keys."""
