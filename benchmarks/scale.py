@@ -68,7 +68,7 @@ CHANGE_SECONDS: Final = 120.0
 LOOK_SECONDS: Final = 0.05
 
 KINDS: Final = {
-    "dynamokv.wire.membership": "records",
+    "dynamokv.wire.messages": "records",
     "dynamokv.wire.votes": "records",
     "dynamokv.wire.probes": "probes",
     "dynamokv.merkle.messages": "copies",

@@ -40,7 +40,7 @@ from dynamokv.testing.simulation.schedule import SECOND, Schedule, nanoseconds
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire import codec
 from dynamokv.wire.frame import NO_TAG, encode_frame, head
-from dynamokv.wire.membership import Announce, KnownEpoch, TopologyReply, TopologyRequest
+from dynamokv.wire.messages import Announce, KnownEpoch, TopologyReply, TopologyRequest
 from dynamokv.wire.probes import LivenessMessage, Probe, ProbeAck, State
 
 ZONES: Final = 3

@@ -8,7 +8,7 @@ from typing import Any, Final
 from dynamokv import errors
 from dynamokv.api.receipts import Receipt
 from dynamokv.wire import messages as m
-from dynamokv.wire.requests import code_without_answer
+from dynamokv.wire.schema import code_without_answer
 
 _blank: Final = object.__new__
 

@@ -18,7 +18,6 @@ Rules:
 from __future__ import annotations
 
 COUNTER_BITS = 20
-TIME_MAX = (1 << 64) - 1
 
 
 def time_at(wall_ms: int) -> int:

@@ -224,9 +224,9 @@ class Exchange:
         end, page = answer.end, self._page
         if end != question.end and not (end > question.start and is_before(end, question.end)):
             raise ValueError("an answer for another range than the question's")
-        if any(place >= len(page) for place in answer.missing):
+        if any(index >= len(page) for index in answer.missing):
             raise ValueError("an answer about rows that were not listed")
-        push = [page[place].key for place in answer.missing if is_before(page[place].key, end)]
+        push = [page[index].key for index in answer.missing if is_before(page[index].key, end)]
         self._page = [] if end == question.end else [row for row in page if row.key >= end]
         self._start = end
         return Repair(answer.keys, push) if answer.keys or push else self._go_on()
@@ -272,7 +272,7 @@ class Listing:
         self._digest_of = digest_of
         self._listed = table_of(question.leaves)
         pairs = zip(question.hashes, question.digests, strict=True)
-        self._places = {pair: place for place, pair in enumerate(pairs)}
+        self._places = {pair: index for index, pair in enumerate(pairs)}
         self._found = bytearray(len(question.hashes))
         self._keys: list[bytes] = []
         self._size_bytes = HEAD_BYTES + OVERHEAD_BYTES * len(question.hashes)
@@ -288,9 +288,9 @@ class Listing:
             if not listed[xxh3_64_intdigest(key, seed) % LEAVES]:
                 continue
             pair = xxh3_64_intdigest(key, salted), digest_of(record)
-            place = self._places.pop(pair, None)
-            if place is not None:
-                self._found[place] = True
+            index = self._places.pop(pair, None)
+            if index is not None:
+                self._found[index] = True
                 continue
             size = self._size_bytes + len(key) + OVERHEAD_BYTES
             if self._keys and size > limits.SCAN_PAGE_BYTES:
@@ -303,7 +303,7 @@ class Listing:
         return None
 
     def _answer(self, end: bytes) -> Compared:
-        missing = [place for place, found in enumerate(self._found) if not found]
+        missing = [index for index, found in enumerate(self._found) if not found]
         return Compared(self._question.id, end, self._keys, missing)
 
 

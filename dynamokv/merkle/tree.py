@@ -13,6 +13,8 @@ Rules:
       same way, never cancel out.
     - A branch is a sum of its leaves instead of a hash of them. That loses nothing, because the
       leaf of a key depends on the key alone.
+    - The low bits of a key's hash select its leaf. The high bits may have selected the partition,
+      and would then be the same for all its keys.
     - Digest 0 means "no record", as in ``wire.record``.
     - All owners use the same seed, which is secret. Otherwise a client could choose keys that all
       fall into one leaf. The hash is not cryptographic, because members are trusted.
@@ -48,12 +50,6 @@ _ZEROS: Final = bytes(BRANCH_BYTES)
 _SUM: Final = Struct(">QQ")  # halves: slices of 16 bytes and their integers cost twice as much
 _HEAD: Final = Struct(">B3xI")
 _CHECKSUM_BYTES: Final = 8
-
-
-def leaf_of(key: bytes, seed: int) -> int:
-    """The leaf of a key, 0 to ``LEAVES`` - 1: the low bits of its hash. The high bits may have
-    selected the partition, and would then be the same for all its keys."""
-    return xxh3_64_intdigest(key, seed) % LEAVES
 
 
 class Sums(Protocol):

@@ -24,7 +24,7 @@ from dynamokv.ring.record import addresses_of
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.requests import CALL_ANSWERS, Trait, having
+from dynamokv.wire.schema import CALL_ANSWERS, Trait, having
 
 _new: Final = tuple.__new__
 

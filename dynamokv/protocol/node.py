@@ -27,8 +27,7 @@ from dynamokv.protocol.coordinator.fast_path import FastPath
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.handover import Handover
-from dynamokv.protocol.coordinator.operation import Operation
-from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.coordinator.pending import Operation, PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.touch import TouchOp
@@ -50,7 +49,7 @@ from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import rounds
 from dynamokv.wire.probes import PROBES
-from dynamokv.wire.requests import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
+from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
 
 ANSWERED: Final = having(Trait.ANSWERED_AT_CLOSE)
@@ -150,7 +149,7 @@ class Node:
             m.Hint: serve(serve_hint),
             m.CopyReport: serve(lambda _, *told: life.changes.on_report(*told)),
             m.SlowDown: partial(on_slow_down, state),
-            m.ChangeRequest: lambda peer, message: life.places.on_change_request(
+            m.ChangeRequest: lambda peer, message: life.join_server.on_change_request(
                 Origin(peer, message.id), message
             ),
             m.ManageRequest: lambda peer, message: life.manager.begin(
@@ -258,7 +257,7 @@ class Node:
             effects += self.pending.give_up_reads()
         if state.closing or not life.identified:
             effects += state.trees.while_clean(effects, stopping=state.closing)
-        self.fast_path.look_again()
+        self.fast_path.clear_cache()
         # Requests on the fast path leave the background deadlines as they are.
         self._background_due = None
         doubts = state.amnesia or state.unprepared or state.horizons.doubtful or self.gate.parked
@@ -309,7 +308,7 @@ class Node:
         state = self.state
         if self.life.replaced or state.closing:
             text = self.life.replaced or m.CLOSING
-            failed = m.Failed(origin.id, m.FailedCode.UNAVAILABLE, 0, 0, [], text)
+            failed = m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text)
             return [e.answer(origin, failed)]
         if type(request) in REQUESTS:
             return self.atomic.begin(origin, request)
@@ -318,7 +317,7 @@ class Node:
         assert state.topology is not None
         if state.topology.n < request.level < Consistency.ALL:
             text = f"consistency {request.level} cannot be met: the ring keeps n={state.topology.n}"
-            return [e.answer(origin, m.Failed(origin.id, m.FailedCode.USAGE, 0, 0, [], text))]
+            return [e.answer(origin, m.Failed.because(origin.id, m.FailedCode.USAGE, text))]
         now, new_id = state.clock.monotonic(), self.pending.new_id
         kind: Any = _OPERATIONS[type(request)]
         if kind is PutOp and origin.peer == e.LOCAL:

@@ -32,7 +32,7 @@ from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.context import token_of
-from dynamokv.wire.requests import CALL_ANSWERS, code_if_applied, code_without_answer, is_write
+from dynamokv.wire.schema import CALL_ANSWERS, code_if_applied, code_without_answer, is_write
 
 MEMBER: Final = b"member"
 """The name of the link to the member."""
@@ -77,7 +77,7 @@ class WorkerNode:
     """The core of one worker. Pass it events, and carry out the effects that it returns.
 
     Args:
-        place: the address of the member's local socket.
+        address: the address of the member's local socket.
         on_member_lost: called when the member closes, or is gone.
         why_absent: why no member answers, and what to do about it, for error texts.
 
@@ -88,7 +88,7 @@ class WorkerNode:
     def __init__(
         self,
         state: ProcessState,
-        place: str,
+        address: str,
         on_member_lost: Callable[[], None],
         why_absent: Callable[[], str],
     ) -> None:
@@ -97,7 +97,7 @@ class WorkerNode:
         self._on_lost = on_member_lost
         self.member = NodeId(b"")
         self.ready = False
-        self._place = place
+        self._address = address
         self._linked = False
         self._last_id = 0
         self._calls: dict[int, _Call] = {}
@@ -105,7 +105,7 @@ class WorkerNode:
 
     def start(self) -> list[Effect]:
         """Connect to the member."""
-        return [e.Connect(MEMBER, self._place)]
+        return [e.Connect(MEMBER, self._address)]
 
     def step(self, event: Event) -> list[Effect]:
         """The effects of an event."""
@@ -162,7 +162,7 @@ class WorkerNode:
         call.sent = True
         if call.lost and type(request) is m.AtomicBatch:
             # Each of its calls is repeated by itself, under its own token.
-            failed = m.Failed(0, m.FailedCode.REPEAT, 0, 0, [], "the member was lost")
+            failed = m.Failed.because(0, m.FailedCode.REPEAT, "the member was lost")
             return self._reply(id, call, failed)
         if call.lost and type(request) is m.AtomicRequest:
             request = request._replace(again=is_write(request))
@@ -201,7 +201,7 @@ class WorkerNode:
         """Repeat the writes whose result the ring does not show."""
         request, wall_ms = call.request, self.state.clock.wall_ms()
         if len(found.records) < len(request.names):
-            failed = m.Failed(0, m.FailedCode.INDETERMINATE, 0, 0, [], "the member was lost")
+            failed = m.Failed.because(0, m.FailedCode.INDETERMINATE, "the member was lost")
             return self._reply(id, call, failed)
         missing = []
         for at, (record, seal) in enumerate(zip(found.records, found.seals, strict=True)):

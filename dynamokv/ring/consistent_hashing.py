@@ -23,8 +23,6 @@ from xxhash import xxh3_64_intdigest
 
 POSITION_BITS: Final = 64
 
-POSITIONS: Final = 1 << POSITION_BITS
-"""Number of positions; distances on the circle are modulo this."""
 
 position_of: Final[Callable[[bytes, int], int]] = xxh3_64_intdigest
 """``position_of(key, seed)``: the position of a key. ``position_of(key, seed) >>

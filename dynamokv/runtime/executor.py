@@ -28,7 +28,7 @@ from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import chunks
 from dynamokv.wire.messages import Message
-from dynamokv.wire.requests import Trait, having, is_write
+from dynamokv.wire.schema import Trait, having, is_write
 
 log = get_logger("dynamokv.runtime")
 
@@ -123,7 +123,7 @@ class Executor:
             self._failed(error, "a request")
             # Its effects are lost, but the core may have kept the request, and continue it later.
             code = m.FailedCode.INDETERMINATE if is_write(message) else m.FailedCode.UNAVAILABLE
-            failed = m.Failed(ticket, code, 0, 0, [], "internal error, see the log")
+            failed = m.Failed.because(ticket, code, "internal error, see the log")
             self.listener.on_reply(ticket, failed)
             return
         if effects:
@@ -235,7 +235,7 @@ class Executor:
             if type(message) not in _OF_CLIENTS:
                 self.counters["refused_to_clients"] += 1
             if type(message) is m.ManageRequest:
-                failed = m.Failed(message.id, m.FailedCode.USAGE, 0, 0, [], _NEEDS_MEMBER_KEY)
+                failed = m.Failed.because(message.id, m.FailedCode.USAGE, _NEEDS_MEMBER_KEY)
                 self._send(source, failed)
         return [message for message in messages if type(message) in _OF_CLIENTS]
 

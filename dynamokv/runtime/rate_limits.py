@@ -35,10 +35,10 @@ from dynamokv.runtime.interfaces import Core
 from dynamokv.runtime.loop import Runtime
 from dynamokv.types import RateLimit
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic_batch import decode_call
+from dynamokv.wire.atomic import decode_call
 from dynamokv.wire.keys import is_lease_name
-from dynamokv.wire.message_size import weight_of
-from dynamokv.wire.requests import CALL_ANSWERS, Trait, having, is_of_lease_holder
+from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_of_lease_holder
 
 CLIENTS_MAX: Final = 10_000
 """Clients whose use is remembered. The one that called least recently is forgotten first."""
@@ -159,7 +159,7 @@ class RateLimits:
         if message is None:
             return 0.0
         now, names = self._clock.monotonic(), _names_of(message)
-        used = len(names), weight_of(message)
+        used = len(names), message_bytes(message)
         asked = [(it, used) for it in (self._member, self._client(peer, now)) if it is not None]
         for bucket, count in self._counted(names).items():
             asked.append((self._buckets[bucket], (count, used[1] * count // len(names))))
@@ -209,7 +209,7 @@ class RateLimits:
                     peer, message = effect
                 if type(message) in _ENDS:
                     for one in self._under_way.pop((peer, message.id), ()):
-                        one.take(0, weight_of(message))
+                        one.take(0, message_bytes(message))
         return effects
 
 
@@ -232,11 +232,11 @@ def _names_of(message: Any) -> Sequence[bytes]:
     """The names that a request counts for: at least one."""
     if type(message) is m.Scan:
         return (message.prefix,)
-    return (message.name,) if type(message) is m.Touch else message.names or (b"",)
+    return message.names or (getattr(message, "name", b""),)
 
 
 def _refusal(id: int, wait: float) -> m.Failed:
-    return m.Failed(id, m.FailedCode.RATE_LIMITED, 0, 0, [], f"{wait + _UNIT_SECONDS:.6f}")
+    return m.Failed.because(id, m.FailedCode.RATE_LIMITED, f"{wait + _UNIT_SECONDS:.6f}")
 
 
 def changed(

@@ -33,7 +33,7 @@ from dynamokv.testing.ring_scheduler import SimulatedScheduler
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.wire import messages as m
-from dynamokv.wire.requests import is_write
+from dynamokv.wire.schema import is_write
 
 T = TypeVar("T")
 

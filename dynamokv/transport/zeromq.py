@@ -45,7 +45,7 @@ from dynamokv.transport.reserve import Reserve
 from dynamokv.transport.socket_options import SILENT_MS, configured
 from dynamokv.transport.vacancy import VacancyWatch
 from dynamokv.transport.watched import Watched
-from dynamokv.wire.membership import VACANT
+from dynamokv.wire.messages import VACANT
 
 if TYPE_CHECKING:
     from dynamokv.security.keyring import Door, Keyring

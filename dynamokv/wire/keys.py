@@ -57,9 +57,8 @@ IDENTITY_ROW: Final = b"\xff\xff\x00identity"
 TOPOLOGY_ROW: Final = b"\xff\xff\x00topology"
 VOTES_ROW: Final = b"\xff\xff\x00votes"
 
-FIRST_DATA_ROW: Final = b"\x00\x00\x00"
 END_OF_DATA: Final = b"\x80\x00\x00"
-"""The range of all data rows, of every possible partition."""
+"""All data rows, of every possible partition, are below this key."""
 
 # Module constants, because they are used for every key of every message.
 _BUCKET_MAX: Final = limits.BUCKET_NAME_BYTES_MAX

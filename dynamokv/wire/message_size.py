@@ -12,8 +12,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.merkle.messages import Branches, Compared, CompareKeys, CompareLeaves, CompareRoots
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import Claim, Claimed, Propose
-from dynamokv.wire.atomic_batch import ClaimAll, ProposeAll
+from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll
 from dynamokv.wire.messages import Message
 from dynamokv.wire.rounds import Horizons, Round
 from dynamokv.wire.votes import Accept, Promise
@@ -69,7 +68,7 @@ _OTHERS: Final[dict[type[Any], Callable[[Any], int]]] = {
 _GETTERS: Final = {cls: _getter(cls, names) for cls, names in _LISTS.items()}
 
 
-def weight_of(message: Message) -> int:
+def message_bytes(message: Message) -> int:
     """Estimated size of a message in bytes."""
     found = _GETTERS.get(type(message))
     if found is None:
@@ -77,8 +76,8 @@ def weight_of(message: Message) -> int:
         return MESSAGE_BYTES if other_bytes is None else MESSAGE_BYTES + other_bytes(message)
     getter, same = found
     first, other = getter(message)
-    weight = MESSAGE_BYTES + sum(map(len, other))
-    return weight if same else weight + sum(map(len, first))
+    message_size = MESSAGE_BYTES + sum(map(len, other))
+    return message_size if same else message_size + sum(map(len, first))
 
 
 def chunks(messages: Iterable[Message]) -> Iterator[list[Message]]:
@@ -86,12 +85,12 @@ def chunks(messages: Iterable[Message]) -> Iterator[list[Message]]:
     chunk: list[Message] = []
     size = 0
     for message in messages:
-        weight = weight_of(message)
-        full = size + weight > limits.FRAME_BYTES_TARGET
+        message_size = message_bytes(message)
+        full = size + message_size > limits.FRAME_BYTES_TARGET
         if chunk and (full or len(chunk) == limits.MESSAGES_PER_FRAME_MAX - 1):
             yield chunk
             chunk, size = [], 0
         chunk.append(message)
-        size += weight
+        size += message_size
     if chunk:
         yield chunk

@@ -269,8 +269,8 @@ def dots_of(record: bytes) -> list[Dot]:
     """The dots of the versions in a valid record."""
     _, _, version_count, actor_count = _HEAD.unpack_from(record)
     start = _HEAD.size + _ENTRY.size * actor_count
-    places = range(start, start + _VERSION.size * version_count, _VERSION.size)
-    return [Dot(*_ENTRY.unpack_from(record, at)) for at in places]
+    offsets = range(start, start + _VERSION.size * version_count, _VERSION.size)
+    return [Dot(*_ENTRY.unpack_from(record, at)) for at in offsets]
 
 
 def beside(record: bytes, joined: bytes) -> bytes:

@@ -8,7 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynamokv.causality.hlc import COUNTER_BITS, TIME_MAX, HybridClock, time_at, wall_ms_of
+from dynamokv.causality.hlc import COUNTER_BITS, HybridClock, time_at, wall_ms_of
+
+TIME_MAX = (1 << 64) - 1
 
 pytestmark = pytest.mark.unmeasured
 

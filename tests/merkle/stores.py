@@ -17,7 +17,7 @@ from xxhash import xxh3_64_intdigest
 
 from dynamokv.merkle.exchange import Ask, Done, Exchange, Listing, Read, Repair, Settle, answer
 from dynamokv.merkle.messages import EDGE, Answer, CompareKeys, Question
-from dynamokv.merkle.tree import Tree
+from dynamokv.merkle.tree import LEAVES, Tree
 from dynamokv.wire import codec
 
 SEED = 0x5EED
@@ -168,3 +168,7 @@ class ExchangeSession:
 def union(one: dict[bytes, bytes], other: dict[bytes, bytes]) -> dict[bytes, bytes]:
     keys = {**one, **other}
     return {key: bytes(sorted({*one.get(key, b""), *other.get(key, b"")})) for key in keys}
+
+
+def leaf_of(key: bytes, seed: int) -> int:
+    return xxh3_64_intdigest(key, seed) % LEAVES

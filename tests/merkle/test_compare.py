@@ -19,10 +19,10 @@ from dynamokv.merkle.messages import (
     CompareRoot,
     Differing,
 )
-from dynamokv.merkle.tree import FAN_OUT, LEAVES, SUM_BYTES, leaf_of
+from dynamokv.merkle.tree import FAN_OUT, LEAVES, SUM_BYTES
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
-from tests.merkle.stores import EPOCH, PARTITION, SEED, Store, digest_of
+from tests.merkle.stores import EPOCH, PARTITION, SEED, Store, digest_of, leaf_of
 
 KEY = b"key"
 LEAF = leaf_of(KEY, SEED)

@@ -13,8 +13,17 @@ from xxhash import xxh3_64_intdigest
 from dynamokv import limits
 from dynamokv.merkle import exchange as merkle_exchange
 from dynamokv.merkle.messages import EDGE
-from dynamokv.merkle.tree import decode, leaf_of
-from tests.merkle.stores import CALM, SEED, ExchangeSession, Store, Weather, digest_of, union
+from dynamokv.merkle.tree import decode
+from tests.merkle.stores import (
+    CALM,
+    SEED,
+    ExchangeSession,
+    Store,
+    Weather,
+    digest_of,
+    leaf_of,
+    union,
+)
 
 pytestmark = pytest.mark.unmeasured
 

@@ -17,8 +17,8 @@ from dynamokv.merkle.tree import (
     Tree,
     decode,
     differing,
-    leaf_of,
 )
+from tests.merkle.stores import leaf_of
 
 SEED = 12345
 U64_MAX = 2**64 - 1

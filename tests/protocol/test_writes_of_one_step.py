@@ -2,7 +2,7 @@
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.atomic.operation import RIVAL_SECONDS
-from dynamokv.protocol.atomic.steps import latest
+from dynamokv.protocol.atomic.replica import latest
 from dynamokv.wire import atomic
 from dynamokv.wire.atomic import Outbid
 from tests.protocol.atomic.coordinating import OTHER, Coordinator, claim_in

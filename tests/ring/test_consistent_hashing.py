@@ -7,7 +7,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynamokv.ring.consistent_hashing import (
-    POSITIONS,
     partition_of,
     partition_shift,
     position_of,
@@ -21,7 +20,7 @@ POWERS = st.integers(0, 15).map(lambda exponent: 1 << exponent)
 def test_a_partition_is_the_top_bits_of_the_position(key: bytes, seed: int, count: int) -> None:
     partition = partition_of(key, seed, count)
     assert partition == position_of(key, seed) >> partition_shift(count)
-    assert partition == position_of(key, seed) * count // POSITIONS
+    assert partition == position_of(key, seed) * count // 2**64
     assert 0 <= partition < count
 
 

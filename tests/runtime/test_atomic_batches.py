@@ -7,8 +7,15 @@ from dynamokv.runtime.calls import batcher as batching
 from dynamokv.runtime.calls.batcher import CALLS_MAX
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import Action, AtomicDone, AtomicRequest
-from dynamokv.wire.atomic_batch import AtomicBatch, AtomicBatchDone, decode_call, encode_outcome
+from dynamokv.wire.atomic import (
+    Action,
+    AtomicBatch,
+    AtomicBatchDone,
+    AtomicDone,
+    AtomicRequest,
+    decode_call,
+    encode_outcome,
+)
 from dynamokv.wire.keys import atomic_name
 from tests.protocol.atomic.requests import delete, increment, read
 from tests.runtime.test_batcher import Calls

@@ -11,8 +11,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.runtime.rate_limits import RateLimits
 from dynamokv.types import Consistency, RateLimit
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import ANY_VERSION
-from dynamokv.wire.atomic_batch import encode_call
+from dynamokv.wire.atomic import ANY_VERSION, encode_call
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, name_of
 from tests.protocol.atomic.requests import delete, write
 from tests.runtime.hands import PEER, ROUTE, Core

@@ -8,7 +8,7 @@ import socket
 import pytest
 
 from dynamokv.transport import vacancy
-from dynamokv.wire.membership import VACANT
+from dynamokv.wire.messages import VACANT
 from tests.transport.ends import ends
 from tests.waiting import until_async
 

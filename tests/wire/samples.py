@@ -9,7 +9,7 @@ from typing import Any
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.merkle import messages as trees
 from dynamokv.types import Actor
-from dynamokv.wire import atomic, atomic_batch, codec, frame, probes, rounds, votes
+from dynamokv.wire import atomic, codec, frame, probes, rounds, votes
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import atomic_name, name_of, row_key
 from dynamokv.wire.messages import Message
@@ -27,7 +27,7 @@ NAMES = [name_of(b"", b"k1"), name_of(b"users", b"k2")]
 ATOMIC_NAMES = [atomic_name(b"users", b"k3")]
 ATOMIC_ROWS = [row_key(3, ATOMIC_NAMES[0])]
 TERM = atomic.term_of(97, 98, b"a" * 8)
-CALL = atomic_batch.encode_call(
+CALL = atomic.encode_call(
     m.AtomicRequest(
         *(0, 0, 0, ATOMIC_NAMES, atomic.Action.INCREMENT, atomic.increment(-1, 7)),
         *(U64 - 1, 108, True, bytes(range(16)), False),
@@ -104,9 +104,9 @@ MESSAGES: tuple[Message, ...] = (
     atomic.Outbid(93, TERM),
     atomic.Propose(94, 95, 96, TERM, ATOMIC_ROWS, [b"record"]),
     m.AtomicBatch(97, 98, 99, ATOMIC_NAMES * 2, [CALL, CALL], [109, U64 - 1]),
-    m.AtomicBatchDone(100, [b"", atomic_batch.encode_outcome(True, U64 - 1, b"\0value", 101)]),
-    atomic_batch.ClaimAll(102, 103, 104, [TERM], ATOMIC_ROWS, [U64 - 1]),
-    atomic_batch.ProposeAll(105, 106, 107, [TERM], ATOMIC_ROWS, [b"record"]),
+    m.AtomicBatchDone(100, [b"", atomic.encode_outcome(True, U64 - 1, b"\0value", 101)]),
+    atomic.ClaimAll(102, 103, 104, [TERM], ATOMIC_ROWS, [U64 - 1]),
+    atomic.ProposeAll(105, 106, 107, [TERM], ATOMIC_ROWS, [b"record"]),
     m.SlowDown(),
 )
 

@@ -39,7 +39,7 @@ def test_a_row_lies_in_the_range_of_its_partition(
     first, after = partition_range(partition)
     assert row == partition.to_bytes(2) + b"\x01" + name_of(bucket, key)
     assert is_data_row(row)
-    assert keys.FIRST_DATA_ROW <= first <= row < after <= keys.END_OF_DATA
+    assert bytes(3) <= first <= row < after <= keys.END_OF_DATA
 
 
 @given(
@@ -61,7 +61,7 @@ def test_a_prefix_has_the_rows_whose_names_begin_with_it(
 
 def test_ranges_follow_on_each_other() -> None:
     ranges = [partition_range(partition) for partition in range(limits.PARTITIONS_MAX)]
-    assert ranges[0][0] == keys.FIRST_DATA_ROW
+    assert ranges[0][0] == bytes(3)
     assert ranges[-1][1] == keys.END_OF_DATA
     assert all(one[1] == following[0] for one, following in pairwise(ranges))
     assert all(first < after for first, after in ranges)
@@ -121,7 +121,7 @@ def test_names_and_rows_at_their_limits(name: bytes, good: bool) -> None:
         b"\x00\x00\x00\x00k",  # another keyspace
         b"\x00\x00\x02\x00k",
         b"\x7f\xff\x00\x00k",
-        keys.FIRST_DATA_ROW,
+        bytes(3),
         keys.END_OF_DATA,
         keys.END_OF_DATA + b"\x00k",
         b"\x80\x00\x01\x00k",

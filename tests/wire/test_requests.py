@@ -1,14 +1,14 @@
 """The table of requests is complete, and its rows fit their messages."""
 
+from typing import get_args
+
 import pytest
 
 from dynamokv.wire import messages as m
-from dynamokv.wire import requests
-from dynamokv.wire.atomic import ANY_VERSION, NO_TOKEN, Action
-from dynamokv.wire.atomic_batch import encode_call
+from dynamokv.wire import schema
+from dynamokv.wire.atomic import ANY_VERSION, NO_TOKEN, Action, encode_call
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name
-from dynamokv.wire.requests import TRAITS, Trait, having
-from dynamokv.wire.schema import TAG_OF
+from dynamokv.wire.schema import TAG_OF, TRAITS, Trait, having
 
 OTHER_ANSWERS = {
     *("Refused", "Refresh", "TopologyReply", "JoinAnswer", "Identified", "RecoverState", "Agreed"),
@@ -37,9 +37,9 @@ READ, INCREMENT = atomic(Action.READ), atomic(Action.INCREMENT)
 
 
 def test_every_message_has_a_row_or_is_an_answer_or_a_notice():
-    answers = requests.CALL_ANSWERS | requests.REPLICA_ANSWERS
+    answers = schema.CALL_ANSWERS | schema.REPLICA_ANSWERS
     assert answers.isdisjoint(TRAITS)
-    assert answers >= requests.HEAVY_ANSWERS
+    assert answers >= schema.HEAVY_ANSWERS
     others = {kind.__name__ for kind in TAG_OF.keys() - TRAITS.keys() - answers}
     assert others == OTHER_ANSWERS | NOTICES
 
@@ -48,6 +48,10 @@ def test_every_request_with_a_time_budget_is_answered_at_close():
     with_budget = {kind for kind in TAG_OF if "budget_ms" in kind._fields}
     assert having(Trait.ANSWERED_AT_CLOSE) >= with_budget
     assert having(Trait.TIMED) == with_budget - {m.StatusRequest, m.ManageRequest}
+
+
+def test_the_calls_are_those_that_can_be_forwarded():
+    assert having(Trait.CALL) == set(get_args(m.CallRequest))
 
 
 def test_every_call_begins_with_the_fields_that_forwarding_replaces():
@@ -74,35 +78,35 @@ def test_requests_have_the_field_by_which_their_owners_are_found(trait, field):
     "write", [PUT, TOUCH, INCREMENT, atomic(Action.TOUCH), batch(READ, INCREMENT)]
 )
 def test_an_unanswered_write_is_indeterminate_also_behind_a_read(write):
-    assert requests.code_without_answer(write) == m.FailedCode.INDETERMINATE
-    assert requests.code_without_answer(GET, write) == m.FailedCode.INDETERMINATE
+    assert schema.code_without_answer(write) == m.FailedCode.INDETERMINATE
+    assert schema.code_without_answer(GET, write) == m.FailedCode.INDETERMINATE
 
 
 @pytest.mark.parametrize("read", [GET, READ, batch(READ, READ), m.StatusRequest(0, 0, 1000)])
 def test_an_unanswered_read_is_a_failed_read(read):
-    assert requests.code_without_answer(read) == m.FailedCode.READ_FAILED
+    assert schema.code_without_answer(read) == m.FailedCode.READ_FAILED
 
 
 @pytest.mark.parametrize("code", m.FailedCode)
 def test_no_error_denies_a_write_that_may_have_been_applied(code):
-    assert requests.code_if_applied(PUT, code) == m.FailedCode.INDETERMINATE
+    assert schema.code_if_applied(PUT, code) == m.FailedCode.INDETERMINATE
     repeats = code in (m.FailedCode.REGROUP, m.FailedCode.REPEAT)
     expected = m.FailedCode.REPEAT if repeats else m.FailedCode.INDETERMINATE
-    assert requests.code_if_applied(INCREMENT, code) == expected
+    assert schema.code_if_applied(INCREMENT, code) == expected
 
 
 def test_only_an_atomic_write_that_is_sent_again_is_a_repeated_write():
-    assert requests.is_repeated_write(atomic(Action.WRITE, again=True))
+    assert schema.is_repeated_write(atomic(Action.WRITE, again=True))
     others = [atomic(Action.READ, again=True), INCREMENT, PUT]
-    assert not any(map(requests.is_repeated_write, others))
+    assert not any(map(schema.is_repeated_write, others))
 
 
 def test_only_a_write_of_a_lock_at_a_known_version_is_of_its_holder():
-    assert requests.is_of_lease_holder(atomic(Action.WRITE, LOCK, 7))
+    assert schema.is_of_lease_holder(atomic(Action.WRITE, LOCK, 7))
     others = [
         atomic(Action.WRITE, LOCK, 0),
         atomic(Action.WRITE, LOCK, ANY_VERSION),
         atomic(Action.READ, LOCK, 7),
         atomic(Action.WRITE, COUNTER, 7),
     ]
-    assert not any(map(requests.is_of_lease_holder, others))
+    assert not any(map(schema.is_of_lease_holder, others))

@@ -7,7 +7,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.merkle import messages as trees
 from dynamokv.wire import messages as m
-from dynamokv.wire.message_size import MESSAGE_BYTES, chunks, weight_of
+from dynamokv.wire.message_size import MESSAGE_BYTES, chunks, message_bytes
 from dynamokv.wire.messages import Message
 from dynamokv.wire.rounds import Horizons, Round, RoundStep
 from dynamokv.wire.votes import Accept, Promise
@@ -41,7 +41,7 @@ KEYS, VALUES = [b"k" * 10, b"k" * 20], [b"v" * 1000, b""]
     ids=lambda value: type(value).__name__,
 )
 def test_a_message_weighs_what_it_carries_and_a_little(message: Message, carried: int) -> None:
-    assert weight_of(message) == MESSAGE_BYTES + carried
+    assert message_bytes(message) == MESSAGE_BYTES + carried
 
 
 def test_messages_are_sent_in_parts_that_fit_into_a_frame() -> None:

@@ -38,7 +38,7 @@ from dynamokv.runtime.owners import Process
 from dynamokv.runtime.thread import CLOSED, LoopThread, ThreadFuture
 from dynamokv.threads import check_may_wait
 from dynamokv.wire import messages as m
-from dynamokv.wire.requests import is_repeated_write, is_write
+from dynamokv.wire.schema import is_repeated_write, is_write
 
 if TYPE_CHECKING:
     from dynamokv.runtime.startup.joining import Joining

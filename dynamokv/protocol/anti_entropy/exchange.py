@@ -38,7 +38,7 @@ from dynamokv.protocol.tombstone_gc.horizons import KeptOut
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records
-from dynamokv.wire.message_size import weight_of
+from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import (
     Fetch,
     Fetched,
@@ -274,7 +274,7 @@ class ExchangeSession:
             pending = joined or state.under_way(key)
             if pending is not None:
                 rows.append((key, pending))
-        state.load.background_rate.spend(now, weight_of(message), len(found) - len(sent.keys))
+        state.load.background_rate.spend(now, message_bytes(message), len(found) - len(sent.keys))
         self.due = math.inf
         stored = ExchangeStored(self.peer, self.partition, self.salt, stored=True)
         return [Write(self._state.reader.stage(rows), stored, stored._replace(stored=False))]
@@ -320,7 +320,7 @@ class ExchangeSession:
         keys, shown = self._to_push()
         if keys:
             message = Replicate(self._new_id(), version, COPY_BUDGET_MS, keys, shown)
-            background_rate.spend(now, weight_of(message), len(message.keys))
+            background_rate.spend(now, message_bytes(message), len(message.keys))
             return self._send(message, now)
         self._exchange.on_repaired()
         return self._go_on(now)
@@ -366,7 +366,7 @@ class ExchangeSession:
     def _repeat(self, now: float) -> list[Effect]:
         sent = self._sent
         assert sent is not None
-        crossing = weight_of(sent) / limits.LINK_BYTES_PER_SECOND
+        crossing = message_bytes(sent) / limits.LINK_BYTES_PER_SECOND
         if type(sent) is Fetch:
             crossing += ANSWER_SECONDS
         self.due = now + limits.EXCHANGE_RETRY_SECONDS + crossing

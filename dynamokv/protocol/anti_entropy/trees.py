@@ -17,8 +17,6 @@ Rules:
     - One batch writes the trees and the mark of a clean shutdown. If a record changes while that
       mark stands, the same batch deletes the stored trees, because they are stale.
     - The seed comes from the topology and its secret: shared by all owners, unknown to others.
-
-Partition tree: the Merkle tree of one partition, with its number of rows.
 """
 
 from __future__ import annotations

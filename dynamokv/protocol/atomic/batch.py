@@ -15,22 +15,23 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.protocol.atomic.decision import Uncertain
-from dynamokv.protocol.atomic.operation import is_suspect, settle
-from dynamokv.protocol.atomic.replica import agrees, awaits_repair
-from dynamokv.protocol.atomic.steps import AtomicSteps, latest, own_term
+from dynamokv.protocol.atomic.operation import AtomicSteps, is_suspect, own_term, settle
+from dynamokv.protocol.atomic.replica import agrees, awaits_repair, latest
 from dynamokv.protocol.coordinator.quorum import Verdict, lacks_copy
 from dynamokv.protocol.effects import Effect, Origin, Send, Write, WriteFailed, Written, answer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import Action, AtomicRequest, Register
-from dynamokv.wire.atomic_batch import (
+from dynamokv.wire.atomic import (
     ALONE,
+    Action,
     AtomicBatch,
     AtomicBatchDone,
+    AtomicRequest,
     ClaimAll,
     ProposeAll,
+    Register,
     decode_call,
     encode_outcome,
     mark_of,

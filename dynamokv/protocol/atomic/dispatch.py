@@ -18,15 +18,23 @@ from dynamokv.protocol.atomic.replica import (
 )
 from dynamokv.protocol.coordinator.fast_path import FastHandler, serve_current
 from dynamokv.protocol.coordinator.forward import ForwardOp
-from dynamokv.protocol.coordinator.operation import Operation
-from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.coordinator.pending import Operation, PendingRequests
 from dynamokv.protocol.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.membership.request_gate import Handler
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.wire.atomic import Action, AtomicRequest, Claim, Claimed, Outbid, Propose
-from dynamokv.wire.atomic_batch import AtomicBatch, ClaimAll, ProposeAll
+from dynamokv.wire.atomic import (
+    Action,
+    AtomicBatch,
+    AtomicRequest,
+    Claim,
+    ClaimAll,
+    Claimed,
+    Outbid,
+    Propose,
+    ProposeAll,
+)
 from dynamokv.wire.messages import Siblings
-from dynamokv.wire.requests import Trait, having
+from dynamokv.wire.schema import Trait, having
 
 REQUESTS: Final = having(Trait.ATOMIC)
 """What applications ask for."""

@@ -20,12 +20,20 @@ from typing import Any, Final
 
 from dynamokv.protocol.atomic.batch import AtomicBatchOp
 from dynamokv.protocol.atomic.decision import decide
-from dynamokv.protocol.atomic.steps import latest
+from dynamokv.protocol.atomic.replica import latest
 from dynamokv.protocol.effects import Effect, answer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import ANY_VERSION, NO_TOKEN, Action, AtomicRequest
-from dynamokv.wire.atomic_batch import ALONE, AtomicBatch, decode_outcome, encode_outcome
+from dynamokv.wire.atomic import (
+    ALONE,
+    ANY_VERSION,
+    NO_TOKEN,
+    Action,
+    AtomicBatch,
+    AtomicRequest,
+    decode_outcome,
+    encode_outcome,
+)
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import FailedCode
 

@@ -3,6 +3,7 @@ them."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from operator import lt
 from typing import Final
@@ -11,18 +12,41 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.atomic.leases import ttl_ms_of
-from dynamokv.protocol.atomic.steps import latest
 from dynamokv.protocol.effects import ClaimStored, Effect, Send, Write, refuse
 from dynamokv.protocol.node_state import Answered, NodeState
 from dynamokv.protocol.replica import DISK_REFUSED, serve_replicate
+from dynamokv.wire import atomic
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import Claim, Claimed, Outbid, Propose
-from dynamokv.wire.atomic_batch import ClaimAll, ProposeAll, mark_of
+from dynamokv.wire.atomic import (
+    Claim,
+    ClaimAll,
+    Claimed,
+    Outbid,
+    Propose,
+    ProposeAll,
+    Register,
+    mark_of,
+)
 from dynamokv.wire.keys import is_lease_row, partition_of
 from dynamokv.wire.messages import Message, Refused, RefusedReason, Replicate, Same
 
 DIFFERS: Final = "this owner has another promise or record"
 DAMAGED: Final = "the partition is damaged here, and waits for its other owners"
+
+
+def latest(record: bytes) -> Register | None:
+    """The register that counts in a record; None if there is none."""
+    value = records.only_value(record)
+    if value is not None:
+        with suppress(ValueError):
+            return atomic.decode(value)
+        return None
+    found: list[tuple[bytes, int, Register]] = []
+    for version in records.decode(record).versions if record else ():
+        with suppress(ValueError):
+            register = atomic.decode(version.value)
+            found.append((register.term, version.dot.time, register))
+    return max(found)[2] if found else None
 
 
 def promised_for(state: NodeState, key: bytes) -> bytes:

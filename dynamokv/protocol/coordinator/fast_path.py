@@ -1,28 +1,17 @@
-"""The coordinator's fast path: starts, answers and accounts for common requests with minimal work.
-
-Rules:
-    - A request that does not qualify is left to the full operation before it has any effect. One
-      that stops qualifying is converted before the next event reaches it
-      (``pending.py``).
-    - No rule about owners, versions or load is repeated here. Each is called where it is defined,
-      so that the two paths cannot diverge.
-    - What holds for all requests with the same owners is cached. Any event outside the fast path
-      clears the cache, because an owner's health may have changed.
-
-The fast path's operations: one key, this node owns it, all owners are healthy, quorum of two.
+"""The coordinator's fast path: one key, this node owns it, all owners are healthy, quorum of two.
 
 Nearly every request is like that from start to end, and needs little of what ``GetOp`` and
 ``PutOp`` can do. So it starts as a ``FastGet`` or ``FastPut``, which handles only the expected
-answers. On any other event, the table of pending requests first converts it into the full
-operation, in the state that this would have. Such events are another answer, a timer, a lost link
-and a new topology.
+answers. Before any other event (another answer, a timer, a lost link, a new topology) reaches the
+request, ``pending.py`` converts it into the full operation, in the same state.
 
 Rules:
     - Messages and accounting equal those of the full operation. Tests and simulations compare the
       two.
-    - A request that does not qualify is recognised before it has any effect.
+    - A request that does not qualify is left to the full operation before it has any effect.
     - No rule about owners, versions or load is repeated here. Each is called where it is defined,
       so that the two paths cannot diverge.
+    - The health of a set of owners is cached. Any event outside the fast path clears the cache.
 """
 
 from __future__ import annotations
@@ -34,8 +23,7 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.new_versions import NewVersion, make_plain
-from dynamokv.protocol.coordinator.operation import FastOperation
-from dynamokv.protocol.coordinator.pending import PendingRequests, ticket_of
+from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests, ticket_of
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.quorum import Quorum
 from dynamokv.protocol.effects import Effect, Origin
@@ -128,7 +116,7 @@ class FastGet(FastOperation):
         operation.raised = self.raised
         operation.waiting = [self.peer]
         operation.spare = [o for o in self.owners if o not in (state.node_id, self.peer)]
-        operation.patience, operation.turn = self.delay, self.turn
+        operation.backoff, operation.turn = self.delay, self.turn
         return operation
 
 
@@ -182,15 +170,10 @@ class FastPut(FastOperation):
 
     def full(self, state: NodeState, new_id: Callable[[], int]) -> PutOp:
         """Convert it into the full operation, in its current state."""
-        operation = PutOp(self.id, self.origin, self.request, self.began, new_id)
-        operation.epoch, operation.starts = self.epoch, 1
-        operation.keys, operation.records = [self.key], [self.made.record]
-        operation.places, operation.contexts = [0], [self.made.token]
-        operation.quorum = Quorum(self.owners, MAJORITY)
-        for owner in self.yes:
-            operation.quorum.add(NodeId(owner))
-        operation.stored = state.node_id in self.yes
-        return operation
+        fields = self.id, self.origin, self.request, self.began, new_id
+        put = PutOp.resumed(*fields, key=self.key, made=self.made, may_reissue=True)
+        put.count_earlier(state, self.epoch, Quorum(self.owners, MAJORITY), self.yes)
+        return put
 
 
 FastHandler: TypeAlias = Callable[[bytes, Any], "list[Effect] | None"]
@@ -218,7 +201,7 @@ class FastPath:
         # By owners: the other owners if all of them are healthy, else an empty tuple.
         self._others: dict[tuple[NodeId, ...], tuple[NodeId, ...]] = {}
 
-    def look_again(self) -> None:
+    def clear_cache(self) -> None:
         """Clear the cache: an owner's health may have changed."""
         self._others.clear()
 
@@ -265,12 +248,12 @@ class FastPath:
         state, pending = self.state, self.pending
         load, now = state.load, state.clock.monotonic()
         credit, hedging = load.credit, load.hedging
-        id, weight = pending.last_id + 1, MESSAGE_BYTES + len(request.names[0])
+        id, size = pending.last_id + 1, MESSAGE_BYTES + len(request.names[0])
         peer = others[id % len(others)]
         if (
             state.slow
             or state.returned
-            or load.admission.refusal(weight, reads=True)
+            or load.admission.refusal(size, reads=True)
             or credit.is_behind(peer, now - hedging.delay, now)
         ):
             return None
@@ -283,7 +266,7 @@ class FastPath:
         question = (MESSAGE_BYTES + len(key), now, operation.deadline)
         credit.take(peer, id, question, fetches=True)
         hedging.budget.earn()
-        pending.enter(operation, weight, reads=True)
+        pending.enter(operation, size, reads=True)
         return effects
 
     def _put(
@@ -297,8 +280,8 @@ class FastPath:
         state, pending = self.state, self.pending
         load, now = state.load, state.clock.monotonic()
         value = request.values[0]
-        weight = MESSAGE_BYTES + len(request.names[0]) + len(value)
-        if request.contexts or not state.writable or load.admission.refusal(weight, reads=False):
+        size = MESSAGE_BYTES + len(request.names[0]) + len(value)
+        if request.contexts or not state.writable or load.admission.refusal(size, reads=False):
             return None
         operation = FastPut(pending.new_id(), origin, request, now)
         [made] = make_plain(state, request, [key], [value])
@@ -306,7 +289,7 @@ class FastPath:
         question = (MESSAGE_BYTES + len(key) + len(made.record), now, operation.turn)
         for peer in others:
             load.credit.take(peer, operation.id, question)
-        pending.enter(operation, weight, reads=False)
+        pending.enter(operation, size, reads=False)
         return effects
 
     def answer(self, peer: bytes, message: Any) -> list[Effect] | None:

@@ -30,7 +30,7 @@ Rules:
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.coordinator.batch import first_owner
@@ -40,17 +40,13 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages import (
     AtomicBatch,
     AtomicRequest,
+    CallRequest,
     Failed,
     FailedCode,
-    GetRequest,
-    ManageRequest,
     Message,
     PutRequest,
-    Scan,
-    StatusRequest,
-    Touch,
 )
-from dynamokv.wire.requests import (
+from dynamokv.wire.schema import (
     CALL_ANSWERS,
     Trait,
     code_if_applied,
@@ -58,17 +54,6 @@ from dynamokv.wire.requests import (
     having,
     is_repeated_write,
     is_write,
-)
-
-Forwarded: TypeAlias = (
-    PutRequest
-    | GetRequest
-    | Scan
-    | Touch
-    | StatusRequest
-    | ManageRequest
-    | AtomicRequest
-    | AtomicBatch
 )
 
 _new: Final = tuple.__new__
@@ -104,7 +89,7 @@ class ForwardOp:
     starts = 0
     waits_for_link = has_lost_attempt = False
 
-    def __init__(self, id: int, origin: Origin, request: Forwarded, deadline: float) -> None:
+    def __init__(self, id: int, origin: Origin, request: CallRequest, deadline: float) -> None:
         self.id = id
         self.origin = origin
         self.request = request

@@ -53,7 +53,7 @@ class GetOp:
 
     Attributes:
         turn: when the next hedge is due, in the clock's monotonic seconds.
-        patience: seconds to wait between two hedges; it doubles each time.
+        backoff: seconds to wait between two hedges; it doubles each time.
         local: this node's records, if it is an owner and could read them.
         raised: how often horizons had risen when ``local`` was read.
         answers: by owner, the records that it holds.
@@ -78,7 +78,7 @@ class GetOp:
         self.origin = origin
         self.request = request
         self.deadline = now + request.budget_ms / 1000
-        self.turn = self.patience = 0.0
+        self.turn = self.backoff = 0.0
         self.done = False
         self.epoch = self.version = 0
         self.replied = False
@@ -121,7 +121,7 @@ class GetOp:
         if quorum.verdict is Verdict.LOST:
             return self._end(*quorum.why_not(state))
         hedging, now = state.load.hedging, state.clock.monotonic()
-        self.patience = hedging.delay
+        self.backoff = hedging.delay
         self.turn = now + hedging.delay
         # Rotate reads over the owners by request number: that needs no random source.
         turn = self.id % len(spare) if spare else 0
@@ -232,8 +232,8 @@ class GetOp:
         the next hedge. At the deadline: fail, or repair with the answers so far if the client has
         its reply."""
         if now < self.deadline:
-            self.patience *= 2
-            self.turn = now + self.patience * (1 + state.rng.random())
+            self.backoff *= 2
+            self.turn = now + self.backoff * (1 + state.rng.random())
             state.doubted.update(dict.fromkeys(self.waiting))
             missing = 0 if self.replied else self.quorum.missing((), self.spare)
             hedges = state.load.hedging.budget.spend(min(missing, len(self.spare)))

@@ -15,7 +15,7 @@ from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import messages as m
-from dynamokv.wire.requests import Trait, having
+from dynamokv.wire.schema import Trait, having
 
 Handler: TypeAlias = Callable[[bytes, Any], list[Effect]]
 

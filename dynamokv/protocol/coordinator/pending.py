@@ -14,22 +14,93 @@ Rules:
 from __future__ import annotations
 
 import heapq
-from collections.abc import Collection
+from abc import abstractmethod
+from collections.abc import Callable, Collection
 from math import inf
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Protocol, TypeVar
 
 from dynamokv import limits
 from dynamokv.protocol.coordinator.forward import ForwardOp
-from dynamokv.protocol.coordinator.operation import FastOperation, Operation
-from dynamokv.protocol.effects import Effect, Send, answer
+from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.overload.admission import BEHIND
 from dynamokv.protocol.process_state import NotAsked, ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import partition_of
-from dynamokv.wire.message_size import weight_of
+from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import Message
-from dynamokv.wire.requests import HEAVY_ANSWERS, Trait, having
+from dynamokv.wire.schema import HEAVY_ANSWERS, Trait, having
+
+OperationState = TypeVar("OperationState", bound=ProcessState, contravariant=True)
+
+
+class Operation(Protocol[OperationState]):
+    """One pending request.
+
+    Attributes:
+        id: the request id that peers answer to. An operation takes a new id before it sends a
+            different question, so that late answers to the earlier one are ignored.
+        turn: when ``on_timer`` is called next, if that is before the deadline.
+        is_light: its steps change nothing that background work depends on.
+        replied: the client has its answer; what is left runs in the background.
+        done: nothing is left to do.
+    """
+
+    id: int
+    origin: Origin
+    deadline: float
+    turn: float
+    epoch: int
+    is_light: bool
+    replied: bool
+    done: bool
+
+    @property
+    def request(self) -> Message:
+        """The request as it came in."""
+        ...
+
+    def start(self, state: OperationState) -> list[Effect]:
+        """Start, or restart under a new topology."""
+        ...
+
+    def on_reply(self, state: OperationState, peer: bytes, message: Message) -> list[Effect]:
+        """Handle a peer's answer."""
+        ...
+
+    def on_failure(
+        self, state: OperationState, peer: bytes, reason: str, *, untouched: bool
+    ) -> list[Effect]:
+        """Handle that a peer will not answer; ``untouched`` if it certainly did nothing."""
+        ...
+
+    def on_timer(self, state: OperationState, now: float) -> list[Effect]:
+        """Handle a timer: at ``turn``, or for the last time when ``now`` reaches the deadline."""
+        ...
+
+    def waits_for(self, peer: bytes) -> bool:
+        """Whether an answer of this peer is awaited."""
+        ...
+
+
+class FastOperation:
+    """A request on the fast path (``fast_path.py``). Its attributes mean what those of an
+    ``Operation`` do."""
+
+    __slots__ = ("began", "deadline", "id", "origin", "turn")
+
+    is_light = False
+
+    id: int
+    origin: Origin
+    began: float
+    deadline: float
+    turn: float
+
+    @abstractmethod
+    def full(self, state: Any, new_id: Callable[[], int]) -> Operation[Any]:
+        """Convert it into the full operation, in its current state."""
+
 
 _QUESTIONS = having(Trait.TAKES_CREDIT)
 """Messages that hold credit until they are answered."""
@@ -68,37 +139,37 @@ class PendingRequests(Generic[State]):
         """Admit a request and start it, or refuse it before any work."""
         state = self.state
         request = operation.request
-        weight, reads = weight_of(request), type(request) is m.GetRequest
+        size, reads = message_bytes(request), type(request) is m.GetRequest
         admission = state.load.admission
-        refusal = admission.refusal(weight, reads=reads)
+        refusal = admission.refusal(size, reads=reads)
         while refusal and admission.can_give_way:
             # Reads that only wait to repair give way to new requests.
             self._shed(now)
-            refusal = admission.refusal(weight, reads=reads)
+            refusal = admission.refusal(size, reads=reads)
         if operation.origin.peer and state.load.queue_delay.is_behind(now):
             refusal = BEHIND
         if refusal:
             origin = operation.origin
             code, text = state.overloaded(refusal)
-            return [answer(origin, m.Failed(origin.id, code, 0, 0, [], text))]
+            return [answer(origin, m.Failed.because(origin.id, code, text))]
         effects = operation.start(state)
         if operation.done:
             return effects
         id = operation.id
         self.operations[id] = operation
-        admission.enter(id, now, weight, reads=reads)
+        admission.enter(id, now, size, reads=reads)
         if not operation.origin.peer:
             self.by_ticket[operation.origin.id] = id
         heapq.heappush(self._timers, (min(operation.turn, operation.deadline), id))
         return self._went_on(id, operation, effects, now)
 
-    def enter(self, operation: FastOperation, weight: int, *, reads: bool) -> None:
+    def enter(self, operation: FastOperation, size: int, *, reads: bool) -> None:
         """Register a fast operation that has passed admission control."""
         id = operation.id
         self.operations[id] = operation
         if not operation.origin.peer:
             self.by_ticket[operation.origin.id] = id
-        self.state.load.admission.enter(id, operation.began, weight, reads=reads)
+        self.state.load.admission.enter(id, operation.began, size, reads=reads)
         heapq.heappush(self._timers, (min(operation.turn, operation.deadline), id))
 
     def reply(self, id: int, peer: bytes, message: Message) -> list[Effect]:
@@ -112,7 +183,7 @@ class PendingRequests(Generic[State]):
             self.state.counters["late_replies"] += 1
             return []
         if type(message) in HEAVY_ANSWERS:
-            load.admission.grow(id, weight_of(message))
+            load.admission.grow(id, message_bytes(message))
         return self._went_on(id, operation, operation.on_reply(self.state, peer, message), now)
 
     def fail(self, id: int, peer: bytes, reason: str, *, untouched: bool) -> list[Effect]:
@@ -244,7 +315,7 @@ class PendingRequests(Generic[State]):
     def _went_on(
         self, id: int, operation: Operation[State], effects: list[Effect], now: float
     ) -> list[Effect]:
-        """Account for one step of a request: take credit for what it sent, and free its place once
+        """Account for one step of a request: take credit for what it sent, and free its slot once
         it is answered."""
         if effects:
             effects = _charge(self.state, operation, effects, now)
@@ -302,7 +373,7 @@ def _charge(
     state: State, operation: Operation[State], effects: list[Effect], now: float
 ) -> list[Effect]:
     """Take credit for each message to a peer, and fail those for which there is none."""
-    take, id, weight, last = state.load.credit.take, operation.id, 0, None
+    take, id, size, last = state.load.credit.take, operation.id, 0, None
     refused: list[Effect] = []
     for effect in effects:
         if type(effect) is not Send:
@@ -311,9 +382,9 @@ def _charge(
         if type(message) not in _QUESTIONS or message.id != id:
             continue
         if message is not last:
-            # All owners of a write share one message object, so it is weighed once.
-            weight, last = weight_of(message), message
-        question = (weight, now, operation.deadline)
+            # All owners of a write share one message object, so it is measured once.
+            size, last = message_bytes(message), message
+        question = (size, now, operation.deadline)
         if not take(effect.peer, id, question, fetches=type(message) is m.Fetch):
             refused.append(effect)
     if not refused:

@@ -81,7 +81,7 @@ class PutOp:
 
     Attributes:
         keys, records: the new records, without the keys that were refused.
-        places: for each of these, its position in the request.
+        indexes: for each of these, its position in the request.
         missed: by position in ``records``, the contexts that owners showed and the record does not
             cover.
         made_again: the put was reissued.
@@ -115,7 +115,7 @@ class PutOp:
         self.stored = False
         self.keys: list[bytes] = []
         self.records: list[bytes] = []
-        self.places: list[int] = []
+        self.indexes: list[int] = []
         self.missed: dict[int, Context] = {}
         self.made_again = False
         self.contexts: list[bytes] = []
@@ -126,6 +126,35 @@ class PutOp:
         self.spare: list[Effect] = []
         self.hinted: list[bytes] = []
         self.parts: dict[NodeId, list[int]] = {}
+
+    @classmethod
+    def resumed(
+        cls,
+        id: int,
+        origin: Origin,
+        request: PutRequest,
+        began: float,
+        new_id: Callable[[], int],
+        *,
+        key: bytes,
+        made: NewVersion,
+        may_reissue: bool,
+    ) -> PutOp:
+        """The put of one key whose version exists already. ``start`` replicates that version."""
+        put = cls(id, origin, request, began, new_id)
+        put.keys, put.indexes = [key], [0]
+        put.records, put.contexts = [made.record], [made.token]
+        put.starts, put.made_again = 1, not may_reissue
+        return put
+
+    def count_earlier(
+        self, state: NodeState, epoch: int, quorum: Quorum, acknowledged: Sequence[bytes]
+    ) -> None:
+        """Continue the attempt that the fast path began, with its acknowledgements so far."""
+        self.epoch, self.quorum = epoch, quorum
+        for owner in acknowledged:
+            quorum.add(NodeId(owner))
+        self.stored = state.node_id in acknowledged
 
     def start(self, state: NodeState) -> list[Effect]:
         """Create the versions, write them locally and replicate them. If the owners have changed
@@ -230,8 +259,8 @@ class PutOp:
         """The keys and records for one owner."""
         if not self.parts:
             return self.keys, self.records
-        places = self.parts[owner]
-        return [self.keys[at] for at in places], [self.records[at] for at in places]
+        indexes = self.parts[owner]
+        return [self.keys[at] for at in indexes], [self.records[at] for at in indexes]
 
     def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
         """Count an acknowledgement. This node's own durable write arrives here as well."""
@@ -311,7 +340,7 @@ class PutOp:
         request = self.request
         if not any(request.contexts):
             all_made = make_plain(state, request, keys, request.values)
-            self.keys, self.places = keys, list(range(len(keys)))
+            self.keys, self.indexes = keys, list(range(len(keys)))
             self.records = [made.record for made in all_made]
             self.contexts = [made.token for made in all_made]
             return list(zip(keys, self.records, strict=True))
@@ -330,20 +359,20 @@ class PutOp:
             else:
                 self.keys.append(key)
                 self.records.append(made.record)
-                self.places.append(at)
+                self.indexes.append(at)
                 self.contexts.append(made.token)
         if any(errors):
             self.errors = errors
         return list(zip(self.keys, self.records, strict=True))
 
-    def _note(self, places: Sequence[int] | None, contexts: list[bytes]) -> None:
-        """Remember the versions that an owner holds beside these records. ``places``: which records
-        it got, if not all."""
+    def _note(self, indexes: Sequence[int] | None, contexts: list[bytes]) -> None:
+        """Remember the versions that an owner holds beside these records. ``indexes``: which
+        records it got, if not all."""
         tokens = self.request.contexts
-        if places is None:
-            places = range(len(self.places))
-        for at, shown in zip(places, contexts, strict=True):
-            if shown and not (tokens and tokens[self.places[at]]):
+        if indexes is None:
+            indexes = range(len(self.indexes))
+        for at, shown in zip(indexes, contexts, strict=True):
+            if shown and not (tokens and tokens[self.indexes[at]]):
                 context = records.decode_context(shown)
                 self.missed[at] = join_contexts(self.missed.get(at, {}), context)
 
@@ -358,9 +387,9 @@ class PutOp:
         rows: list[Row] = []
         latest = list(self.records)
         for at, shown in self.missed.items():
-            key, place = self.keys[at], self.places[at]
-            made = make_again(state, key, NewVersion(latest[at], self.contexts[place]), shown)
-            latest[at], self.contexts[place] = made
+            key, index = self.keys[at], self.indexes[at]
+            made = make_again(state, key, NewVersion(latest[at], self.contexts[index]), shown)
+            latest[at], self.contexts[index] = made
             rows.append((key, made.record))
         state.counters["puts_made_again"] += len(rows)
         self.records = latest

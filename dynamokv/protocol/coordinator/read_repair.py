@@ -11,7 +11,7 @@ from dynamokv.protocol.effects import Effect, Send, Write
 from dynamokv.protocol.node_state import ClockDrift, NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.keys import partition_of
-from dynamokv.wire.message_size import weight_of
+from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import Replicate
 
 
@@ -40,8 +40,8 @@ def repair(
         else:
             keys, whole_records = [key for key, _ in stale], [whole for _, whole in stale]
             message = Replicate(0, state.version, 0, keys, whole_records)
-            now, weight = state.clock.monotonic(), weight_of(message)
-            if state.load.background_rate.take(now, weight, len(keys)):
+            now, size = state.clock.monotonic(), message_bytes(message)
+            if state.load.background_rate.take(now, size, len(keys)):
                 effects.append(Send(owner, message))
     return effects
 

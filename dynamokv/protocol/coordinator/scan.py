@@ -38,7 +38,7 @@ from dynamokv.wire.messages import FailedCode, Scan, Scanned
 PAGE_BYTES: Final = limits.SCAN_PAGE_BYTES // 4
 """What a full page costs of the background rate: the time of its rows, on all members together."""
 
-PATIENCE_SECONDS: Final = 0.5
+ATTEMPT_SECONDS: Final = 0.5
 """How long an attempt waits for its answers. It doubles each time."""
 
 AGAIN_SECONDS: Final = 0.05
@@ -64,7 +64,7 @@ class _Page:
         self.deadline = deadline
         self.id = self.version = 0
         self.due = 0.0
-        self.patience = PATIENCE_SECONDS
+        self.timeout = ATTEMPT_SECONDS
         self.quorum = Quorum(NO_OWNERS, 0)
         self.waiting: list[NodeId] = []
         self.answers: dict[NodeId, Scanned] = {}
@@ -141,8 +141,8 @@ class Scans:
             return self._fail(page, *quorum.why_not(state))
         asked = reachable[: quorum.missing((), reachable)]
         page.waiting, page.answers = asked, {}
-        page.due = min(now + page.patience, page.deadline)
-        page.patience *= 2
+        page.due = min(now + page.timeout, page.deadline)
+        page.timeout *= 2
         state.calls[page.id] = partial(self._on_answer, page)
         budget_ms = max(1, round((page.deadline - now) * 1000))
         message = scan._replace(id=page.id, epoch=page.version, budget_ms=budget_ms)
@@ -170,14 +170,14 @@ class Scans:
         """A peer has refused a question, because it knows later owners."""
         for page in self._pages:
             if page.id == id and peer in page.waiting:
-                self._begin_anew(page, NodeId(peer))
+                self._retry(page, NodeId(peer))
 
     def _on_answer(self, page: _Page, peer: bytes, message: Any) -> list[Effect]:
         owner = NodeId(peer)
         if owner not in page.waiting:
             return []
         if type(message) is not Scanned or message.following <= page.scan.start:
-            self._begin_anew(page, owner)
+            self._retry(page, owner)
             return []
         page.waiting.remove(owner)
         page.answers[owner] = message
@@ -197,7 +197,7 @@ class Scans:
             try:
                 own = read_rows(state, page.scan)
             except StorageError:
-                self._begin_anew(page, me)
+                self._retry(page, me)
                 return []
             rows = dict(zip(own.keys, own.records, strict=True))
             following = min(following, own.following)
@@ -214,7 +214,7 @@ class Scans:
                         merged[key] = records.join_records(merged.get(key), record)
             except ValueError:
                 state.counters["poison_records"] += 1
-                self._begin_anew(page, owner)
+                self._retry(page, owner)
                 return []
         self._end(page)
         keys = sorted(merged)
@@ -228,7 +228,7 @@ class Scans:
         now = self._state.clock.monotonic()
         self._state.load.background_rate.spend(now, -round(PAGE_BYTES * unused))
 
-    def _begin_anew(self, page: _Page, failed: NodeId) -> None:
+    def _retry(self, page: _Page, failed: NodeId) -> None:
         """This owner cannot answer: ask others soon."""
         page.failed.add(failed)
         self._void(page)

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from typing import Final
 
 from dynamokv.protocol.coordinator.get import GetOp
+from dynamokv.protocol.coordinator.new_versions import NewVersion
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Reply, answer
 from dynamokv.protocol.node_state import NodeState
@@ -93,13 +94,12 @@ class TouchOp:
         budget_ms = max(1, round((self.deadline - now) * 1000))
         level, names = request.level, [request.name]
         write = PutRequest(0, 0, budget_ms, level, False, False, 0, names, [b""], [])
-        put = PutOp(self.id, _HERE, write, now, self._new_id)
-        # It goes on as a put whose version exists already, and is not made again.
-        put.keys, put.records = [state.locate(request.name)[0]], [self._touched]
-        put.places, put.contexts = [0], [b""]
-        put.starts, put.made_again = 1, True
-        # Its budget was rounded. If it ended after this request, its last timer would come for
-        # ever.
+        key, made = state.locate(request.name)[0], NewVersion(self._touched, b"")
+        put = PutOp.resumed(
+            self.id, _HERE, write, now, self._new_id, key=key, made=made, may_reissue=False
+        )
+        # The budget was rounded. With a later deadline than this request's, the put's last timer
+        # would fire forever.
         put.deadline = put.turn = self.deadline
         self._part = put
         return self._went_on(state, put.start(state))

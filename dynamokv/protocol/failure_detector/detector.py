@@ -245,7 +245,7 @@ class FailureDetector:
         full = linked and now >= self._full_at
         if full:
             self._full_at = now + self.settings.full_retry
-        deadline = now + self.settings.answer_within * self.health.patience
+        deadline = now + self.settings.answer_within * self.health.timeout_factor
         self._asked[self._id] = Asked(id, deadline, full=full, thorough=thorough)
         if linked:
             attached = self.member_table.attached(id, full=full)
@@ -288,7 +288,7 @@ class FailureDetector:
             return
         asked.helpers = able[: self.settings.helpers]
         asked.quiet = list(asked.helpers)
-        asked.deadline = now + 2 * self.settings.answer_within * self.health.patience
+        asked.deadline = now + 2 * self.settings.answer_within * self.health.timeout_factor
         for helper in asked.helpers:
             attached = self.member_table.attached(helper)
             self._out.append((helper, ProbeFor(id, asked.target, *attached)))

@@ -138,7 +138,7 @@ class Health:
         self.score = min(self._limit, max(0, self.score + by))
 
     @property
-    def patience(self) -> int:
+    def timeout_factor(self) -> int:
         """Factor for the probe timeouts."""
         return self.score + 1
 

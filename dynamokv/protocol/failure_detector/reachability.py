@@ -141,7 +141,7 @@ class Reachability:
         out: Outgoing = []
         if state.detector is not None:
             out = self.detector.on_link(peer, up, state.clock.monotonic())
-        return self._place(peer) + self._route(out)
+        return self._update_routing(peer) + self._route(out)
 
     def on_message(self, peer: bytes, message: LivenessMessage) -> list[Effect]:
         """Handle a message of the failure detector."""
@@ -180,7 +180,7 @@ class Reachability:
         effects: list[Effect] = [Send(peer, message) for peer, message in out]
         for peer in self.detector.changed():
             if self.state.detector is not None:
-                effects += [*self._report(peer), *self._place(peer)]
+                effects += [*self._report(peer), *self._update_routing(peer)]
         return effects
 
     def _report(self, peer: NodeId) -> list[Effect]:
@@ -191,7 +191,7 @@ class Reachability:
         self.state.counters[f"peers_{verdict.value}"] += 1
         return [Report("ring", "INFO", f"{peer.hex()[:8]} is {verdict.value}: {why}")]
 
-    def _place(self, peer: NodeId) -> list[Effect]:
+    def _update_routing(self, peer: NodeId) -> list[Effect]:
         """Update the sets of reachable members for one peer."""
         state, now = self.state, self.state.clock.monotonic()
         verdict = member_status(state, peer).verdict

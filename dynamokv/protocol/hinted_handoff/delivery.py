@@ -25,14 +25,13 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.effects import Effect, HintsRefused, Send, Write, refuse
-from dynamokv.protocol.hinted_handoff.hint_rows import Hint, Kind
-from dynamokv.protocol.hinted_handoff.hint_store import Page
+from dynamokv.protocol.hinted_handoff.hint_store import Hint, Kind, Page
 from dynamokv.protocol.node_state import ClockDrift, NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
-from dynamokv.wire.message_size import weight_of
+from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import Message
 
 LOOK_AGAIN_SECONDS: Final = 300.0
@@ -198,11 +197,11 @@ class HintDelivery:
         self.under_way[progress.id] = target
         state.calls[progress.id] = self.on_reply
         message = m.Replicate(progress.id, state.version, 0, page.keys, page.records)
-        weight = weight_of(message)
-        seconds = limits.HINT_ANSWER_SECONDS + weight / limits.LINK_BYTES_PER_SECOND
+        size = message_bytes(message)
+        seconds = limits.HINT_ANSWER_SECONDS + size / limits.LINK_BYTES_PER_SECOND
         progress.deadline = now + seconds
         message = message._replace(budget_ms=round(seconds * 1000))
-        background_rate.spend(now, weight, len(message.keys))
+        background_rate.spend(now, size, len(message.keys))
         return [*effects, Send(target, message)]
 
     # --- the outcome of a page --------------------------------------------------------------------

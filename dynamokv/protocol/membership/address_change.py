@@ -32,7 +32,7 @@ ALONE_SECONDS: Final = 0.1
 """How long a member without others listens at its old address."""
 
 
-class _OldPlace(NamedTuple):
+class _OldAddress(NamedTuple):
     """The address of this member in the topology.
 
     Attributes:
@@ -54,7 +54,7 @@ class Move:
     def __init__(self, state: NodeState, changes: Changes) -> None:
         self.state = state
         self.changes = changes
-        self._old_place: _OldPlace | None = None
+        self._old_address: _OldAddress | None = None
         self._seed_links: list[bytes] = []
 
     @property
@@ -78,18 +78,18 @@ class Move:
         assert mine is not None
         effects: list[Effect] = []
         if mine.address != state.settings.address:
-            if self._old_place is None:
+            if self._old_address is None:
                 alone = len(state.member_ids) == 1
                 waits = ALONE_SECONDS if alone else limits.FOUND_GRACE_SECONDS
-                self._old_place = _OldPlace(
+                self._old_address = _OldAddress(
                     mine.address, b"old " + mine.address.encode(), now + waits
                 )
-                return [e.Connect(self._old_place.link, mine.address)]
-            if now < self._old_place.until:
+                return [e.Connect(self._old_address.link, mine.address)]
+            if now < self._old_address.until:
                 return []
-            if self._old_place.answers:
-                return self._refuse(self._old_place)
-            effects = [e.Disconnect(self._old_place.link)]
+            if self._old_address.answers:
+                return self._refuse(self._old_address)
+            effects = [e.Disconnect(self._old_address.link)]
         corrected = replace(this_member(state), state=mine.state)
         wanted = Wanted(
             (lambda record: record.with_member(corrected),),
@@ -107,27 +107,27 @@ class Move:
     def on_link_up(self, link: bytes) -> list[Effect]:
         """A process listens at an address that is no other member's. At the old one, ask who it
         is."""
-        place = self._old_place
-        if place is None or link != place.link:
+        old = self._old_address
+        if old is None or link != old.link:
             return []
         until = self.state.clock.monotonic() + limits.OLD_PLACE_SECONDS
-        self._old_place = place._replace(until=until, answers=True)
+        self._old_address = old._replace(until=until, answers=True)
         return [Send(link, m.Identify(0))]
 
     def on_identified(self, link: bytes, node_id: NodeId) -> list[Effect]:
         """A process has told its id."""
-        place = self._old_place
-        if place is None or link != place.link:
+        old = self._old_address
+        if old is None or link != old.link:
             return []
         if node_id == self.state.node_id:
-            return self._refuse(place)
-        self._old_place = place._replace(until=self.state.clock.monotonic(), answers=False)
+            return self._refuse(old)
+        self._old_address = old._replace(until=self.state.clock.monotonic(), answers=False)
         return []
 
-    def _refuse(self, place: _OldPlace) -> list[Effect]:
-        self._old_place = place._replace(until=NEVER)
+    def _refuse(self, old: _OldAddress) -> list[Effect]:
+        self._old_address = old._replace(until=NEVER)
         text = (
-            f"something answers at {place.address}, the address of this member in the ring: "
+            f"something answers at {old.address}, the address of this member in the ring: "
             "this data directory is a copy of its own, and one identity cannot run twice"
         )
         return [e.JoinFailed(m.JoinReason.DUPLICATE, text)]

@@ -24,7 +24,7 @@ from dynamokv import limits
 from dynamokv.protocol.effects import Connect, Disconnect, Effect
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
-from dynamokv.wire.membership import VACANT, Identified
+from dynamokv.wire.messages import VACANT, Identified
 
 CONFIRM_SECONDS: Final = 2.0
 """Age at which evidence is confirmed. The process at a member's address is asked every second."""

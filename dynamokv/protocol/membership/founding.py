@@ -1,21 +1,19 @@
-"""The first topology record of a ring.
+"""Bootstrap of a ring: its first topology record, and the Paxos election of its founder.
 
-Founder election: the seeds choose by Paxos which of them founds the ring.
-
-It is held if ``expect_members`` asks for most of the seeds, but not for all. Then any such majority
-founds a ring, and two of them never found one each. The seeds vote by address, in epoch 0 of the
-register that later chooses the records (``ballots``).
+The election is held if ``expect_members`` asks for a majority of the seeds, but not for all. Then
+any such majority founds a ring, and two majorities never found one each. The seeds vote by address,
+in epoch 0 of the register that later chooses the records (``ballots``).
 
 Rules:
-    - Without that setting, the least seed is waited for (``joining``). It may be a ring of one that
-      restarts with two new seeds, which cannot know of it.
-    - The processes behind a shared name hold no election, because their addresses change.
-    - The value is the founder's seed, not its record. A record that another seed completed could
-      name a process that has ended, and no ring could be changed without that member.
-    - The least seed stands at once. Another one stands when all before it have been silent for a
-      while, if it has a data directory. Without one, it may have forgotten a ring.
-    - A seed that learns of another winner says so. The winner may have restarted since it stood,
-      and would wait for the lesser seed for ever.
+    - Without that setting, all wait for the seed with the lowest address (``joining``). That seed
+      may be a ring of one that restarts with two new seeds, which cannot know of the ring.
+    - The processes behind a shared DNS name hold no election, because their addresses change.
+    - The elected value is the founder's seed, not its record. A record that another seed completed
+      could name a process that has exited, and the ring could not be changed without that member.
+    - The lowest seed is a candidate at once. Another seed is one when all lower seeds have been
+      silent for a while, if it has a data directory. Without one, it may have forgotten a ring.
+    - A seed that learns of another winner reports that winner. The winner may have restarted since
+      the election, and would wait for the lower seed forever.
 """
 
 from __future__ import annotations

@@ -69,7 +69,7 @@ class Claim(NamedTuple):
     found: bytes = b""
 
 
-class Places:
+class JoinServer:
     """The requests for places in the ring of one member.
 
     Attributes:

@@ -3,6 +3,8 @@
 Rules:
     - Before the identity row of this run is durable, the node creates no version and asks for no
       place (``identity.py``). A member that forgets its identity could never return.
+    - No timestamp above the durable clock ceiling is used, so the identity row is rewritten before
+      the clock gets there.
     - If the store has lost data, it reports that at every start until it is handled. That takes a
       durable new actor id, and the durable removal of all deletion horizons, in the same batch or
       before.
@@ -27,16 +29,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from dynamokv import limits
+from dynamokv.causality.hlc import time_at
+from dynamokv.ports import Staged
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.failure_detector.reachability import Reachability
+from dynamokv.protocol.identity import Identity
 from dynamokv.protocol.membership.address_change import Move
 from dynamokv.protocol.membership.alerts import losses
 from dynamokv.protocol.membership.ballots import Ballots
 from dynamokv.protocol.membership.changes import Changes
 from dynamokv.protocol.membership.former_members import FormerMembers
-from dynamokv.protocol.membership.identity_rows import IdentityRows
-from dynamokv.protocol.membership.join_server import Places
+from dynamokv.protocol.membership.join_server import JoinServer
 from dynamokv.protocol.membership.joining import Seeker
 from dynamokv.protocol.membership.management import Manager
 from dynamokv.protocol.membership.paxos import AcceptorState
@@ -53,6 +58,57 @@ from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.votes import VoteAnswer
+
+
+class IdentityRows:
+    """The identity row of one node.
+
+    Attributes:
+        is_written: a write of the row is on its way.
+    """
+
+    def __init__(self, state: NodeState) -> None:
+        self.state = state
+        self.is_written = False
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the ceiling is near, or the disk has refused a write."""
+        half = time_at(self.state.clock.wall_ms() + limits.CLOCK_CEILING_STEP_MS // 2)
+        due = self.state.hybrid.ceiling < half or not self.state.writable
+        return due and not self.is_written
+
+    def write(self, *, clean: bool = False) -> Effect:
+        """Write the identity row; ``clean`` marks a clean shutdown."""
+        state = self.state
+        self.is_written = True
+        ceiling = time_at(state.clock.wall_ms() + limits.CLOCK_CEILING_STEP_MS)
+        ceiling = (
+            state.hybrid.last if clean else max(ceiling, state.hybrid.ceiling, state.hybrid.last)
+        )
+        row = (row_keys.IDENTITY_ROW, Identity(state.node_id, state.actor, clean, ceiling).encode())
+        rows = state.reader.stage([row])
+        return e.Write(rows, e.IdentityStored(ceiling), e.IdentityStored(None), synced=True)
+
+    def write_clean_shutdown(self, _: e.WriteCleanShutdown) -> list[Effect]:
+        """Record the clean shutdown, and the state that the next run may reuse, in one batch."""
+        identity = self.write(clean=True)
+        assert type(identity) is e.Write
+        kept = self.state.reader.stage(self.state.trees.keep(self.state.actor))
+        return [identity._replace(rows=Staged([*identity.rows, *kept]))]
+
+    def on_amnesia(self) -> list[Effect]:
+        """Make a new actor id durable."""
+        self.state.amnesia = False
+        if not self.state.lacks_writes:
+            return [self.write()]
+        self.state.lacks_writes = False
+        self.state.counters["amnesia"] += 1
+        text = (
+            "the store lacks a write that other replicas may hold: this node takes a new actor id"
+        )
+        return [self.write(), e.Report("storage", "WARNING", text)]
+
 
 _FOR_GOOD = (m.JoinReason.DUPLICATE, m.JoinReason.MISMATCH, m.JoinReason.REPLACED)
 
@@ -83,9 +139,9 @@ class Lifecycle:
         self.copies = PartitionCopies(state)
         self.ballots = Ballots(state, votes)
         self.changes = Changes(state, self.ballots)
-        self.places = Places(state, self.changes, new_id)
+        self.join_server = JoinServer(state, self.changes, new_id)
         self.recovery = Recovery(state, self.changes, new_id, self.decided)
-        self.manager = Manager(state, self.places, self.recovery, new_id)
+        self.manager = Manager(state, self.join_server, self.recovery, new_id)
         self.move = Move(state, self.changes)
         self.former = FormerMembers(state)
         self.gossip = TopologyGossip(state)
@@ -129,7 +185,7 @@ class Lifecycle:
             effects.append(_store(self.state, topology))
         return (
             effects
-            + self.places.tend_links()
+            + self.join_server.tend_links()
             + self.changes.departures.tick(now)
             + self.former.tick(now)
             + self.move.tick(now)
@@ -263,7 +319,7 @@ class Lifecycle:
         self.former.add(peer for peer in old if peer not in new)
         for peer, address in new.items():
             if peer != state.node_id and old.get(peer) != address:
-                self.places.moved.pop(peer, None)
+                self.join_server.moved.pop(peer, None)
                 effects.append(e.Connect(peer, address))
         return effects + self.changes.answers() + self._become_ready()
 
@@ -299,7 +355,7 @@ class Lifecycle:
         origin = Origin(peer, message.id)
         if self.seeker is not None:
             return self.seeker.on_join_request(self.state, origin, message)
-        return self.places.on_join_request(origin, message)
+        return self.join_server.on_join_request(origin, message)
 
     def on_join_answer(self, peer: bytes, message: m.JoinAnswer) -> list[Effect]:
         """Handle the refusal of a place, or of another change that this node asked for."""
@@ -335,7 +391,7 @@ class Lifecycle:
         """A process has told its id."""
         if self.seeker is not None:
             return self.seeker.on_identified(self.state, peer, message)
-        self.places.on_identified(peer, message)
+        self.join_server.on_identified(peer, message)
         return self.move.on_identified(peer, NodeId(message.node_id))
 
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
-from dynamokv.protocol.membership.join_server import Places
+from dynamokv.protocol.membership.join_server import JoinServer
 from dynamokv.protocol.membership.recovery import Recovery
 from dynamokv.protocol.membership.replies import done, refused
 from dynamokv.protocol.node_state import NodeState
@@ -56,11 +56,15 @@ class Manager:
     """
 
     def __init__(
-        self, state: NodeState, places: Places, recovery: Recovery, new_id: Callable[[], int]
+        self,
+        state: NodeState,
+        join_server: JoinServer,
+        recovery: Recovery,
+        new_id: Callable[[], int],
     ) -> None:
         self.state = state
         self.due = math.inf
-        self._places = places
+        self._join_server = join_server
         self._recovery = recovery
         self._new_id = new_id
         self._waiting: dict[Origin, _Departure] = {}
@@ -136,7 +140,7 @@ class Manager:
             return []
         request = ChangeRequest(call.id, call.node_id, call.state)
         if leader == self.state.node_id:
-            return self._places.on_change_request(Origin(leader, call.id), request)
+            return self._join_server.on_change_request(Origin(leader, call.id), request)
         return [Send(leader, request)]
 
     def _cannot_serve(self, origin: Origin) -> bool:

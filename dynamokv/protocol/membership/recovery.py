@@ -1,26 +1,23 @@
-"""Forced recovery: the ring goes on after most voters are lost for good.
+"""Recovery: removes members that are permanently lost, also if they were a majority of the voters.
 
-Voters cannot choose a record without a majority. So the members that are left continue from the
-newest record that any of them has, in an epoch above all that a lost member may know.
+While a majority of the voters is left, they choose the record as usual (``VotedRecovery``); a
+forced record would override one that they choose at the same moment. The request is retried at the
+current leader until the topology has the change. Without a majority, recovery is forced
+(``Recovery``): the remaining members continue from the newest record that any of them has, in an
+epoch above all that a lost member may know.
 
 Rules:
-    - Every member that is not given up has to answer. One that does not may know a newer record,
-      and it may vote for another one.
-    - A record that any of them has accepted may have been chosen, so it counts as the newest.
-    - A partition needs N - W + 1 of its N owners. With fewer, acknowledged writes may be gone, and
-      the caller has to accept that. The owners that are left then go on alone, or an empty copy if
-      there are none. Otherwise requests and moves would wait for the lost ones for ever.
-    - If most voters are left, they choose the record as usual (``voted_recovery``). Otherwise a
-      record that they choose at the same moment would be overridden.
-    - The first member that is up does this by itself if most voters were in memory and have ended
-      (``departures``): they cannot return with their votes or their data. Silence is not enough,
-      because the voters may go on behind a network cut. Then it waits, and says so.
-    - A member that was given up and returns finds the higher epoch, and is out.
-
-Recovery through the voters: members are given up while most voters are left, so these choose the
-record as usual.
-
-Rule: the request is repeated to whichever member decides, until the topology shows the change.
+    - In a forced recovery, every remaining member has to answer. A silent member may know a newer
+      record, and may vote for another one.
+    - A record that any member has accepted may have been chosen, so it counts as the newest.
+    - A partition needs N - W + 1 of its N owners. With fewer, acknowledged writes may be lost, and
+      the caller has to accept that. The remaining owners then continue alone, or an empty copy if
+      no owner remains. Otherwise requests and moves would wait for the lost owners forever.
+    - The first member that is up forces a recovery by itself if most voters were in memory and have
+      exited (``departures``): they cannot return with their votes or their data. Silence is not
+      enough, because the voters may be running behind a network cut. Then the member waits, and
+      logs a warning.
+    - A removed member that returns finds the higher epoch, and stops.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Join requests: what a process asks for, and how it is refused.
-
-Answers to management calls, and to peers that ask who is here.
-"""
+"""The join request, and the replies to join requests, management calls and ``Identify``."""
 
 from __future__ import annotations
 
@@ -110,7 +107,7 @@ def done(origin: Origin, result: dict[str, Any]) -> Effect:
 
 def refused(origin: Origin, text: str) -> list[Effect]:
     """The answer to a call that cannot succeed."""
-    failed = Failed(origin.id, FailedCode.USAGE, 0, 0, [], text[: limits.TEXT_BYTES_MAX])
+    failed = Failed.because(origin.id, FailedCode.USAGE, text[: limits.TEXT_BYTES_MAX])
     return [answer(origin, failed)]
 
 

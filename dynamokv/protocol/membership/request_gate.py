@@ -26,7 +26,7 @@ from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import partition_of
-from dynamokv.wire.requests import Trait, having
+from dynamokv.wire.schema import Trait, having
 
 Parked: TypeAlias = list[tuple[bytes, Any, float]]
 """For each request: its sender, the message, and when it expires."""

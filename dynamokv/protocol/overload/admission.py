@@ -2,7 +2,7 @@
 before any work.
 
 It counts every request that this process coordinates or forwards, whether the application, a client
-or another member sent it. A request weighs its keys and values, and the answers that it holds. Two
+or another member sent it. A request's size is that of its keys, values and answers. Two
 kinds of work are not counted here:
 
 - work for other coordinators, which their credit bounds (``credit.py``)
@@ -42,15 +42,15 @@ class _Held:
     """The bytes that a single request holds.
 
     Attributes:
-        weight: the request, and its answers or what is reserved for them, whichever is more.
+        size: the request, and its answers or what is reserved for them, whichever is more.
     """
 
-    __slots__ = ("answers", "began", "reads", "request", "weight")
+    __slots__ = ("answers", "began", "reads", "request", "size")
 
-    def __init__(self, began: float, request: int, weight: int, reads: bool) -> None:
+    def __init__(self, began: float, request: int, size: int, reads: bool) -> None:
         self.began = began
         self.request = request
-        self.weight = weight
+        self.size = size
         self.reads = reads
         self.answers = 0
 
@@ -73,21 +73,21 @@ class Admission:
         self._held: dict[int, _Held] = {}
         self._typical_answers = 0.0
 
-    def refusal(self, weight: int, *, reads: bool) -> Refusal | None:
-        """Why a request of this weight is refused; ``None`` if it is admitted."""
+    def refusal(self, size: int, *, reads: bool) -> Refusal | None:
+        """Why a request of this size is refused; ``None`` if it is admitted."""
         if self.requests >= self._requests_max:
             return Refusal("overloaded_requests", f"{self._requests_max} requests are under way")
         if reads:
-            weight += int(self._typical_answers)
-        if self._held and self.bytes + weight > self._bytes_max:
+            size += int(self._typical_answers)
+        if self._held and self.bytes + size > self._bytes_max:
             text = f"requests under way hold {self.bytes:,} of {self._bytes_max:,} bytes"
             return Refusal("overloaded_bytes", text)
         return None
 
-    def enter(self, id: int, now: float, weight: int, *, reads: bool) -> None:
+    def enter(self, id: int, now: float, size: int, *, reads: bool) -> None:
         """Register an admitted request."""
-        reserved = weight + int(self._typical_answers) if reads else weight
-        self._held[id] = _Held(now, weight, reserved, reads)
+        reserved = size + int(self._typical_answers) if reads else size
+        self._held[id] = _Held(now, size, reserved, reads)
         self.requests += 1
         self.bytes += reserved
 
@@ -95,12 +95,12 @@ class Admission:
         """Move a request to its new id."""
         self._held[new_id] = self._held.pop(id)
 
-    def grow(self, id: int, weight: int) -> None:
-        """Add the weight of an answer to its request."""
+    def grow(self, id: int, size: int) -> None:
+        """Add the size of an answer to its request."""
         held = self._held[id]
-        held.answers += weight
-        beyond = max(0, held.request + held.answers - held.weight)
-        held.weight += beyond
+        held.answers += size
+        beyond = max(0, held.request + held.answers - held.size)
+        held.size += beyond
         self.bytes += beyond
 
     def trail(self, id: int) -> float:
@@ -113,7 +113,7 @@ class Admission:
         """Remove a finished request. Returns when it began, or ``None`` if it was already marked as
         answered."""
         held = self._held.pop(id)
-        self.bytes -= held.weight
+        self.bytes -= held.size
         if held.reads:
             self._typical_answers += (held.answers - self._typical_answers) / (
                 limits.ANSWER_SMOOTHING

@@ -24,7 +24,7 @@ from dynamokv import limits
 from dynamokv.protocol.overload.admission import Refusal
 
 Question: TypeAlias = tuple[int, float, float]
-"""A message that expects an answer: its weight, when it was sent, and its deadline. A plain tuple,
+"""A message that expects an answer: its size, when it was sent, and its deadline. A plain tuple,
 because one is made per message."""
 
 
@@ -70,7 +70,7 @@ class Credit:
 
     def take(self, peer: bytes, id: int, question: Question, *, fetches: bool = False) -> bool:
         """Take credit for a message; False if there is none."""
-        weight, now, _ = question
+        size, now, _ = question
         window = self._windows.get(peer)
         if window is None:
             window = self._windows[peer] = _PeerWindow()
@@ -81,7 +81,7 @@ class Credit:
             # A message that is sent twice is answered twice, but outstanding once.
             window.remove(id)
         window.questions[id] = question
-        window.bytes += weight
+        window.bytes += size
         if fetches:
             window.fetches[id] = now
         if window.bytes >= self._bytes_max or len(window.questions) >= self._messages_max:
@@ -97,8 +97,8 @@ class Credit:
         question = window.questions.pop(id, None) if window is not None else None
         if window is None or question is None:
             return None
-        weight, asked, _ = question
-        window.bytes -= weight
+        size, asked, _ = question
+        window.bytes -= size
         window.probe_after = limits.CREDIT_PROBE_SECONDS
         while window.questions:
             first = next(iter(window.questions))

@@ -213,10 +213,10 @@ class PartitionCopies:
         sources = set(state.member_ids) - state.full - {state.node_id}
         others = sources.intersection(owners)
         equal = copy.equal & state.horizons.heard
-        patience = now - copy.since >= limits.SOURCE_SILENT_SECONDS
+        timed_out = now - copy.since >= limits.SOURCE_SILENT_SECONDS
         copy.done = self._is_proved(partition, copy) and (
             not self._needs_all(partition, copy)
-            or all(owner in equal or owner not in state.up or patience for owner in others)
+            or all(owner in equal or owner not in state.up or timed_out for owner in others)
         )
         return copy.done
 

@@ -173,14 +173,14 @@ class HorizonGossip:
         return self.state.node_id in owners and peer in owners
 
 
-def _part(message: Horizons, places: list[int]) -> Horizons:
+def _part(message: Horizons, indexes: list[int]) -> Horizons:
     """The statement, reduced to the partitions at these indexes."""
     epoch, watermark, partitions, horizons, collected, trees = message
     return Horizons(
         epoch,
         watermark,
-        [partitions[at] for at in places],
-        [horizons[at] for at in places],
-        [collected[at] for at in places],
-        [trees[at] for at in places],
+        [partitions[at] for at in indexes],
+        [horizons[at] for at in indexes],
+        [collected[at] for at in indexes],
+        [trees[at] for at in indexes],
     )

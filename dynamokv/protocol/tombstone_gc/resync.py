@@ -34,7 +34,7 @@ from dynamokv.protocol.node_state import ClockDrift, NodeState
 from dynamokv.wire import horizon_rules
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records
-from dynamokv.wire.message_size import weight_of
+from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import Fetch, Fetched, Same
 from dynamokv.wire.rounds import Agreed, Round, RoundStep
 
@@ -156,7 +156,7 @@ class Resync:
                 self.due = now
             case Fetched(records=found) if 0 < len(found) <= len(self._keys):
                 self._found = found
-                self.state.load.background_rate.spend(now, weight_of(message), len(found))
+                self.state.load.background_rate.spend(now, message_bytes(message), len(found))
                 if len(found) < len(self._keys):
                     self._cursor = self._keys[len(found)]
                 time, partitions = self._horizon, [self._partition]

@@ -28,7 +28,7 @@ from dynamokv import limits
 from dynamokv.protocol.coordinator.batch import common_owners
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
-from dynamokv.wire import atomic_batch
+from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Action
 from dynamokv.wire.keys import partition_of
@@ -219,7 +219,7 @@ class Batcher:
         if batch.coordinator is not None:
             self._busy.add(batch.coordinator)
         if type(request) is m.AtomicRequest:
-            packed = [atomic_batch.encode_call(call) for _, call in calls]
+            packed = [atomic.encode_call(call) for _, call in calls]
             joined: Any = m.AtomicBatch(0, 0, request.budget_ms, names, packed, [])
         elif type(request) is m.PutRequest:
             joined = request._replace(names=names, values=[call.values[0] for _, call in calls])
@@ -260,10 +260,10 @@ class Batcher:
 
     def _atomic_replies(self, batch: _Batch, reply: m.AtomicBatchDone) -> None:
         left = max(1, round((batch.deadline - self._state.clock.monotonic()) * 1000))
-        outcomes = chain(reply.outcomes, repeat(atomic_batch.ALONE))
+        outcomes = chain(reply.outcomes, repeat(atomic.ALONE))
         for (caller, request), outcome in zip(batch.calls, outcomes, strict=False):
             if outcome:
-                self._answer(caller, atomic_batch.decode_outcome(caller, outcome))
+                self._answer(caller, atomic.decode_outcome(caller, outcome))
             else:
                 # A read that this node could not serve goes to the coordinator.
                 again = request.action == Action.READ

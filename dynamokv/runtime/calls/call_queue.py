@@ -37,7 +37,7 @@ from dynamokv.classes import NamedTuple
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire import messages as m
-from dynamokv.wire.message_size import weight_of
+from dynamokv.wire.message_size import message_bytes
 
 LARGE_BYTES: Final = limits.CALLS_AT_ONCE_BYTES // limits.CALLS_AT_ONCE
 """Weight of a large call. If no call weighs more, ``CALLS_AT_ONCE`` of them fit into the byte
@@ -219,7 +219,7 @@ class CallQueue:
 
     def _give_up(self, ticket: int, refusal: Refusal) -> None:
         code, text = self._state.overloaded(refusal)
-        self._refuse(ticket, m.Failed(ticket, code, 0, 0, [], text))
+        self._refuse(ticket, m.Failed.because(ticket, code, text))
 
 
 def _coarse_ms(seconds: float) -> int:
@@ -232,7 +232,7 @@ def _coarse_ms(seconds: float) -> int:
 
 def _weight_of(request: Any) -> int:
     """The size of a request, and the processing cost of its keys when there are many."""
-    weight = weight_of(request)
+    weight = message_bytes(request)
     if type(request) is m.StatusRequest or len(request.names) == 1:
         return weight
     return weight + len(request.names) * limits.BACKGROUND_ROW_BYTES

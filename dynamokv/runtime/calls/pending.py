@@ -23,7 +23,7 @@ from dynamokv.runtime.latency import Window
 from dynamokv.runtime.timer import Timer
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import ManageRequest, Message
-from dynamokv.wire.requests import is_write
+from dynamokv.wire.schema import Trait, having, is_write
 
 CLOSED: Final = "this handle was closed: open a new one"
 UNDER_WAY: Final = "closed while the request was under way"
@@ -72,8 +72,9 @@ class Calls:
         self.writes = Window()
         # None: it depends on the action. Other requests, such as pages of a listing, are neither.
         self._windows: defaultdict[type[Any], Window | None] = defaultdict(Window)
-        self._windows.update({m.GetRequest: self.reads, m.PutRequest: self.writes})
-        self._windows.update({m.Touch: self.writes, m.AtomicRequest: None, m.AtomicBatch: None})
+        self._windows.update(dict.fromkeys(having(Trait.MEASURED), self.reads))
+        self._windows.update(dict.fromkeys(having(Trait.MEASURED | Trait.WRITE), self.writes))
+        self._windows.update(dict.fromkeys(having(Trait.ATOMIC)))
         self._loop = loop
         self._thread = get_ident()
         self._executor = executor
@@ -167,7 +168,7 @@ class Calls:
 
     def _refuse_new(self, waiter: Waiter) -> int:
         if self.is_rejoining:
-            waiter.set_result(m.Failed(0, m.FailedCode.UNAVAILABLE, 0, 0, [], REJOINING))
+            waiter.set_result(m.Failed.because(0, m.FailedCode.UNAVAILABLE, REJOINING))
         else:
             waiter.set_exception(ClosedError(CLOSED))
         return 0

@@ -28,7 +28,7 @@ from dynamokv.wire import codec
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import chunks
-from dynamokv.wire.requests import Trait, having
+from dynamokv.wire.schema import Trait, having
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import Node

@@ -8,9 +8,10 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.merkle.messages import CompareRoots, SameRoots
-from dynamokv.merkle.tree import LEAVES, leaf_of
+from dynamokv.merkle.tree import LEAVES
 from dynamokv.protocol import effects as e
 from dynamokv.types import Actor
+from tests.merkle.stores import leaf_of
 from tests.protocol.anti_entropy.pair import Pair, held, row, some
 from tests.protocol.lone import NOW, Lone, of, record
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying

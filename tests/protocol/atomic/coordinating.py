@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.atomic.steps import latest
+from dynamokv.protocol.atomic.replica import latest
 from dynamokv.protocol.effects import Effect
 from dynamokv.types import Actor
 from dynamokv.wire import messages as m

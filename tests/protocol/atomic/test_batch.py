@@ -12,10 +12,11 @@ from dynamokv.protocol.effects import Effect
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import AtomicDone, AtomicRequest
-from dynamokv.wire.atomic_batch import (
+from dynamokv.wire.atomic import (
     AtomicBatch,
     AtomicBatchDone,
+    AtomicDone,
+    AtomicRequest,
     ClaimAll,
     ProposeAll,
     decode_outcome,

@@ -12,8 +12,7 @@ from dynamokv.protocol.atomic.replica import DAMAGED, agrees, awaits_repair, mar
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import AtomicRequest, Claim
-from dynamokv.wire.atomic_batch import AtomicBatch, ClaimAll, encode_call
+from dynamokv.wire.atomic import AtomicBatch, AtomicRequest, Claim, ClaimAll, encode_call
 from dynamokv.wire.keys import partition_of
 from tests.protocol.atomic.coordinating import OTHER, Coordinator
 from tests.protocol.atomic.requests import write

@@ -8,8 +8,7 @@ from dynamokv.protocol.atomic.operation import RIVAL_SECONDS
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire import atomic
-from dynamokv.wire.atomic import Claimed, Outbid, Propose, Register
-from dynamokv.wire.atomic_batch import ALONE, AtomicBatch, encode_call
+from dynamokv.wire.atomic import ALONE, AtomicBatch, Claimed, Outbid, Propose, Register, encode_call
 from dynamokv.wire.messages import FailedCode
 from tests.protocol.atomic.coordinating import OTHER, Coordinator, claim_in, elsewhere
 from tests.protocol.atomic.requests import increment

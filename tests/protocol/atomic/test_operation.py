@@ -8,7 +8,8 @@ from dynamokv.causality.hlc import time_at
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.atomic import dispatch
 from dynamokv.protocol.atomic.decision import REQUESTS_KEPT
-from dynamokv.protocol.atomic.operation import RIVAL_SECONDS, latest
+from dynamokv.protocol.atomic.operation import RIVAL_SECONDS
+from dynamokv.protocol.atomic.replica import latest
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records

@@ -14,12 +14,15 @@ from dynamokv.types import Durability
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import AtomicDone, AtomicRequest, Claim, Propose
-from dynamokv.wire.atomic_batch import (
+from dynamokv.wire.atomic import (
     ALONE,
     AtomicBatch,
     AtomicBatchDone,
+    AtomicDone,
+    AtomicRequest,
+    Claim,
     ClaimAll,
+    Propose,
     decode_outcome,
     encode_call,
 )

@@ -283,9 +283,9 @@ def test_late_once_is_not_late_and_every_other_time_does_not_flap() -> None:
 def test_health_has_two_ends() -> None:
     health = Health(8)
     health.change(-1)
-    assert health.patience == 1
+    assert health.timeout_factor == 1
     health.change(20)
-    assert health.patience == 9
+    assert health.timeout_factor == 9
 
 
 def test_the_longer_a_member_is_silent_the_less_often_it_is_looked_at() -> None:

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from dynamokv.limits import HINT_COUNT_ITEMS
-from dynamokv.protocol.hinted_handoff.hint_rows import WINDOW_PARTITIONS
-from dynamokv.protocol.hinted_handoff.hint_store import STRAY_ITEMS
+from dynamokv.protocol.hinted_handoff.hint_store import STRAY_ITEMS, WINDOW_PARTITIONS
 from dynamokv.wire.keys import name_of, row_key
 from tests.protocol.hinted_handoff.test_hint_store import NEW, ONE, THREE, TWO, Shelf
 

@@ -8,8 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dynamokv import limits
 from dynamokv.errors import CorruptionError
 from dynamokv.ports import Range, Row
-from dynamokv.protocol.hinted_handoff.hint_rows import Hint, Kind
-from dynamokv.protocol.hinted_handoff.hint_store import HintStore
+from dynamokv.protocol.hinted_handoff.hint_store import Hint, HintStore, Kind
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import SECOND, Schedule
 from dynamokv.types import NodeId

@@ -13,8 +13,7 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
-from dynamokv.wire.membership import VACANT
-from dynamokv.wire.messages import Management
+from dynamokv.wire.messages import VACANT, Management
 from tests.testing.simulation.clusters import put, values
 
 SECONDS = 60.0

@@ -32,12 +32,12 @@ def ask(
     id: int,
     at: float = 0.0,
     *,
-    weight: int = 100,
+    size: int = 100,
     seconds: float = 1.0,
     fetches: bool = False,
     peer: bytes = PEER,
 ) -> bool:
-    return credit.take(peer, id, (weight, at, at + seconds), fetches=fetches)
+    return credit.take(peer, id, (size, at, at + seconds), fetches=fetches)
 
 
 def taken(credit: Credit, *ids: int, at: float = 0.0) -> list[bool]:
@@ -58,9 +58,9 @@ def test_messages_are_bounded_for_each_peer() -> None:
 
 def test_bytes_are_bounded_but_one_may_go_beyond() -> None:
     credit = Credit(100, 1000)
-    assert ask(credit, 1, 0.0, weight=999)
-    assert ask(credit, 2, 0.0, weight=5000)
-    assert not ask(credit, 3, 0.0, weight=1)
+    assert ask(credit, 1, 0.0, size=999)
+    assert ask(credit, 2, 0.0, size=5000)
+    assert not ask(credit, 3, 0.0, size=1)
     credit.give_back(PEER, 2, 0.0)
     assert credit.outstanding(PEER) == (1, 999)
 

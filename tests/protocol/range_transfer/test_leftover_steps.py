@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dynamokv.protocol import effects as e
 from dynamokv.testing.simulation.cluster import Cluster
-from dynamokv.wire.keys import FIRST_DATA_ROW
 from tests.testing.simulation.clusters import put
 
 
@@ -19,7 +18,7 @@ def test_a_step_deletes_each_row_once() -> None:
         if process is first:
             writes = [effect for effect in effects if type(effect) is e.Write]
             rows = [row for write in writes for row in write.rows]
-            deleted.extend(key for key, row in rows if row is None and key >= FIRST_DATA_ROW)
+            deleted.extend(key for key, row in rows if row is None)
 
     cluster.watchers.append(watch)
     cluster.member("n2", n=1, seeds=(first.address,), expect_members=2)

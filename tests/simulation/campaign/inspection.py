@@ -13,7 +13,7 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Row, Staged
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.effects import Write
-from dynamokv.protocol.hinted_handoff.hint_rows import Hint, Kind
+from dynamokv.protocol.hinted_handoff.hint_store import Hint, Kind
 from dynamokv.protocol.node import Node
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.machine import Machine
@@ -153,7 +153,7 @@ def _unnoticed(disk: SimulatedDisk) -> Iterator[None]:
 def dead_rows(process: Process, within_ms: int = 0) -> list[bytes]:
     """The keys that its store has, and of which a read will show nothing so much later."""
     wall_ms = process.clock.wall_ms() + within_ms
-    first, last = row_keys.FIRST_DATA_ROW, row_keys.END_OF_DATA
+    first, last = bytes(3), row_keys.END_OF_DATA
     rows = looked(process, lambda: list(process.engine.scan(first, last))) or []
     return [key for key, record in rows if not records.live_values(record, wall_ms)]
 

@@ -17,14 +17,13 @@ from dynamokv.causality.vector_clock import Dot
 from dynamokv.ports import Row
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.fast_path import FastOperation
-from dynamokv.protocol.coordinator.operation import Operation
+from dynamokv.protocol.coordinator.pending import Operation
 from dynamokv.protocol.effects import Effect, Event
 from dynamokv.protocol.node import Node
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import Propose
-from dynamokv.wire.atomic_batch import ProposeAll
+from dynamokv.wire.atomic import Propose, ProposeAll
 from dynamokv.wire.keys import is_atomic_row, is_data_row, partition_of
 from tests.simulation.campaign.faults_clock import WRONG_MS_MAX
 from tests.simulation.campaign.history import History

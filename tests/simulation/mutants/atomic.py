@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from dynamokv.protocol.atomic import decision, leases, operation, replica, steps
+from dynamokv.protocol.atomic import decision, leases, operation, replica
 from dynamokv.protocol.atomic.batch import AtomicBatchOp
 from dynamokv.protocol.atomic.late_attempts import LateAttempts
 from dynamokv.protocol.atomic.leases import LeaseTimers
@@ -93,7 +93,7 @@ _MUTANTS: Final = (
         "the value with the highest term counts",
         (
             Edit(
-                steps.latest,
+                operation.latest,
                 "found.append((register.term, version.dot.time, register))",
                 "found.append((b'', version.dot.time, register))",
             ),

@@ -27,7 +27,7 @@ LOAD: Final = (
         (
             Edit(
                 Admission.refusal,
-                "if self._held and self.bytes + weight > self._bytes_max:",
+                "if self._held and self.bytes + size > self._bytes_max:",
                 "if False:",
             ),
         ),
@@ -131,7 +131,7 @@ LOAD: Final = (
         (
             Edit(
                 read_repair.repair,
-                "if state.load.background_rate.take(now, weight, len(keys)):",
+                "if state.load.background_rate.take(now, size, len(keys)):",
                 "if True:",
             ),
         ),

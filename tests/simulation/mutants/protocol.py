@@ -15,7 +15,7 @@ from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.quorum import Quorum
-from dynamokv.protocol.membership.join_server import Places
+from dynamokv.protocol.membership.join_server import JoinServer
 from dynamokv.protocol.membership.joining import Seeker
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.node import Node
@@ -317,7 +317,7 @@ TOPOLOGY: Final = (
         "one identity cannot run twice: the second is refused while the first answers",
         (
             Edit(
-                Places._change,
+                JoinServer._change,
                 "if known.node_id in self.state.linked",
                 "if not known.address and known.node_id in self.state.linked",
             ),
@@ -328,7 +328,7 @@ TOPOLOGY: Final = (
         "whether a member is still at its old address is asked there",
         (
             Edit(
-                Places._change,
+                JoinServer._change,
                 "if claim.found == known.node_id or (waited and not claim.found):",
                 "if known.address:",
             ),

@@ -111,6 +111,10 @@ PUTS: Final = (
     Mutant(
         "a write with a context is made again",
         "a write with a context replaces what that has seen, and nothing else",
-        (Edit(PutOp._note, "if shown and not (tokens and tokens[self.places[at]]):", "if shown:"),),
+        (
+            Edit(
+                PutOp._note, "if shown and not (tokens and tokens[self.indexes[at]]):", "if shown:"
+            ),
+        ),
     ),
 )

@@ -7,8 +7,7 @@ from typing import Final
 from dynamokv.merkle import exchange as merkle_exchange
 from dynamokv.protocol.anti_entropy.damage import DamagedPartitions
 from dynamokv.protocol.anti_entropy.exchange import ExchangeSession
-from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler
-from dynamokv.protocol.anti_entropy.slow_rounds import SlowRounds
+from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler, SlowRounds
 from dynamokv.protocol.anti_entropy.trees import MerkleTrees, PartitionTree
 from dynamokv.protocol.node import Node
 from dynamokv.runtime.commit_queue import CommitQueue

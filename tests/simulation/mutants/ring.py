@@ -291,7 +291,7 @@ MOVES: Final = (
         (
             Edit(
                 PartitionCopies._look,
-                "owner in equal or owner not in state.up or patience",
+                "owner in equal or owner not in state.up or timed_out",
                 "bool(owner)",
             ),
         ),
