@@ -8,27 +8,104 @@ Rules:
     - If a message cannot be sent, the core gets ``Undelivered`` at once.
     - The cluster tag of a frame is checked before the frame is decoded. A malformed frame is
       counted and dropped; it never stops the node.
+
+Interfaces of the executor: to the core, to the write path, and to the owner of the process.
 """
 
 from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from operator import is_
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from dynamokv import limits
 from dynamokv.logs import get_logger
-from dynamokv.ports import ROUTE_BYTES, Transport
+from dynamokv.ports import ROUTE_BYTES, Range, Transport
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import After, Effect, Event
-from dynamokv.runtime.interfaces import Core, Listener, Writes
+from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import chunks
 from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import Trait, having, is_write
+
+
+class Core(Protocol):
+    """The protocol core of a process: ``protocol.node.Node`` or ``protocol.client.ClientNode``."""
+
+    @property
+    def state(self) -> ProcessState:
+        """What it knows of its ring."""
+        ...
+
+    def start(self) -> list[Effect]:
+        """The first effects."""
+        ...
+
+    def step(self, event: Event) -> list[Effect]:
+        """Handle an event. Returns the effects to carry out."""
+        ...
+
+    def request(self, ticket: int, message: Any, /) -> list[Effect]:
+        """``step`` with a ``Request``, without making an event object."""
+        ...
+
+    def receive(self, peer: bytes, message: Any, /) -> list[Effect]:
+        """``step`` with a ``Received``, without making an event object."""
+        ...
+
+    def next_deadline(self) -> float:
+        """When the next ``Tick`` is due, in the clock's monotonic seconds."""
+        ...
+
+
+class Writes(Protocol):
+    """The write path to the store: ``runtime.commit_queue``."""
+
+    @property
+    def waits(self) -> bool:
+        """Whether ``commit`` would start a write."""
+        ...
+
+    def write(self, effect: e.Write) -> None:
+        """Queue a write."""
+        ...
+
+    def commit(self) -> None:
+        """Start the queued writes."""
+        ...
+
+    def lift_quarantine(self, lost: Sequence[Range]) -> None:
+        """Lift the quarantine of these ranges."""
+        ...
+
+    def acknowledge_loss(self) -> None:
+        """Tell the engine that its reported data loss is handled."""
+        ...
+
+
+class Listener(Protocol):
+    """The owner of the executor, which gets the replies and the progress of the join."""
+
+    def on_reply(self, ticket: int, message: Message) -> None:
+        """The reply to a request of this process."""
+        ...
+
+    def on_ready(self) -> None:
+        """The core can serve."""
+        ...
+
+    def on_join_failed(self, reason: int, text: str) -> None:
+        """The ring refused this process for good."""
+        ...
+
+    def describe(self) -> bytes:
+        """This node's status and metrics, encoded."""
+        ...
+
 
 log = get_logger("dynamokv.runtime")
 

@@ -82,8 +82,8 @@ def _stores() -> set[str]:
 
 def _locks() -> set[int]:
     """The locks of shared members."""
-    place = sys.modules.get("dynamokv.runtime.shared.directory")  # as above
-    return getattr(place, "descriptors", None) or set()
+    directory = sys.modules.get("dynamokv.runtime.shared.directory")  # as above
+    return getattr(directory, "descriptors", None) or set()
 
 
 def _descriptors() -> list[int]:

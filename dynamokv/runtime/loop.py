@@ -16,14 +16,13 @@ from dynamokv import limits
 from dynamokv.logs import get_logger
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.process_state import ProcessState
-from dynamokv.runtime.background import Background
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.startup.readiness import Starting, Startup
 from dynamokv.runtime.startup.seeds import SeedLookUps
 from dynamokv.runtime.thread import in_thread
-from dynamokv.runtime.timer import Timer
-from dynamokv.transport.greeting import why_refused
+from dynamokv.runtime.timers import Background, Timer
+from dynamokv.transport.probes import why_refused
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import JoinReason
@@ -66,9 +65,7 @@ class Runtime:
         self.on_place_lost: Callable[[], None] | None = None
         self.keys_error = ""
         self._describe = describe
-        self.startup = Startup(
-            loop, core, member=committer is not None, refusal=lambda: why_refused(transport)
-        )
+        self.startup = Startup(loop, core, member=committer is not None, refusal=self._why_refused)
         self.timer = Timer(loop, self._tick)
         self._tick_due = math.inf
         self._flushing = False
@@ -113,7 +110,8 @@ class Runtime:
         self.background.watch_lag()
         self.executor.perform(self.core.start())
         self.flush()
-        SeedLookUps(self).start()
+        seeds = SeedLookUps(self.state, self.transport.names, self._on_seed, self._needs_seeds)
+        seeds.start(self.background)
         await self.startup.wait(timeout)
 
     async def close(self) -> None:
@@ -221,6 +219,18 @@ class Runtime:
         self.flush()
 
     # --- inside -----------------------------------------------------------------------------------
+
+    async def _why_refused(self) -> str:
+        transport = self.transport
+        return await why_refused(transport.refused_links(), has_keys=transport.keyring is not None)
+
+    def _needs_seeds(self) -> bool:
+        return self.committer is None or not self.startup.done
+
+    def _on_seed(self, event: e.SeedResolved) -> None:
+        if not self.closed:
+            self.executor.step(event)
+            self.flush()
 
     def _flush_soon(self) -> None:
         if not self._flushing:

@@ -30,8 +30,7 @@ from dynamokv.errors import UsageError
 from dynamokv.ports import ROUTE_BYTES
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
-from dynamokv.runtime.executor import Executor
-from dynamokv.runtime.interfaces import Core
+from dynamokv.runtime.executor import Core, Executor
 from dynamokv.runtime.loop import Runtime
 from dynamokv.types import RateLimit
 from dynamokv.wire import messages as m

@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from dynamokv.testing.handles import SimulatedClient, SimulatedNode
     from dynamokv.testing.ring import Ring, RingFactory
-    from dynamokv.testing.ring_nodes import SimulatedClient, SimulatedNode
 
 __all__ = ["Ring", "RingFactory", "SimulatedClient", "SimulatedNode"]
 

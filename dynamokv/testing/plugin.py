@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
+    from dynamokv.testing.handles import SimulatedNode
     from dynamokv.testing.ring import Ring, RingFactory
-    from dynamokv.testing.ring_nodes import SimulatedNode
 
 MARKER = "dynamokv_seeds"
 SEED_OPTION = "--dynamokv-seed"

@@ -14,6 +14,13 @@ Rules:
     - The same seed gives the same run. Nothing depends on the clock or the load of this machine.
     - Time passes only during a wait: for a call, or in ``advance``, ``heal`` and ``restart``.
     - A mistake of a test is a ``UsageError`` that says what to write.
+
+Look-up of the members and clients of a simulated ring: by object, name or number.
+
+Settings of a simulated ring: the configuration of its members, and the speed of its network and
+disks.
+
+Knows: which settings of ``NodeConfig`` apply in a simulation, and where each of them belongs.
 """
 
 from __future__ import annotations
@@ -21,25 +28,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, TypeAlias
 
+from dynamokv import limits
 from dynamokv.api import calls
 from dynamokv.api.handles import Closing
-from dynamokv.config import ClientConfig
-from dynamokv.errors import JoinTimeout, UsageError
+from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.errors import ConfigError, JoinTimeout, UsageError
+from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.readiness import LINKS_GRACE_SECONDS
-from dynamokv.testing.participants import Participants, Which
-from dynamokv.testing.ring_nodes import SimulatedClient, SimulatedNode
-from dynamokv.testing.ring_run import Run
-from dynamokv.testing.ring_session import SimulatedSession
-from dynamokv.testing.ring_settings import (
-    LATENCY_NS,
-    checked_count,
-    checked_seconds,
-    checked_seed,
-    client_settings,
-    config_of,
-    machine_of,
-    member_settings,
-)
+from dynamokv.storage.lsm.options import LSMOptions
+from dynamokv.testing.handles import Participant, SimulatedClient, SimulatedNode
+from dynamokv.testing.session import Run, SimulatedSession
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
 
@@ -112,11 +110,11 @@ class Ring(Closing):
         """
         seconds = calls.milliseconds("timeout", timeout) / 1000
         known = [
-            self._participants.place(which) for which in (self.nodes if nodes is None else nodes)
+            self._participants.find(which) for which in (self.nodes if nodes is None else nodes)
         ]
         config = ClientConfig.load(
             ClientConfig(
-                nodes=tuple(place.address for place in known),
+                nodes=tuple(participant.address for participant in known),
                 cluster=self.nodes[0].config.cluster,
             ),
             **settings,
@@ -165,9 +163,7 @@ class Ring(Closing):
             self._sides = sides
             with self._run.silently():
                 network.cuts.clear()
-                network.partition(
-                    *([self._participants.place(n).address for n in s] for s in sides)
-                )
+                network.partition(*([self._participants.find(n).address for n in s] for s in sides))
             self._run.note("ring", f"partition {_shown(sides)}")
 
     def crash(self, node: Which, *, power: bool = True) -> None:
@@ -263,8 +259,8 @@ class Ring(Closing):
     def story(self) -> list[str]:
         """The state of all members and clients, and the last events, as text. Each event is a line
         that begins with its time in seconds."""
-        places = self._participants.members_and_clients
-        states = [f"{place.name} {place.session.state}" for place in places]
+        participants = self._participants.members_and_clients
+        states = [f"{participant.name} {participant.session.state}" for participant in participants]
         if self._sides:
             states.append(f"partition {_shown(self._sides)}")
         head = f"seed {self.seed}, {self.seconds:.4f} s of virtual time: {', '.join(states)}"
@@ -296,3 +292,194 @@ RingFactory: TypeAlias = Callable[..., Ring]
 
 def _shown(sides: list[list[str]]) -> str:
     return " | ".join(", ".join(side) for side in sides)
+
+
+Which: TypeAlias = SimulatedNode | SimulatedClient | str | int
+"""A member or a client, or its name. For a member also its number, from 0."""
+
+
+class Participants:
+    """The members and clients of a ring. All methods raise ``UsageError`` for unknown ones.
+
+    A former member, which has left or was removed, is still found by its name or as an object.
+
+    Attributes:
+        started: the members and former members, in the order of their first start.
+        clients: in the order of their creation.
+    """
+
+    def __init__(self, nodes: Iterable[SimulatedNode]) -> None:
+        self.started = list(nodes)
+        self.clients: list[SimulatedClient] = []
+
+    @property
+    def nodes(self) -> tuple[SimulatedNode, ...]:
+        """The members, also those that are down or still joining."""
+        states = [node.session.process.state for node in self.started]
+        topologies = [state.topology for state in states if state.topology is not None]
+        if not topologies:
+            return tuple(self.started)
+        newest = max(topologies, key=lambda topology: topology.epoch)
+        ids = {member.node_id for member in newest.members}
+        return tuple(
+            node
+            for node, state in zip(self.started, states, strict=True)
+            if state.topology is None or state.node_id in ids
+        )
+
+    @property
+    def members_and_clients(self) -> list[SimulatedNode | SimulatedClient]:
+        """The members, then the clients."""
+        return [*self.nodes, *self.clients]
+
+    @property
+    def everyone(self) -> list[SimulatedNode | SimulatedClient]:
+        """The members and former members, then the clients."""
+        return [*self.started, *self.clients]
+
+    @property
+    def sessions(self) -> list[SimulatedSession]:
+        """The sessions of all members, former members and clients."""
+        return [participant.session for participant in self.everyone]
+
+    def node(self, which: int | str) -> SimulatedNode:
+        """A member by its number or its name."""
+        nodes = self.nodes
+        if isinstance(which, str):
+            for node in self.started:
+                if node.name == which:
+                    return node
+        elif isinstance(which, int) and -len(nodes) <= which < len(nodes):
+            return nodes[which]
+        raise UsageError(f"there is no member {which!r} in this ring: {self}")
+
+    def find(self, which: Which) -> SimulatedNode | SimulatedClient:
+        """A member or a client."""
+        for participant in self.everyone:
+            if participant is which or participant.name == which:
+                return participant
+        if isinstance(which, Participant):
+            raise UsageError(f"{which!r} belongs to another ring")
+        return self.node(which)
+
+    def member(self, which: Which) -> SimulatedSession:
+        """The session of a member."""
+        participant = self.find(which)
+        if isinstance(participant, SimulatedClient):
+            raise UsageError(f"{participant.name} is a client, and this is for members: {self}")
+        return participant.session
+
+    def sides(self, groups: tuple[Iterable[Which], ...]) -> list[list[str]]:
+        """The groups of a partition, by names. A single group is separated from all other
+        members."""
+        sides = [self._names(group) for group in groups]
+        if len(sides) == 1:
+            sides.append([node.name for node in self.nodes if node.name not in sides[0]])
+        if not sides or not all(sides):
+            raise UsageError(
+                f"a partition has groups of one or more, as ['n1'], ['n2', 'n3']; not {sides}"
+            )
+        listed = [name for side in sides for name in side]
+        twice = sorted({name for name in listed if listed.count(name) > 1})
+        if twice:
+            raise UsageError(f"{', '.join(twice)} cannot be on two sides, or twice on one: {sides}")
+        return sides
+
+    def all_linked(self) -> bool:
+        """Whether every member, and every client that is not closed, is ready and reaches all of
+        its peers."""
+        clients = [one.session for one in self.clients if one.session.state != "down"]
+        return all(one.linked for one in (*(node.session for node in self.nodes), *clients))
+
+    def phase_of(self, participant: SimulatedNode | SimulatedClient) -> dict[str, Any]:
+        """The state of a member or client, as plain data."""
+        session = participant.session
+        state = session.process.state
+        up = state.up - {state.node_id} if session.state == "up" else ()
+        reached = [node.name for node in self.nodes if node.session.process.state.node_id in up]
+        return {"state": session.state, "address": participant.address, "reaches": reached}
+
+    def _names(self, group: Iterable[Which]) -> list[str]:
+        if isinstance(group, (str, bytes, Participant)) or not isinstance(group, Iterable):
+            raise UsageError(f"a group is a list: ring.partition([{group!r}], [...])")
+        return [self.find(which).name for which in group]
+
+    def __str__(self) -> str:
+        return "there are " + ", ".join(
+            participant.name for participant in self.members_and_clients
+        )
+
+
+LATENCY_NS: Final = (100_000, 5_000_000, 4)
+"""Of a message, as in a local network: 0.1 ms to 5 ms, and mostly below one. So each seed has its
+own order of events."""
+
+COMMIT_NS: Final = (100_000, 10_000_000, 4)
+"""Of an fsync, with the same distribution."""
+
+PARTITIONS: Final = 32
+"""The default. Anti-entropy compares every partition each minute, which is most of the work of an
+idle ring. A test has few keys, and may simulate hours."""
+
+_OURS: Final = frozenset(
+    {"address", "advertise", "seeds", "data_dir", "engine", "expect_members", "insecure"}
+)
+"""Settings of a member's environment, which the simulation provides."""
+
+
+def checked_count(members: object) -> int:
+    """The number of members. Raises ``UsageError`` if it is invalid."""
+    if isinstance(members, bool) or not isinstance(members, int):
+        raise UsageError(f"a ring has a number of members, not {members!r}")
+    if not 1 <= members <= limits.MEMBERS_MAX:
+        raise UsageError(f"a ring has 1 to {limits.MEMBERS_MAX:,} members, not {members}")
+    return members
+
+
+def checked_seed(seed: object) -> int:
+    """A seed. Raises ``UsageError`` if it is no integer."""
+    if isinstance(seed, bool) or not isinstance(seed, int):
+        raise UsageError(f"a seed is a whole number, not {seed!r}")
+    return seed
+
+
+def checked_seconds(seconds: object) -> float:
+    """A duration. Raises ``UsageError`` if it is invalid."""
+    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
+        raise UsageError(f"a positive number of seconds is needed, not {seconds!r}")
+    if not 0 < seconds < limits.DURATION_MS_MAX / 1000:
+        raise UsageError(f"a positive number of seconds is needed, not {seconds!r}")
+    return seconds
+
+
+def config_of(settings: dict[str, Any]) -> NodeConfig:
+    """The configuration of all members. Raises ``ConfigError`` as ``dynamokv.join`` does."""
+    ours = sorted(_OURS & settings.keys())
+    if ours:
+        raise ConfigError(f"{', '.join(ours)} is not for a simulated ring, which runs nowhere")
+    return NodeConfig.load(NodeConfig(partitions=PARTITIONS), **settings)
+
+
+def member_settings(config: NodeConfig, addresses: list[str]) -> dict[str, Any]:
+    """The settings of a member's protocol core, without its address."""
+    known = {"seeds": tuple(addresses), "expect_members": len(addresses)}
+    given = core_settings(config, zone=config.zone or "", **known)._asdict()
+    del given["address"]
+    return given
+
+
+def client_settings(config: ClientConfig) -> dict[str, Any]:
+    """The settings of a client's protocol core, without its seeds."""
+    given = core_settings(config)._asdict()
+    del given["seeds"]
+    return given
+
+
+def machine_of(cluster: Cluster, name: str, config: NodeConfig) -> Machine:
+    """A machine for a member with this configuration."""
+    options = LSMOptions(memtable_bytes=config.memtable_bytes, cache_bytes=config.cache_bytes)
+    machine = cluster.machine(name, options=options, durability=config.durability)
+    machine.commit_latency.set(*COMMIT_NS)
+    machine.fsync_interval_seconds = config.fsync_interval
+    machine.clock_drift_max_ms = round(config.max_clock_drift * 1000)
+    return machine

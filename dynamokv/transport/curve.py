@@ -13,21 +13,17 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import zmq
 
 from dynamokv.logs import get_logger
 from dynamokv.ports import ROUTE_BYTES
-from dynamokv.security.keyring import Door, Keyring, Role
+from dynamokv.security.keyring import Keyring, Role
 from dynamokv.transport import parts
-from dynamokv.transport.links import RCVMORE, Router
+from dynamokv.transport.links import RCVMORE, Owner, Router
 from dynamokv.transport.parts import NOBLOCK
-from dynamokv.transport.socket_options import HANDSHAKE_MS, LOCAL_DOMAIN
-from dynamokv.transport.watched import Watched
-
-if TYPE_CHECKING:
-    from dynamokv.transport.zeromq import ZeroMQTransport
+from dynamokv.transport.sockets import LOCAL_DOMAIN, Watched
 
 log = get_logger("dynamokv.transport")
 
@@ -35,26 +31,17 @@ ZAP_ENDPOINT: Final = "inproc://zeromq.zap.01"
 CLIENTS_MAX: Final = 10_000
 """Connections whose keys are remembered."""
 
-PLACES_TOLD_MAX: Final = 1000
-"""The log names each place once, and no more than these."""
+ADDRESSES_LOGGED_MAX: Final = 1000
+"""The log names each address once, and no more than these."""
 
 _QUESTION_PARTS: Final = 9
 """Route, delimiter, version, request id, domain, address, identity, mechanism, and the key."""
 
 
-def encrypt(socket: zmq.Socket[bytes], door: Door) -> None:
-    """Set the keys of a socket that connects."""
-    socket.setsockopt(zmq.CURVE_SERVERKEY, door.server)
-    socket.setsockopt(zmq.CURVE_PUBLICKEY, door.own.public)
-    socket.setsockopt(zmq.CURVE_SECRETKEY, door.own.private)
-    # Below that of the peer: if its event loop is busy, this side reports a timeout, not a refusal.
-    socket.setsockopt(zmq.HANDSHAKE_IVL, HANDSHAKE_MS * 3 // 4)
-
-
 class Guard:
     """The keys of a transport that listens."""
 
-    def __init__(self, transport: ZeroMQTransport, keyring: Keyring) -> None:
+    def __init__(self, transport: Owner, keyring: Keyring) -> None:
         self._transport = transport
         self._keyring = keyring
         self._handler: KeyHandler | None = None
@@ -105,7 +92,7 @@ class KeyHandler(Watched):
     ) -> None:
         self.refused = 0
         self._keyring = keyring
-        self._told: set[str] = set()
+        self._logged: set[str] = set()
         socket.bind(ZAP_ENDPOINT)
         super().__init__(loop, socket)
 
@@ -120,10 +107,10 @@ class KeyHandler(Watched):
         admitted = key in self._keyring.roles or question[4:5] == [LOCAL_DOMAIN]
         if not admitted:
             self.refused += 1
-            place = question[5].decode(errors="replace")
-            if place not in self._told and len(self._told) < PLACES_TOLD_MAX:
-                self._told.add(place)
-                log.warning("refused the key of a process at %s, which may try again", place)
+            address = question[5].decode(errors="replace")
+            if address not in self._logged and len(self._logged) < ADDRESSES_LOGGED_MAX:
+                self._logged.add(address)
+                log.warning("refused the key of a process at %s, which may try again", address)
         code, text = (b"200", b"OK") if admitted else (b"400", b"unknown key")
         user = key.encode() if admitted else b""
         self.socket.send_multipart([route, delimiter, version, id, code, text, user, b""], NOBLOCK)
@@ -144,9 +131,7 @@ class CheckedRouter(Router):
         clients: by route, the keys of the last clients that had one of their own.
     """
 
-    def __init__(
-        self, transport: ZeroMQTransport, socket: zmq.Socket[bytes], keyring: Keyring
-    ) -> None:
+    def __init__(self, transport: Owner, socket: zmq.Socket[bytes], keyring: Keyring) -> None:
         self.refused = 0
         self.clients: dict[bytes, bytes] = {}
         self._keyring = keyring

@@ -7,8 +7,10 @@ which peers there are, and what a frame contains.
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Sequence
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 import zmq
 
@@ -16,14 +18,14 @@ from dynamokv.config import split_address
 from dynamokv.logs import get_logger
 from dynamokv.resources import NO_DESCRIPTOR
 from dynamokv.transport import parts
-from dynamokv.transport.host_names import literal
+from dynamokv.transport.host_names import HostNames, literal
 from dynamokv.transport.monitor import LINK_EVENTS, Change, LinkMonitor
 from dynamokv.transport.parts import NOBLOCK
-from dynamokv.transport.watched import Watched
+from dynamokv.transport.reserve import Reserve
+from dynamokv.transport.sockets import Watched, encrypt
 
 if TYPE_CHECKING:
     from dynamokv.security.keyring import Door
-    from dynamokv.transport.zeromq import ZeroMQTransport
 
 log = get_logger("dynamokv.transport")
 
@@ -64,6 +66,41 @@ local_sockets: Final[set[str]] = set()
 """The paths of the local sockets that this process uses."""
 
 
+class Listener(Protocol):
+    """The owner of a transport, which gets its frames and link events."""
+
+    def on_frame(self, source: bytes, frame: bytes, *, is_client: bool = False) -> None:
+        """A frame arrived, by the link or the route ``source``. ``is_client``: its sender has the
+        key of a client, and may not speak as a member."""
+        ...
+
+    def on_drained(self) -> None:
+        """A socket has no more frames for now."""
+        ...
+
+    def on_link(self, peer: bytes, up: bool) -> None:
+        """The link to a peer works, or broke."""
+        ...
+
+
+class Owner(Protocol):
+    """What sockets and links need of their ``ZeroMQTransport``."""
+
+    loop: asyncio.AbstractEventLoop
+    listener: Listener | None
+    names: HostNames
+    reserve: Reserve
+    sockets: set[zmq.Socket[bytes]]
+    frames_rejected: int
+
+    @property
+    def doors(self) -> Sequence[Door | None]: ...
+
+    def new_socket(self, kind: int) -> zmq.Socket[bytes]: ...
+
+    def report_link(self, peer: bytes, up: bool) -> None: ...
+
+
 def endpoint(number: str, port: int) -> str:
     """An IP address and a port, or the path of a local socket, in libzmq's notation."""
     if number.startswith("/"):
@@ -72,7 +109,7 @@ def endpoint(number: str, port: int) -> str:
 
 
 def open_monitored(
-    transport: ZeroMQTransport, kind: int, events: int
+    transport: Owner, kind: int, events: int
 ) -> tuple[zmq.Socket[bytes], zmq.Socket[bytes]]:
     """A socket and its monitor, opened with descriptors from the reserve if necessary. If this
     raises ``zmq.ZMQError``, neither is left open."""
@@ -85,7 +122,7 @@ def open_monitored(
         raise
 
 
-def close_monitored(transport: ZeroMQTransport, socket: zmq.Socket[bytes]) -> None:
+def close_monitored(transport: Owner, socket: zmq.Socket[bytes]) -> None:
     """Close an unused socket. Its monitor ends first, because the monitor's name contains the
     socket's descriptor, which the next socket may get at once."""
     socket.disable_monitor()
@@ -96,7 +133,7 @@ def close_monitored(transport: ZeroMQTransport, socket: zmq.Socket[bytes]) -> No
 class Router(Watched):
     """The socket that receives the frames of all peers that connected to this process."""
 
-    def __init__(self, transport: ZeroMQTransport, socket: zmq.Socket[bytes]) -> None:
+    def __init__(self, transport: Owner, socket: zmq.Socket[bytes]) -> None:
         self.transport = transport
         super().__init__(transport.loop, socket)
 
@@ -139,8 +176,6 @@ class Connection(Watched):
         socket, monitor = open_monitored(transport, zmq.DEALER, LINK_EVENTS)
         socket.setsockopt(zmq.IMMEDIATE, 1)
         if door is not None:
-            from dynamokv.transport.curve import encrypt  # only processes with keys need it
-
             encrypt(socket, door)
         self.monitor = LinkMonitor(transport.loop, monitor, self.changed)
         super().__init__(transport.loop, socket)
@@ -211,7 +246,7 @@ class Link:
         postponed: the IP address to connect to as soon as descriptors are free; empty for none.
     """
 
-    def __init__(self, transport: ZeroMQTransport, peer: bytes, address: str) -> None:
+    def __init__(self, transport: Owner, peer: bytes, address: str) -> None:
         self.transport = transport
         self.names = [peer]
         self.address = address

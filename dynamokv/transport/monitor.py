@@ -12,7 +12,7 @@ from typing import Final
 import zmq
 
 from dynamokv.transport.parts import NOBLOCK
-from dynamokv.transport.watched import Watched
+from dynamokv.transport.sockets import Watched
 
 _EVENT: Final = Struct("=Hi")
 """The event, and its value: for most events a descriptor."""

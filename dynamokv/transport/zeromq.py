@@ -21,7 +21,7 @@ import os
 import warnings
 import weakref
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final
 
 import zmq
 
@@ -34,6 +34,7 @@ from dynamokv.transport.context import bind, start_context
 from dynamokv.transport.host_names import HostNames, LookUp, literal, look_up
 from dynamokv.transport.links import (
     Link,
+    Listener,
     Router,
     close_monitored,
     endpoint,
@@ -41,10 +42,9 @@ from dynamokv.transport.links import (
 )
 from dynamokv.transport.monitor import CONNECTION_EVENTS, ConnectionMonitor
 from dynamokv.transport.parts import NOBLOCK, PART_BYTES
+from dynamokv.transport.probes import VacancyWatch
 from dynamokv.transport.reserve import Reserve
-from dynamokv.transport.socket_options import SILENT_MS, configured
-from dynamokv.transport.vacancy import VacancyWatch
-from dynamokv.transport.watched import Watched
+from dynamokv.transport.sockets import SILENT_MS, Watched, configured
 from dynamokv.wire.messages import VACANT
 
 if TYPE_CHECKING:
@@ -66,23 +66,6 @@ _SNDMORE = int(zmq.SNDMORE)
 
 _send: Final = zmq.backend.Socket.send
 """``zmq.Socket.send`` without its options, which cost time for each frame."""
-
-
-class Listener(Protocol):
-    """The owner of a transport, which gets its frames and link events."""
-
-    def on_frame(self, source: bytes, frame: bytes, *, is_client: bool = False) -> None:
-        """A frame arrived, by the link or the route ``source``. ``is_client``: its sender has the
-        key of a client, and may not speak as a member."""
-        ...
-
-    def on_drained(self) -> None:
-        """A socket has no more frames for now."""
-        ...
-
-    def on_link(self, peer: bytes, up: bool) -> None:
-        """The link to a peer works, or broke."""
-        ...
 
 
 class ZeroMQTransport:

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from dynamokv import ClosedError, UsageError
-from dynamokv.testing import Ring, ring_scheduler
+from dynamokv.testing import Ring, session
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import LEASE_BUCKET
 
@@ -302,6 +302,6 @@ def test_threads_wait_for_each_other_in_virtual_time(ring):
 
 
 def test_a_deadlock_in_virtual_time_raises(ring, monkeypatch):
-    monkeypatch.setattr(ring_scheduler, "WAIT_SECONDS_MAX", 5.0)
+    monkeypatch.setattr(session, "WAIT_SECONDS_MAX", 5.0)
     with ring[0].lock("job"), pytest.raises(UsageError, match="pass a timeout"):
         ring[1].lock("job").acquire()

@@ -16,7 +16,7 @@ import pytest
 
 import dynamokv
 from dynamokv import ConfigError, NodeConfig
-from dynamokv.runtime.shared.directory import SOCKET, Place
+from dynamokv.runtime.shared.directory import SOCKET, SharedDirectory
 from tests.api.sharing import Worker, runner, sharing
 from tests.chaos.ring import free_addresses
 from tests.waiting import until
@@ -242,8 +242,8 @@ def test_a_loop_that_ended_early_gives_the_member_back(tmp_path: Path) -> None:
 
 
 def test_a_handle_that_is_dropped_gives_the_place_back(tmp_path: Path) -> None:
-    place = Place(NodeConfig(data_dir=tmp_path))
-    other = Place(NodeConfig(data_dir=tmp_path))
+    place = SharedDirectory(NodeConfig(data_dir=tmp_path))
+    other = SharedDirectory(NodeConfig(data_dir=tmp_path))
     assert place.take()
     assert not other.take()
     del place

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from dynamokv.backup import creation, ring_rows, writer
+from dynamokv.testing.handles import SimulatedClient
 from dynamokv.testing.ring import Ring
-from dynamokv.testing.ring_nodes import SimulatedClient
 
 
 @pytest.fixture

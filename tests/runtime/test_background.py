@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from dynamokv.runtime.background import Background
+from dynamokv.runtime.timers import Background
 from tests.waiting import until_async
 
 

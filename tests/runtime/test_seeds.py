@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import time
 from collections import defaultdict
-from typing import Any
 
 import pytest
 
 import dynamokv
 from dynamokv.protocol.effects import SeedResolved
-from dynamokv.runtime.background import Background
 from dynamokv.runtime.startup import seeds
 from dynamokv.runtime.startup.seeds import SeedLookUps, processes
+from dynamokv.runtime.timers import Background
 from dynamokv.transport.host_names import HostNames
 from tests.waiting import until_async
 
@@ -36,37 +36,28 @@ def test_a_process_has_one_address_in_each_family(
 
 
 class Process:
-    """What the look-ups need of a runtime."""
+    """What the look-ups need of a process's state."""
 
-    def __init__(self, *names: str, member: bool = True) -> None:
+    def __init__(self, *names: str) -> None:
         self.loop = asyncio.get_running_loop()
         self.background = Background(self.loop)
         self.names: dict[str, list[str]] = {}
         self.asked: dict[str, int] = defaultdict(int)
         self.told: list[SeedResolved] = []
-        self.closed = False
-        self.committer = object() if member else None
-        self.startup = self.state = self.transport = self.executor = self
         self.done = False
         self.node_id = b"me"
         self.up = {b"me"}
+        self.clock = time
         self.settings = dynamokv.NodeConfig(seeds=names)
-        transport: Any = type("Transport", (), {"names": HostNames(self.loop, self.look_up)})
-        self.transport = transport
-        runtime: Any = self
-        SeedLookUps(runtime).start()
+        host_names = HostNames(self.loop, self.look_up)
+        look_ups = SeedLookUps(self, host_names, self.told.append, lambda: not self.done)
+        look_ups.start(self.background)
 
     def look_up(self, host: str) -> list[str]:
         self.asked[host] += 1
         if host not in self.names:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
         return self.names[host]
-
-    def step(self, event: SeedResolved) -> None:
-        self.told.append(event)
-
-    def flush(self) -> None:
-        pass
 
     async def asked_again(self, host: str) -> None:
         """Return after a look-up that began now."""
@@ -100,7 +91,7 @@ async def test_the_core_hears_of_each_change_once() -> None:
 
 
 @pytest.mark.asyncio
-async def test_a_member_that_is_ready_looks_up_no_more() -> None:
+async def test_look_ups_stop_when_seeds_are_not_needed() -> None:
     process = Process("service.test:1")
     await process.asked_again("service.test")
     process.done = True
@@ -113,14 +104,19 @@ async def test_a_member_that_is_ready_looks_up_no_more() -> None:
 
 
 @pytest.mark.asyncio
-async def test_a_client_goes_on_and_asks_rarely_while_it_reaches_a_member(
+async def test_look_ups_continue_while_a_member_is_reachable(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(seeds, "SETTLED_SECONDS", 0.05)
-    process = Process("service.test:1", member=False)
-    process.done = True
+    process = Process("service.test:1")
     process.up.add(b"member")
     await process.asked_again("service.test")
     process.names["service.test"] = ["10.0.0.1", "10.0.0.2"]
     await until_async(lambda: process.told, "the addresses")
     process.background.stop()
+
+
+def test_only_clients_need_seeds_after_their_start() -> None:
+    with dynamokv.join("127.0.0.1:0", partitions=8) as kv, dynamokv.connect([kv.address]) as client:
+        assert not kv._session.running()._needs_seeds()
+        assert client._session.running()._needs_seeds()

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from dynamokv.runtime.timer import FINEST_SECONDS, Timer
+from dynamokv.runtime.timers import FINEST_SECONDS, Timer
 
 
 class Clock:

@@ -9,9 +9,9 @@ from xxhash import xxh3_64
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
+from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.network import Endpoint
 from dynamokv.testing.simulation.process import Process
-from dynamokv.testing.simulation.processes import Processes
 from dynamokv.wire import codec
 from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import TAG_OF
@@ -43,7 +43,7 @@ _KINDS = {
 class Fingerprint:
     """The hash of all events of a cluster from now on."""
 
-    def __init__(self, cluster: Processes) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         self._hash = xxh3_64()
         self._update = self._hash.update
         self._schedule = cluster.schedule

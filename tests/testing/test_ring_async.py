@@ -15,7 +15,7 @@ from dynamokv import limits
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.protocol.effects import Effect, Event, Request
 from dynamokv.testing import Ring
-from dynamokv.testing.ring_nodes import (
+from dynamokv.testing.handles import (
     AsyncSimulatedClient,
     AsyncSimulatedNode,
     SimulatedClient,
@@ -42,8 +42,12 @@ def test_every_call_is_there(ring: Ring) -> None:
         found = await kv.batch_get(["a", "b"])
         return await kv.get("key"), found, (await carts.read("ada")).value
 
-    for place in (ring[0], ring.client()):
-        assert asyncio.run(application(place.asynchronous)) == (2, {"a": 1, "b": None}, ["tea"])
+    for participant in (ring[0], ring.client()):
+        assert asyncio.run(application(participant.asynchronous)) == (
+            2,
+            {"a": 1, "b": None},
+            ["tea"],
+        )
     assert ring[1].get("key") == 2
 
 
@@ -79,8 +83,8 @@ def test_more_calls_than_pay_at_once_wait_for_their_turn(ring: Ring) -> None:
         receipts = await asyncio.gather(*(kv.put(f"k{n}", n) for n in range(1100)))
         assert len(receipts) == 1100
 
-    for place in (ring[0], ring.client()):
-        asyncio.run(application(place.asynchronous))
+    for participant in (ring[0], ring.client()):
+        asyncio.run(application(participant.asynchronous))
     assert ring[0].metrics()["calls_waiting"] == 0
 
 

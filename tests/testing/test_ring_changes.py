@@ -11,7 +11,7 @@ import pytest
 
 import dynamokv
 from dynamokv.testing import Ring
-from dynamokv.testing.ring_changes import CHANGE_SECONDS
+from dynamokv.testing.session import CHANGE_SECONDS
 from tests.support.fingerprint import Fingerprint
 
 ROWS = {f"k{number}": number for number in range(50)}
@@ -77,10 +77,10 @@ def test_a_client_lets_a_member_leave_and_removes_another(ring: Ring) -> None:
 
 def test_a_plan_changes_nothing(ring: Ring) -> None:
     before = ring[0].status()["epoch"]
-    for place in (ring[0], ring.client()):
-        plan = place.plan(joining=1)
+    for participant in (ring[0], ring.client()):
+        plan = participant.plan(joining=1)
         assert plan == {"copies": {"newcomer 1": 24}, "moving": 24, "of": 96}
-        assert place.plan([ring[2].address]) == {"copies": {}, "moving": 0, "of": 96}
+        assert participant.plan([ring[2].address]) == {"copies": {}, "moving": 0, "of": 96}
     assert ring[0].status()["epoch"] == before
 
 
@@ -98,10 +98,10 @@ NONSENSE: list[tuple[Callable[[Any], object], type[Exception], str]] = [
 
 def test_nonsense_is_refused_as_by_a_real_member() -> None:
     with Ring(2) as ring:
-        for place in (ring[0], ring.client()):
+        for participant in (ring[0], ring.client()):
             for call, kind, text in NONSENSE:
                 with pytest.raises(kind, match=text):
-                    call(place)
+                    call(participant)
         assert names(ring) == ["n1", "n2"]
 
 
@@ -189,8 +189,8 @@ def test_a_task_heals_the_ring_for_another(ring: Ring) -> None:
 
 def test_a_call_that_is_given_up_leaves_nothing(ring: Ring) -> None:
     async def change() -> None:
-        for place in (ring[0], client):
-            call = asyncio.create_task(place.asynchronous.remove("n3:1"))
+        for participant in (ring[0], client):
+            call = asyncio.create_task(participant.asynchronous.remove("n3:1"))
             await asyncio.sleep(0)
             call.cancel()
             with pytest.raises(asyncio.CancelledError):
@@ -201,9 +201,9 @@ def test_a_call_that_is_given_up_leaves_nothing(ring: Ring) -> None:
     ring.crash("n3")
     ring.advance(2)
     asyncio.run(change())
-    for place in (ring[0], client):
-        assert place.session.process.replies == {}
-        assert len(place.session.process.calls) == 0
+    for participant in (ring[0], client):
+        assert participant.session.process.replies == {}
+        assert len(participant.session.process.calls) == 0
 
 
 def test_a_member_that_dies_under_a_change_says_so(ring: Ring) -> None:
@@ -222,18 +222,18 @@ def test_a_process_that_is_paused_under_a_change_hears_of_nothing(
     ring: Ring, *, member: bool
 ) -> None:
     async def change() -> None:
-        call = asyncio.create_task(place.asynchronous.remove("n3:1", timeout=5))
+        call = asyncio.create_task(participant.asynchronous.remove("n3:1", timeout=5))
         await asyncio.sleep(0)
-        ring.cluster.pause(place.session.process)
+        ring.cluster.pause(participant.session.process)
         with pytest.raises(dynamokv.ChangeTimeout, match="within 5 s"):
             await call
 
-    place = ring[0] if member else ring.client()
+    participant = ring[0] if member else ring.client()
     ring.crash("n3")
     ring.advance(2)
     asyncio.run(change())
     with pytest.raises(dynamokv.UsageError, match="is paused"):
-        place.remove("n3:1")
+        participant.remove("n3:1")
 
 
 def test_a_client_without_members_does_not_know_of_the_change(ring: Ring) -> None:

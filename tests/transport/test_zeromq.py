@@ -13,7 +13,7 @@ from dynamokv import limits
 from dynamokv.errors import AddressInUse, ConfigError
 from dynamokv.ports import ROUTE_BYTES
 from dynamokv.transport import zeromq
-from dynamokv.transport.watched import Watched
+from dynamokv.transport.sockets import Watched
 from tests.transport.ends import End, ends, open_descriptors, raw_socket
 from tests.waiting import until_async
 

@@ -20,7 +20,7 @@ from dynamokv.runtime.calls.batcher import Batcher
 from dynamokv.runtime.calls.call_queue import UNSEEN_BYTES, CallQueue
 from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.latency import Window
-from dynamokv.runtime.timer import Timer
+from dynamokv.runtime.timers import Timer
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import ManageRequest, Message
 from dynamokv.wire.schema import Trait, having, is_write

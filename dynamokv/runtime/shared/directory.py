@@ -59,7 +59,7 @@ class Start(NamedTuple):
     waits_for: str
 
 
-class Place:
+class SharedDirectory:
     """The place of one shared member.
 
     Attributes:

@@ -25,7 +25,7 @@ from dynamokv.logs import get_logger
 from dynamokv.protocol.worker import WorkerNode
 from dynamokv.runtime import forked
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.shared.directory import DATA_DIR_BYTES_MAX, SOCKET, Place, Start
+from dynamokv.runtime.shared.directory import DATA_DIR_BYTES_MAX, SOCKET, SharedDirectory, Start
 from dynamokv.runtime.shared.server import Workers
 from dynamokv.runtime.shared.settings import differences, is_fixed
 from dynamokv.runtime.startup.client import client_state
@@ -61,9 +61,9 @@ class Host:
         failure: why this process could not run it, at its last attempt.
     """
 
-    def __init__(self, place: Place, timeout: float) -> None:
+    def __init__(self, directory: SharedDirectory, timeout: float) -> None:
         self.member: Runtime | None = None
-        self._place = place
+        self._directory = directory
         self._timeout = timeout
         self._workers: Workers | None = None
         self.failure: DynamoKVError | None = None
@@ -88,34 +88,37 @@ class Host:
         Raises:
             DynamoKVError: it cannot be opened.
         """
-        place = self._place
+        directory = self._directory
         async with self._changing:
             if self.member is not None:
                 return True
-            if not place.take():
+            if not directory.take():
                 return False
             try:
-                await self._run_member(place)
+                await self._run_member(directory)
             except BaseException:
-                place.give_back()
+                directory.give_back()
                 raise
         return True
 
-    async def _run_member(self, place: Place) -> None:
-        place.tell(Start("", "it opens its store"))
+    async def _run_member(self, directory: SharedDirectory) -> None:
+        directory.tell(Start("", "it opens its store"))
         with suppress(OSError):
-            place.socket.unlink()  # left by a process that was killed
+            directory.socket.unlink()  # left by a process that was killed
         member = await open_node(
-            place.config, self._timeout, in_memory=place.in_memory, on_built=self._tell_progress
+            directory.config,
+            self._timeout,
+            in_memory=directory.in_memory,
+            on_built=self._tell_progress,
         )
         try:
-            place.find_socket()
-            self._workers = Workers(member, place.socket, place.config)
+            directory.find_socket()
+            self._workers = Workers(member, directory.socket, directory.config)
         except BaseException:
             await member.close()
             raise
-        place.tell(None)
-        if place.in_memory:
+        directory.tell(None)
+        if directory.in_memory:
             member.on_place_lost = self._on_place_lost
         self.member = member
 
@@ -128,40 +131,40 @@ class Host:
             nonlocal last, changed_at
             if last != (last := copied()):
                 changed_at = str(time.monotonic_ns())
-            self._place.tell(Start(changed_at, member.core.why_not_ready()))
+            self._directory.tell(Start(changed_at, member.core.why_not_ready()))
             return last
 
         member.startup.progress = progress
 
     def progress(self) -> str:
         """Differs whenever the member has copied more of its share, in whichever process."""
-        start = self._place.start()
+        start = self._directory.start()
         if start is not None and start.progress:
             self._progress = start.progress
         return self._progress
 
     def why_absent(self) -> str:
         """Why no member answers, and what to do about it."""
-        place = self._place
-        member = f"the shared member {place}"
-        if not place.is_taken():
-            if place.attaches:
+        directory = self._directory
+        member = f"the shared member {directory}"
+        if not directory.is_taken():
+            if directory.attaches:
                 return (
                     f"no process runs {member}: start the application that opens it with "
                     "shared=True, or 'python -m dynamokv member --shared'. With shared='attach', "
                     "this process never runs it"
                 )
             return f"no process runs {member}: {self.failure or 'another one is taking over'}"
-        if (start := place.start()) is not None:
+        if (start := directory.start()) is not None:
             before = f"; the last attempt failed: {self.failure}" if self.failure else ""
             return f"{member} is still starting: {start.waits_for}{before}"
-        if place.has_socket():
+        if directory.has_socket():
             return (
-                f"{member} does not answer at {place.socket}: the process that runs it is "
+                f"{member} does not answer at {directory.socket}: the process that runs it is "
                 "stopping, is frozen, or is on another host"
             )
-        text = f"a process runs {member}, and this one cannot see its socket {place.socket}"
-        if place.socket.name == SOCKET:
+        text = f"a process runs {member}, and this one cannot see its socket {directory.socket}"
+        if directory.socket.name == SOCKET:
             return text
         return (
             f"{text}: give both the same /tmp (no PrivateTmp), or use a data_dir of at most "
@@ -186,16 +189,16 @@ class Host:
                     await self._wake.wait()
 
     async def _look(self) -> None:
-        place = self._place
+        directory = self._directory
         if self.member is None:
             if await self.run_if_free():
                 log.info("this process runs the shared member now")
-        elif place.must_yield():
+        elif directory.must_yield():
             log.info("a process with a fixed address takes over the shared member")
             self._ending = asyncio.create_task(self._end_and_give_back(wipe=False))
             await asyncio.shield(self._ending)
-        elif self._workers and not self._changing.locked() and not place.has_socket():
-            place.find_socket()  # a cleaner of /tmp has deleted it, and perhaps its folder
+        elif self._workers and not self._changing.locked() and not directory.has_socket():
+            directory.find_socket()  # a cleaner of /tmp has deleted it, and perhaps its folder
             self._workers.bind_again()
 
     def _on_place_lost(self) -> None:
@@ -206,8 +209,8 @@ class Host:
         async with self._changing:
             await self._end()
             if wipe:
-                self._place.wipe()
-            self._place.give_back()
+                self._directory.wipe()
+            self._directory.give_back()
         self.look()
 
     async def close(self) -> None:
@@ -220,7 +223,7 @@ class Host:
             await asyncio.wait([self._ending])
         async with self._changing:
             await self._end()
-            self._place.leave()
+            self._directory.leave()
 
     async def abandon(self) -> None:
         """Close what is left after the event loop has ended."""
@@ -229,7 +232,7 @@ class Host:
                 self._workers.close(0)
             await self.member.abandon()
             self.member = self._workers = None
-        self._place.leave()
+        self._directory.leave()
 
     async def _end(self) -> None:
         """Close the member, if this process runs it."""
@@ -238,7 +241,7 @@ class Host:
             if workers is not None:
                 await workers.hand_over()
                 workers.close(0)
-            if self._place.in_memory and not self._place.is_last():
+            if self._directory.in_memory and not self._directory.is_last():
                 # It returns with its data, so it does not take leave of the ring.
                 state = member.state
                 state.settings = state.settings._replace(durable=True)
@@ -328,21 +331,23 @@ async def open_shared(config: NodeConfig, timeout: float) -> Runtime:
     Raises:
         JoinError, StorageError, ConfigError: as for ``open_node``.
     """
-    place = await in_thread("dynamokv-place", lambda: Place(config), Place.leave)
-    host = Host(place, timeout)
+    directory = await in_thread(
+        "dynamokv-directory", lambda: SharedDirectory(config), SharedDirectory.leave
+    )
+    host = Host(directory, timeout)
     try:
         with resources.explained():
             resources.require(resources.START - resources.LOOP)
             with suppress(DataDirLocked):
                 await host.run_if_free()
-            worker = _worker(config, place, host)
+            worker = _worker(config, directory, host)
             await arrived(worker, timeout)
             try:
                 compare(config, worker.state.topology)
                 await worker.refresh()
-                if is_fixed(config.address) and not place.attaches:
+                if is_fixed(config.address) and not directory.attaches:
                     await _until_at_fixed_address(worker, timeout)
-                _warn_of_differences(place, worker)
+                _warn_of_differences(directory, worker)
             except BaseException:
                 await worker.close()
                 raise
@@ -364,8 +369,8 @@ async def _until_at_fixed_address(worker: WorkerRuntime, timeout: float) -> None
         await worker.refresh()
 
 
-def _warn_of_differences(place: Place, worker: WorkerRuntime) -> None:
-    config = place.config
+def _warn_of_differences(directory: SharedDirectory, worker: WorkerRuntime) -> None:
+    config = directory.config
     running = worker.document.get("settings")
     if running is None:
         # An earlier release tells no settings, but its address is known.
@@ -374,21 +379,23 @@ def _warn_of_differences(place: Place, worker: WorkerRuntime) -> None:
     if found := differences(config, running):
         cure = (
             "The member's own apply"
-            if place.attaches
+            if directory.attaches
             else "They apply once this process runs the member. If it never should, as a shell or "
             "a cron job, pass shared='attach'"
         )
         log.warning(
             "the shared member %s runs with other settings than those of this process: %s. %s",
-            place,
+            directory,
             "; ".join(found),
             cure,
         )
 
 
-def _worker(config: NodeConfig, place: Place, host: Host) -> WorkerRuntime:
+def _worker(config: NodeConfig, directory: SharedDirectory, host: Host) -> WorkerRuntime:
     loop = asyncio.get_running_loop()
-    core = WorkerNode(client_state(config), f"{LOCAL}{place.socket}", host.look, host.why_absent)
+    core = WorkerNode(
+        client_state(config), f"{LOCAL}{directory.socket}", host.look, host.why_absent
+    )
     transport = ZeroMQTransport(loop)
     forked.watch(transport)
     runtime = WorkerRuntime(loop, core, transport, None, lambda _: b"")

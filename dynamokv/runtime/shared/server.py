@@ -22,8 +22,7 @@ from dynamokv.storage.ownership import PRIVATE, pass_on
 from dynamokv.transport import parts
 from dynamokv.transport.links import RCVMORE
 from dynamokv.transport.parts import NOBLOCK, PART_BYTES
-from dynamokv.transport.socket_options import LOCAL_DOMAIN
-from dynamokv.transport.watched import Watched
+from dynamokv.transport.sockets import LOCAL_DOMAIN, Watched
 from dynamokv.wire import codec
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m

@@ -37,8 +37,8 @@ def warn_of_others(config: NodeConfig) -> None:
         folder_of_user(IN_MEMORY) / "alone", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
     )
     _locks.append(file)
-    place = 2 * os.getppid()
-    if not _takes(file, place) and _takes(file, place + 1):
+    offset = 2 * os.getppid()
+    if not _takes(file, offset) and _takes(file, offset + 1):
         log.warning(
             "several processes of this %s have a store of their own, and do not see what the "
             "others write: pass shared=True and a data_dir, so that they share one member",
@@ -46,10 +46,10 @@ def warn_of_others(config: NodeConfig) -> None:
         )
 
 
-def _takes(file: int, place: int) -> bool:
+def _takes(file: int, offset: int) -> bool:
     """Lock one byte, which no other process has. Each server has two of them."""
     try:
-        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, place)
+        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, offset)
     except OSError:
         return False
     return True

@@ -1,11 +1,17 @@
 """Client start-up: build a client from its configuration.
 
 Must not know: the core and the store of a member, so that a client process never imports them.
+
+The settings of the protocol core, taken from a configuration by name.
+
+A setting of both has the same name in both, so it is spelled out nowhere else.
 """
 
 from __future__ import annotations
 
 import asyncio
+from dataclasses import fields
+from typing import Any
 
 from dynamokv import resources
 from dynamokv.config import ClientConfig, NodeConfig
@@ -16,7 +22,6 @@ from dynamokv.runtime import forked
 from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.runtime.key_files import open_keys
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.startup.core_settings import core_settings
 from dynamokv.runtime.startup.readiness import arrived
 from dynamokv.transport.zeromq import ZeroMQTransport
 
@@ -49,3 +54,11 @@ def client_core(settings: Settings, *, clock: Clock, rng: Rng) -> ClientNode:
 def client_state(config: ClientConfig | NodeConfig) -> ProcessState:
     """The state of a process that owns no data."""
     return ProcessState(core_settings(config), SystemClock(), SystemRng())
+
+
+def core_settings(config: NodeConfig | ClientConfig, **changes: Any) -> Settings:
+    """What the core takes from this configuration, with ``changes``. A setting that is not set has
+    the core's own default."""
+    shared = {field.name for field in fields(config)} & {*Settings._fields}
+    given = {name: getattr(config, name) for name in shared}
+    return Settings(**{name: value for name, value in given.items() if value is not None} | changes)

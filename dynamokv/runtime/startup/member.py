@@ -22,7 +22,7 @@ from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.rate_limits import apply_limits
 from dynamokv.runtime.shared.unshared_warning import warn_of_others
 from dynamokv.runtime.startup import boot
-from dynamokv.runtime.startup.core_settings import core_settings
+from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.readiness import arrived
 from dynamokv.runtime.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine

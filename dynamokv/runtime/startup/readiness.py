@@ -7,16 +7,13 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Protocol
+from typing import Any, Protocol, TypeVar
 
 from dynamokv.errors import AuthenticationError, ClusterMismatch, JoinRefused, JoinTimeout
 from dynamokv.logs import get_logger
 from dynamokv.protocol.process_state import ProcessState
-from dynamokv.runtime.interfaces import Core
+from dynamokv.runtime.executor import Core
 from dynamokv.wire.messages import JoinReason
-
-if TYPE_CHECKING:
-    from dynamokv.runtime.loop import Runtime
 
 log = get_logger("dynamokv.runtime")
 
@@ -33,7 +30,7 @@ REMIND_SECONDS = 30.0
 LOOK_SECONDS = 1.0
 """Time between two looks at the progress of a copy."""
 
-on_start: ContextVar[Callable[[Runtime], None] | None] = ContextVar("on_start", default=None)
+on_start: ContextVar[Callable[[Any], None] | None] = ContextVar("on_start", default=None)
 """Is told of each process that the present task starts, before that process can serve."""
 
 
@@ -159,11 +156,20 @@ class Startup:
         self.over = True
 
 
-async def arrived(runtime: Runtime, timeout: float) -> Runtime:
+class _Process(Protocol):
+    async def start(self, timeout: float) -> None: ...
+
+    async def close(self) -> None: ...
+
+
+P = TypeVar("P", bound=_Process)
+
+
+async def arrived(runtime: P, timeout: float) -> P:
     """Start a process, and return it once it can serve. If anything fails, nothing is left open."""
     try:
-        if (tell := on_start.get()) is not None:
-            tell(runtime)
+        if (notify := on_start.get()) is not None:
+            notify(runtime)
         await runtime.start(timeout)
     except BaseException:
         await runtime.close()

@@ -15,16 +15,15 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from dynamokv import limits
 from dynamokv.addresses import spelled, split_address
 from dynamokv.protocol.effects import SeedResolved
-from dynamokv.transport.host_names import literal
-
-if TYPE_CHECKING:
-    from dynamokv.runtime.loop import Runtime
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.runtime.timers import Background
+from dynamokv.transport.host_names import HostNames, literal
 
 SEEKING_SECONDS = 1.0
 SETTLED_SECONDS = 30.0
@@ -32,53 +31,54 @@ SETTLED_SECONDS = 30.0
 
 
 class SeedLookUps:
-    """The look-ups of one process.
+    """The DNS look-ups of one process.
 
-    Attributes:
-        told: by seed, the addresses that the core was last told. Only seeds whose hosts are names.
+    Args:
+        report: passes a change of addresses to the core.
+        is_needed: whether the process still needs its seeds.
     """
 
-    def __init__(self, runtime: Runtime) -> None:
-        self.runtime = runtime
-        seeds = runtime.state.settings.seeds
-        names = [seed for seed in seeds if not literal(split_address(seed)[0])]
-        self.told: dict[str, tuple[str, ...]] = {seed: (seed,) for seed in names}
+    def __init__(
+        self,
+        state: ProcessState,
+        names: HostNames,
+        report: Callable[[SeedResolved], None],
+        is_needed: Callable[[], bool],
+    ) -> None:
+        self._state = state
+        self._names = names
+        self._report = report
+        self._is_needed = is_needed
+        seeds = [seed for seed in state.settings.seeds if not literal(split_address(seed)[0])]
+        self._reported: dict[str, tuple[str, ...]] = {seed: (seed,) for seed in seeds}
         self._asked: set[str] = set()
         self._due = 0.0
 
-    def start(self) -> None:
+    def start(self, background: Background) -> None:
         """Look up all names now, and then periodically."""
-        if self.told:
-            for seed in self.told:
-                self._tell(seed)  # the transport may know the name, and connect at once
+        if self._reported:
+            for seed in self._reported:
+                self._update(seed)  # the transport may know the name, and connect at once
             self._look_up()
-            self.runtime.background.every("seeds", SEEKING_SECONDS, self._look_up)
+            background.every("seeds", SEEKING_SECONDS, self._look_up)
 
     def _look_up(self) -> None:
-        runtime = self.runtime
-        now, is_member = runtime.loop.time(), runtime.committer is not None
-        if now < self._due or (is_member and runtime.startup.done):
+        state, now = self._state, self._state.clock.monotonic()
+        if now < self._due or not self._is_needed():
             return
-        if runtime.state.up - {runtime.state.node_id}:
+        if state.up - {state.node_id}:
             self._due = now + SETTLED_SECONDS
-        for seed in self.told.keys() - self._asked:
+        for seed in self._reported.keys() - self._asked:
             self._asked.add(seed)
-            runtime.transport.names.ask(split_address(seed)[0], partial(self._answered, seed))
+            self._names.ask(split_address(seed)[0], partial(self._update, seed))
 
-    def _answered(self, seed: str) -> None:
+    def _update(self, seed: str) -> None:
         self._asked.discard(seed)
-        if not self.runtime.closed:
-            self._tell(seed)
-
-    def _tell(self, seed: str) -> None:
-        """Tell the core if the seed stands for other processes than before."""
-        runtime = self.runtime
-        found = processes(seed, runtime.transport.names.known.get(split_address(seed)[0], ()))
-        is_shared = len(found) > 1 or self.told[seed] != (seed,)
-        if found and is_shared and found != self.told[seed]:
-            self.told[seed] = found
-            runtime.executor.step(SeedResolved(seed, found))
-            runtime.flush()
+        found = processes(seed, self._names.known.get(split_address(seed)[0], ()))
+        is_shared = len(found) > 1 or self._reported[seed] != (seed,)
+        if found and is_shared and found != self._reported[seed]:
+            self._reported[seed] = found
+            self._report(SeedResolved(seed, found))
 
 
 def processes(seed: str, numbers: tuple[str, ...]) -> tuple[str, ...]:

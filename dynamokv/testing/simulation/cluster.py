@@ -11,29 +11,41 @@ Rules:
 
 - A run is deterministic: the same seed gives the same run, to the last byte.
 - Events happen only during ``run`` and ``ask``, and at once where a method says so.
+- If a process dies while it writes a batch, the batch may be on the disk completely, partly or not
+  at all. The batch was never acknowledged.
 - Every frame is encoded and decoded. An exception of a core is raised to the caller.
 """
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable
 from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.effects import Effect, Event
 from dynamokv.protocol.process_state import Settings
+from dynamokv.runtime.executor import Core
 from dynamokv.runtime.startup import boot
 from dynamokv.runtime.startup.client import client_core
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing.disk import SimulatedDisk
+from dynamokv.testing.disk_loss import Kill, Loss, PowerCut
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
+from dynamokv.testing.simulation.network import Network
 from dynamokv.testing.simulation.process import Process
-from dynamokv.testing.simulation.processes import Processes
-from dynamokv.testing.simulation.schedule import nanoseconds
+from dynamokv.testing.simulation.schedule import SECOND, Schedule, nanoseconds
 from dynamokv.types import Durability
 from dynamokv.wire.messages import Message
+
+Watcher = Callable[[Process, Event | None, list[Effect]], None]
+
+HEARTBEAT_NS: Final = 1 * SECOND
+"""Time in which its peers notice a frozen process."""
 
 PARTITIONS: Final = 8
 """The default: enough for partitions with different owners."""
@@ -44,20 +56,28 @@ RING_SECONDS: Final = 30.0
 """A ring that is not complete after so long never will be."""
 
 
-class Cluster(Processes):
+class Cluster:
     """Machines and processes by name, and the network between them.
 
     Args:
-        seed, shuffled: as in ``Processes``.
+        seed: of all random choices.
+        shuffled: the seed chooses the order of events that are due at the same moment. Otherwise
+            they happen in the order of their creation, which is easier to read.
         memory: machines have ``MemoryDisk``s instead of simulated files.
 
     Attributes:
+        running: the running processes, by name.
+        watchers: called with each step of a core, before its effects are carried out.
         machines: all machines by name, also those without a process.
         random: a random source for the users of the cluster, which does not use it itself.
     """
 
     def __init__(self, seed: object = 0, *, memory: bool = False, shuffled: bool = True) -> None:
-        super().__init__(seed, shuffled=shuffled)
+        self.schedule = Schedule(Random(f"{seed} ties") if shuffled else None)
+        self.network = Network(self.schedule, seed)
+        self.running: dict[str, Process] = {}
+        self.watchers: list[Watcher] = []
+        self._numbers = itertools.count(1)
         self.seed = seed
         self.memory = memory
         self.random = Random(f"{seed} cluster")
@@ -117,7 +137,7 @@ class Cluster(Processes):
         machine.settings.update(settings)
         given = {"partitions": PARTITIONS, **machine.settings, "address": machine.address}
         engine, known = machine.open()
-        process = Process(self, machine, self.next_number(), engine)
+        process = Process(self, machine, next(self._numbers), engine)
         assert process.committer is not None
         core = boot.member(
             known,
@@ -128,7 +148,7 @@ class Cluster(Processes):
             clock_drift_max_ms=machine.clock_drift_max_ms,
             forgot=engine.forgot,
         )
-        self.live(process, core)
+        self._live(process, core)
         return process
 
     def member(self, name: str, **settings: Any) -> Process:
@@ -148,10 +168,45 @@ class Cluster(Processes):
         """Start a client with these addresses as its seeds."""
         machine = self.machines.get(name) or self.machine(name, disk=MemoryDisk())
         given = {"address": machine.address, "hedge_after": CLIENT_HEDGE_SECONDS, **settings}
-        process = Process(self, machine, self.next_number(), None)
+        process = Process(self, machine, next(self._numbers), None)
         core = client_core(Settings(**given, seeds=seeds), clock=machine.clock, rng=machine.random)
-        self.live(process, core)
+        self._live(process, core)
         return process
+
+    def stop(self, process: Process) -> Machine:
+        """Stop a process cleanly and at once. Its clean-shutdown mark is on the disk, and its last
+        frames are in flight. Returns its machine, as ``kill`` and ``power_cut`` do."""
+        if process.paused:
+            self.resume(process)
+        process.do(process.shut_down)
+        if process.alive:
+            self._remove(process)
+        return process.machine
+
+    def kill(self, process: Process) -> Machine:
+        """SIGKILL. The writes of the process are still in the kernel's memory."""
+        return self._lose(process, Kill())
+
+    def power_cut(self, process: Process, loss: Loss | None = None) -> Machine:
+        """Cut the power of the machine. All unsynced data is lost, unless ``loss`` is given."""
+        return self._lose(process, loss or PowerCut(contents=0.0, names=0.0))
+
+    def pause(self, process: Process, *, frozen: bool = True) -> None:
+        """Suspend a process until ``resume``. ``frozen``: as by SIGSTOP, so that its heartbeats
+        stop and its peers notice. Otherwise its GIL is held, and the heartbeats continue."""
+        pauses = process.pause()
+
+        def notice() -> None:
+            if process.paused and process.alive and process.pauses == pauses:
+                self.network.silence(process.address, silent=True)
+
+        if frozen:
+            self.schedule.after(HEARTBEAT_NS, notice)
+
+    def resume(self, process: Process) -> None:
+        """Continue a process. It handles the waiting frames first, then its missed timers."""
+        self.network.silence(process.address, silent=False)
+        process.resume()
 
     # --- time -------------------------------------------------------------------------------------
 
@@ -194,3 +249,48 @@ class Cluster(Processes):
         ticket = process.request(request)
         self.run_until(lambda: ticket in process.replies, seconds)
         return process.replies[ticket]
+
+    # --- for processes ----------------------------------------------------------------------------
+
+    def saw(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
+        """The core of a process has returned these effects."""
+        for effect in effects:
+            if type(effect) is e.Report:
+                process.reports.append(effect.text)
+        for watcher in self.watchers:
+            watcher(process, event, effects)
+
+    def gave_up(self, process: Process) -> None:
+        """The ring refused a process. Its application then closes it."""
+
+        def end() -> None:
+            if process.alive:
+                self.stop(process)
+
+        self.schedule.after(0, end)
+
+    def crashed(self, process: Process) -> None:
+        """A process has crashed at a disk call."""
+        self._lose(process, process.machine.loss)
+
+    # --- inside -----------------------------------------------------------------------------------
+
+    def _lose(self, process: Process, loss: Loss) -> Machine:
+        self._remove(process)
+        machine, committer = process.machine, process.committer
+        if committer is not None:
+            machine.interrupt(committer.abandon())
+            machine.lose(loss)
+        return machine
+
+    def _remove(self, process: Process) -> None:
+        assert process.alive, f"{process.name} has ended already"
+        process.end()
+        del self.running[process.name]
+        # A frozen process had silenced its address, which its successor needs.
+        self.network.silence(process.address, silent=False)
+        self.network.remove(process.endpoint)
+
+    def _live(self, process: Process, core: Core) -> None:
+        self.running[process.name] = process
+        process.live(core, self.network.add(process.address, process))

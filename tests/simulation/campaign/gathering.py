@@ -1,5 +1,5 @@
 """Applications that make many calls at one moment, as ``asyncio.gather`` does: calls that are alike
-reach the ring as one request (``simulation/calls.py``).
+reach the ring as one request (``simulation/process.py``).
 
 Knows: the keys of the workload, and how it reads and writes. Must not know: what is joined.
 

@@ -15,8 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from dynamokv.api.calls import Scope
 from dynamokv.api.locks.lease import Candidacy, Lease, terms_of
 from dynamokv.runtime.thread import ThreadFuture
-from dynamokv.testing.ring_run import Run
-from dynamokv.testing.ring_scheduler import SimulatedScheduler
+from dynamokv.testing.session import Run, SimulatedScheduler
 from dynamokv.testing.simulation.process import Process
 from tests.simulation.campaign.checkers.locks import OneHolder, Tenure
 from tests.simulation.campaign.findings import Rule

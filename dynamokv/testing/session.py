@@ -7,16 +7,40 @@ errors are those of production, and only the waiting differs.
 Rules:
     - A call ends with its time budget. The core answers every request by then, unless its process
       is paused.
+
+The scheduler of a simulated process: locks and elections are renewed in virtual time.
+
+Rules:
+    - The timers of a lease belong to its process. They wait while it is paused, and end with it.
+    - ``on_lost`` runs between two events of the simulation, so it may make calls of its own.
+    - A caller that waits for a lock lets other threads and tasks run, which may release it.
+
+The run of a simulated ring: its cluster, its virtual time, and a log of its events.
+
+Rules:
+    - Time only passes while a caller waits.
+    - Only one thread at a time lets time pass. Other threads are served, but their order is not
+      deterministic, so a repeatable test uses one thread.
+
+Management calls run the steps of ``runtime.management`` in virtual time.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+import math
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Coroutine, Generator, Iterator, Sequence
+from contextlib import closing, contextmanager
+from threading import RLock
+from typing import Any, Final, TypeVar
 
+from dynamokv.api.locks.lease import Future
 from dynamokv.api.replies import error_without_answer
 from dynamokv.api.sessions.application_loop import ON_THE_LOOP, running_loop
+from dynamokv.api.sessions.scheduler import Action, Scheduler, Task
 from dynamokv.api.sessions.session import ANSWER_GRACE_SECONDS, Access, ViewAccess
 from dynamokv.errors import (
     ClosedDuringWrite,
@@ -26,14 +50,162 @@ from dynamokv.errors import (
     JoinTimeout,
     UsageError,
 )
+from dynamokv.protocol.membership.progress import changes
+from dynamokv.ring.record import named
+from dynamokv.runtime import management, status
 from dynamokv.runtime.latency import Window
 from dynamokv.runtime.startup.readiness import LINKS_GRACE_SECONDS, all_linked
-from dynamokv.testing.ring_run import Run
-from dynamokv.testing.ring_scheduler import SimulatedScheduler
-from dynamokv.testing.simulation.process import Process
-from dynamokv.testing.simulation.schedule import SECOND
+from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.testing.simulation.cluster import Cluster
+from dynamokv.testing.simulation.network import NOTICE_NS
+from dynamokv.testing.simulation.process import Process, Timer
+from dynamokv.testing.simulation.schedule import SECOND, nanoseconds
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import is_write
+
+REMEMBERED: Final = 40
+"""Last events that the report of a failed test shows."""
+
+SILENCE_NOTICED_NS: Final = 1 * SECOND
+"""Time in which members notice a silent peer, as in production. (The end of a process is noticed at
+once, because its connections break.)"""
+
+
+class Run:
+    """A cluster with the lock on its virtual time.
+
+    Attributes:
+        log: the last events, a line each.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.lock = RLock()
+        self.closed = False
+        self.log: deque[str] = deque(maxlen=REMEMBERED)
+
+    @contextmanager
+    def busy(self) -> Iterator[None]:
+        """Within it, no other thread lets time pass. Raises ``ClosedError`` if the ring is
+        closed."""
+        with self.lock:
+            self.check_open()
+            yield
+
+    def check_open(self) -> None:
+        """Raises ``ClosedError`` if the ring is closed."""
+        if self.closed:
+            raise ClosedError("this ring was closed: make a new one")
+
+    @property
+    def seconds(self) -> float:
+        """Virtual time since the beginning."""
+        return self.cluster.now_ns / SECOND
+
+    def note(self, who: str, what: str) -> None:
+        """Add an event to the log."""
+        self.log.append(f"{self.seconds:10.4f}  {who:<4}  {what}")
+
+    def until(self, done: Callable[[], bool], seconds: float) -> bool:
+        """Let time pass until ``done``. Returns False if that takes longer than ``seconds``."""
+        schedule = self.cluster.schedule
+        end_ns = schedule.now_ns + round(seconds * SECOND)
+        while not done():
+            if schedule.now_ns >= end_ns:
+                return False
+            self.step(end_ns)
+        return True
+
+    def step(self, end_ns: int) -> None:
+        """Run the next event, or move the time to ``end_ns`` if none is due before."""
+        schedule = self.cluster.schedule
+        due_ns = schedule.next_due()
+        if due_ns is None or due_ns > end_ns:
+            schedule.run_until(end_ns)
+        else:
+            schedule.once()
+
+    @contextmanager
+    def silently(self) -> Iterator[None]:
+        """Links that break within it send no notice, so that peers notice by missing heartbeats."""
+        network = self.cluster.network
+        network.notice_ns = SILENCE_NOTICED_NS
+        try:
+            yield
+        finally:
+            network.notice_ns = NOTICE_NS
+
+
+WAIT_SECONDS_MAX: Final = 3600.0
+"""Virtual time after which a wait without a timeout fails, so that a test with a deadlock ends."""
+
+
+class SimulatedScheduler(Scheduler):
+    """The scheduler of one process, until that process ends."""
+
+    def __init__(self, run: Run, process: Process) -> None:
+        super().__init__(process.machine.random)
+        self._run = run
+        self._process = process
+        self._posted: list[Action] = []
+
+    def post(self, action: Action) -> None:
+        """Run an action in the process, after those that were posted before."""
+        with self._run.lock:
+            self._posted.append(action)
+            self._process.later(0, lambda: self._posted.pop(0)())
+
+    def call_later(self, seconds: float, action: Action) -> Timer:
+        """Run an action in the process after a delay on its own clock."""
+        clock, timer = self._process.clock, Timer(action)
+        due_ns = clock.due_ns(clock.monotonic() + seconds)
+        self._process.later(due_ns - self._run.cluster.now_ns, timer.fire)
+        return timer
+
+    def submit(self, request: Message, task: Task) -> None:
+        """Send a request, whose reply resumes the task."""
+        self._process.calls.submit(request, task)
+
+    def call_application(self, action: Action, *, blocks: bool) -> None:
+        """Run a callback as the next event of the simulation."""
+        self._run.cluster.schedule.after(0, action)
+
+    def wait(self, future: ThreadFuture, seconds: float | None) -> Any:
+        """Let virtual time pass until the future is set."""
+        end_ns = self._end_ns(seconds)
+        while self._step(future, end_ns, seconds):
+            if threading.active_count() > 1:
+                time.sleep(0)
+        return future.wait()
+
+    async def wait_async(self, future: asyncio.Future[Any], seconds: float | None) -> Any:
+        """Let virtual time pass until the future is set. Other tasks run meanwhile."""
+        end_ns = self._end_ns(seconds)
+        while self._step(future, end_ns, seconds):  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        return future.result()
+
+    def _end_ns(self, seconds: float | None) -> int:
+        return self._run.cluster.now_ns + nanoseconds(seconds or WAIT_SECONDS_MAX)
+
+    def _step(self, future: Future, end_ns: int, seconds: float | None) -> bool:
+        """Run one event. Returns False if the future is set."""
+        with self._run.lock:
+            if not self._process.alive:
+                self.close()
+            if future.done():
+                return False
+            if self._run.cluster.now_ns < end_ns:
+                self._run.step(end_ns)
+                return True
+        if seconds is not None:
+            raise TimeoutError
+        raise UsageError(
+            f"{self._process.name} has waited for a lock for {WAIT_SECONDS_MAX:.0f} s of virtual "
+            "time: release the lock or heal the ring first, or pass a timeout"
+        )
+
 
 T = TypeVar("T")
 
@@ -293,3 +465,67 @@ def _outcome(reply: Any) -> str:
     if type(reply) is m.Failed:
         return f"{m.FailedCode(reply.code).name} (needed {reply.needed}, got {reply.got})"
     return "no answer" if reply is None else "done"
+
+
+CHANGE_SECONDS: Final = 60.0
+"""Timeout of a management call that has none, in virtual time. While a blocking call waits, the
+test cannot heal the ring, so the call could wait forever."""
+
+
+class SimulatedCaller:
+    """The ``management.Caller`` of a simulated process."""
+
+    def __init__(self, session: SimulatedSession) -> None:
+        self._run = session.run
+        self._process = session.running()
+        self._core: Any = self._process.core
+        self.state = self._process.state
+
+    def time(self) -> float:
+        return self._run.seconds
+
+    def send(self, request: m.Message) -> int:
+        return self._process.calls.begin(request)
+
+    def forget(self, ticket: int) -> None:
+        if self._process.replies.pop(ticket, None) is None and self._process.alive:
+            self._process.forget(ticket)
+
+    def own_view(self) -> management.View | None:
+        if self._process.committer is not None:
+            return management.View(status.members(self._core.state), changes(self._core.life))
+        return management.View({}, {}) if self._process.paused else None
+
+    def is_coordinating(self) -> bool:
+        return bool(self._core.pending.operations)
+
+    def manage(
+        self, action: m.Management, names: Sequence[str], timeout: float | None, **options: Any
+    ) -> Generator[None, None, dict[str, Any]]:
+        """Run a management call. Yields after each event, so that other tasks can run."""
+        topology = self.state.topology
+        shown = [getattr(topology and named(topology, name), "address", name) for name in names]
+        text = f"{action.name.lower()} {', '.join(shown)}".rstrip()
+        seconds = CHANGE_SECONDS if timeout is None else timeout
+        try:
+            with closing(management.change(self, action, names, seconds, **options)) as steps:
+                wait = next(steps)
+                while True:
+                    wait = steps.send((yield from self._wait(wait)))
+        except StopIteration as done:
+            self._run.note(self._process.name, f"{text}: done")
+            result: dict[str, Any] = done.value
+            return result
+        except Exception as error:
+            self._run.note(self._process.name, f"{text}: {type(error).__name__}")
+            raise
+
+    def _wait(self, wait: management.Wait) -> Generator[None, None, m.Message | None]:
+        process, cluster = self._process, self._run.cluster
+        end_ns = cluster.now_ns + math.ceil(wait.seconds * SECOND)
+        while wait.ticket not in process.replies and cluster.now_ns < end_ns:
+            if not process.alive:
+                raise ClosedError(f"{process.name} went down while the request was under way")
+            self._run.step(end_ns)
+            yield
+        return None if wait.ticket is None else process.replies.get(wait.ticket)

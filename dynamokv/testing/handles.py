@@ -22,14 +22,13 @@ from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.protocol.node import Node
 from dynamokv.runtime import metrics, owners, status
 from dynamokv.runtime.rate_limits import changed, limit_core
-from dynamokv.testing.ring_changes import SimulatedCaller
-from dynamokv.testing.ring_session import SimulatedSession
+from dynamokv.testing.session import SimulatedCaller, SimulatedSession
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import RateLimit
 from dynamokv.wire.messages import Management
 
 
-class Place:
+class Participant:
     """Base of all members and clients.
 
     Attributes:
@@ -95,7 +94,7 @@ class _BlockingChanges(BlockingManagement):
                 events.close()
 
 
-class _Member(Place, Limiting):
+class _Member(Participant, Limiting):
     def __init__(self, session: SimulatedSession, scope: Scope, config: NodeConfig) -> None:
         super().__init__(session, scope)
         session.config = config
@@ -208,7 +207,7 @@ class SimulatedNode(_Member, _BlockingChanges, Closing):
         self._manage(Management.LEAVE, [self.node_id], timeout)
 
 
-class _Client(Place):
+class _Client(Participant):
     def __init__(self, session: SimulatedSession, scope: Scope, config: ClientConfig) -> None:
         super().__init__(session, scope)
         self.config = config

@@ -8,16 +8,81 @@ Rules:
       later arrival signals again. Each question costs several times what it costs to receive.
     - The loop stops watching the descriptor before the socket is closed, because another file may
       get its number.
+
+The limits and timeouts of all sockets.
+
+Rules:
+    - Only ZMTP 3 is accepted. Older versions need no greeting, so libzmq would take any bytes for a
+      peer and its messages. Setting a ZAP domain makes libzmq refuse them.
 """
 
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import zmq
 
 from dynamokv import limits
+
+if TYPE_CHECKING:
+    from dynamokv.security.keyring import Door
+
+HEARTBEAT_MS = 300
+HEARTBEAT_TIMEOUT_MS = 1500
+"""If nothing complete arrives for so long after a heartbeat, the link is closed. A frozen peer is
+noticed within two seconds. On a saturated link, a lost packet may delay traffic by more than one
+second."""
+
+SILENT_MS = 10_000
+"""Timeout of incoming connections. It is long because the peer decides about them, and the link in
+the other direction shows whether the peer is running. TCP also retransmits for no longer."""
+
+RECONNECT_MS = 50
+RECONNECT_MAX_MS = 1000
+CONNECT_MS = 1500
+"""Timeout of an attempt to connect. With the operating system's own, an attempt that met a broken
+network lasts minutes, and retries ever more rarely."""
+
+HANDSHAKE_MS = 3000
+"""A connection without a handshake occupies a descriptor for no longer than this."""
+
+ZAP_DOMAIN = b"dynamokv"
+LOCAL_DOMAIN = b"local"
+"""Of local sockets, which need no keys: their files are closed to other users."""
+
+
+def encrypt(socket: zmq.Socket[bytes], door: Door) -> None:
+    """Set the keys of a socket that connects."""
+    socket.setsockopt(zmq.CURVE_SERVERKEY, door.server)
+    socket.setsockopt(zmq.CURVE_PUBLICKEY, door.own.public)
+    socket.setsockopt(zmq.CURVE_SECRETKEY, door.own.private)
+    # Below that of the peer: if its event loop is busy, this side reports a timeout, not a refusal.
+    socket.setsockopt(zmq.HANDSHAKE_IVL, HANDSHAKE_MS * 3 // 4)
+
+
+def configured(socket: zmq.Socket[bytes]) -> zmq.Socket[bytes]:
+    """The socket, with all limits and timeouts set."""
+    for option, value in (
+        (zmq.LINGER, 0),
+        (zmq.SNDHWM, limits.SEND_QUEUE_FRAMES),
+        # No limit: libzmq aborts the process when a connection with heartbeats breaks while its
+        # input waits at this mark (issues 3937 and 4767 there). Senders are bounded instead.
+        (zmq.RCVHWM, 0),
+        (zmq.MAXMSGSIZE, limits.FRAME_BYTES_MAX),
+        (zmq.CONNECT_TIMEOUT, CONNECT_MS),
+        (zmq.HANDSHAKE_IVL, HANDSHAKE_MS),
+        (zmq.HEARTBEAT_IVL, HEARTBEAT_MS),
+        (zmq.HEARTBEAT_TIMEOUT, HEARTBEAT_TIMEOUT_MS),
+        (zmq.TCP_MAXRT, SILENT_MS),
+        (zmq.RECONNECT_IVL, RECONNECT_MS),
+        (zmq.RECONNECT_IVL_MAX, RECONNECT_MAX_MS),
+        (zmq.IPV6, 1),
+    ):
+        socket.setsockopt(option, value)
+    socket.setsockopt(zmq.ZAP_DOMAIN, ZAP_DOMAIN)
+    return socket
+
 
 _EVENTS = int(zmq.EVENTS)
 _POLLIN = int(zmq.POLLIN)

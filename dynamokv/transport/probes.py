@@ -1,0 +1,107 @@
+"""Why a peer refuses the handshake: its greeting says whether it has keys.
+
+libzmq only reports that a connection closed during the handshake. A proxy whose server is not
+running yet looks the same. So the peer is asked again, by a plain connection.
+
+Vacancy: whether the host of a peer refuses connections at the peer's port.
+
+A host refuses them when the process has ended, while a network cut lets them time out. libzmq
+reports both alike, so this check uses a plain socket.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+_GREETING: Final = b"\xff" + bytes(7) + b"\x01\x7f\x03"
+"""The beginning of a greeting (rfc.zeromq.org/spec/23): signature and version. The peer answers
+with a complete one. After a mechanism that it does not have, it would only close the connection."""
+
+_ANSWER_BYTES: Final = 64
+_MECHANISM: Final = slice(12, 32)
+
+GREETING_SECONDS: Final = 1.0
+
+
+async def why_refused(peers: list[tuple[str, int]], *, has_keys: bool) -> str:
+    """Why the peers refuse the keys of this process; empty if one does not, or if none can be
+    asked."""
+    for number, port in peers:
+        mechanism = await _mechanism(number, port)
+        if mechanism == "CURVE" and not has_keys:
+            return f"the member at {number}:{port} needs keys: pass its secret, or secret_file"
+        if mechanism == "CURVE":
+            return (
+                f"the member at {number}:{port} refuses the keys of this process: it has another "
+                "secret, or a list of authorized keys without this one. If there is a list, this "
+                "process needs it too (authorized_keys)"
+            )
+        if mechanism == "NULL" and has_keys:
+            return (
+                f"the member at {number}:{port} has no keys, and this process has: give it the "
+                "same secret, or remove that of this process"
+            )
+    return ""
+
+
+async def _mechanism(number: str, port: int) -> str:
+    """How a peer authenticates its own peers; empty if it does not say."""
+    with suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
+        async with asyncio.timeout(GREETING_SECONDS):
+            reader, writer = await asyncio.open_connection(number, port)
+            try:
+                writer.write(_GREETING)
+                greeting = await reader.readexactly(_ANSWER_BYTES)
+                return greeting[_MECHANISM].rstrip(b"\0").decode("ascii", "replace")
+            finally:
+                writer.close()
+    return ""
+
+
+ATTEMPT_SECONDS: Final = 0.5
+"""Time after which an attempt to connect is judged, and the next one begins."""
+
+
+class VacancyWatch:
+    """Connects to an IP address again and again. Calls ``vacant`` once, at the first refusal."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, to: tuple[str, int], vacant: Callable[[], None]
+    ) -> None:
+        self._loop = loop
+        self._to = to
+        self._vacant = vacant
+        self._socket: socket.socket | None = None
+        self._error = 0
+        self._attempt()
+
+    def close(self) -> None:
+        """Stop watching."""
+        self._timer.cancel()
+        if self._socket is not None:
+            self._socket.close()
+            self._socket = None
+
+    def _attempt(self) -> None:
+        self._timer = self._loop.call_later(ATTEMPT_SECONDS, self._judge)
+        # An attempt without a free descriptor proves nothing.
+        with suppress(OSError):
+            self._socket = socket.socket(socket.AF_INET6 if ":" in self._to[0] else socket.AF_INET)
+            self._socket.setblocking(False)
+            self._error = self._socket.connect_ex(self._to)
+
+    def _judge(self) -> None:
+        refused = self._socket is not None and errno.ECONNREFUSED in (
+            self._error,
+            self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR),
+        )
+        self.close()
+        if refused:
+            self._vacant()
+        else:
+            self._attempt()
