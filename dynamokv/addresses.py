@@ -1,10 +1,10 @@
 """Addresses: ``host:port``, in one canonical spelling.
 
-Members compare addresses as text: a member finds its own among the seeds, and the seed with the
-least address founds the ring. So every process needs the same spelling, however people typed it.
+Members compare addresses as text: a member finds its own among the seeds, and the seed that sorts
+first founds the ring. So every process needs the same spelling, however people typed it.
 
-Must not know: the IP addresses of a name. They may differ between machines, and then two machines
-could choose different founders.
+Host names are never resolved here. Their IP addresses may differ between machines, and then two
+machines could choose different founders.
 """
 
 from __future__ import annotations
@@ -30,8 +30,7 @@ def spelled(text: str, *, port_zero: bool = False, keep_localhost: bool = False)
     """The canonical spelling of an address: lower case, no final dot, IP addresses as in RFC 5952,
     IPv6 hosts in brackets, and 127.0.0.1 for ``localhost`` unless ``keep_localhost``.
 
-    Raises:
-        ValueError: it is no address; the message begins with "must be".
+    Raises: ValueError: the text is not an address; the message begins with "must be".
     """
     if "/" in text:
         address = text.rpartition("://")[2].partition("/")[0]

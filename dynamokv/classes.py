@@ -1,5 +1,4 @@
-"""Fast creation of dataclasses and named tuples, because every application waits for it at its
-start.
+"""Fast creation of dataclasses and named tuples, to keep ``import dynamokv`` quick.
 
 ``typing.NamedTuple`` compiles a constructor for each class, and the text of each annotation;
 ``dataclass`` compiles each method. Here all classes share this code, which takes a tenth of the

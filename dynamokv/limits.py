@@ -1,8 +1,7 @@
 """Every bound of the library, with its name, its value and its reason.
 
-A queue, a loop or a buffer without an entry here is a bug. Bounds that an operator may want to
-change are fields of ``config.NodeConfig``, with their defaults from here. Constants that bound
-nothing, and matter to one file only, are defined in that file.
+Every queue, loop and buffer has a bound, here or in the one module that uses it. Bounds that an
+operator may want to change are fields of ``config.NodeConfig``, with their defaults from here.
 """
 
 from __future__ import annotations
@@ -18,8 +17,7 @@ KEY_BYTES_MAX: Final = 1024
 """A key, encoded. Keys live in every index and in every message, so they must stay small."""
 
 VALUE_BYTES_MAX: Final = 1 * MiB
-"""A value, encoded. A larger one delays the other frames of its link: a blob store suits it
-better."""
+"""A value, encoded. A larger value would delay the other frames of its link."""
 
 VALUE_DEPTH_MAX: Final = 100
 """Nesting of lists and dicts in a value: far above real data, below Python's recursion limit."""
@@ -29,8 +27,8 @@ BUCKET_NAME_BYTES_MAX: Final = 64
 
 BATCH_ITEMS_MAX: Final = 4096
 BATCH_BYTES_MAX: Final = 16 * MiB
-"""The part of a batch that is requested at once; the rest follows. It blocks an event loop for some
-20 ms, and a ring at a tenth of its usual speed still finishes it within the default timeout."""
+"""The part of a batch that is sent at a time. A part blocks an event loop for some 20 ms, and a
+ring at a tenth of its usual speed still finishes it within the default timeout."""
 
 BATCH_GROUP_ITEMS: Final = 512
 BATCH_GROUP_BYTES: Final = 256 * KiB
@@ -125,7 +123,7 @@ CALLS_WAITING_BYTES: Final = 256 * MiB
 """Calls that wait: as many as a ring serves within the default timeout. More would time out."""
 
 ANSWER_SMOOTHING: Final = 16
-"""A read reserves the average size of about so many earlier answers."""
+"""A read reserves the average size of about this many earlier answers."""
 
 TRAILING_MAX: Final = 1024
 """Answered reads that still wait for a late owner, to repair it. They are background work. Beyond
@@ -136,14 +134,14 @@ CREDIT_MESSAGES: Final = IN_FLIGHT_MAX
 peer that is silent while others answer reaches the limit."""
 
 CREDIT_BYTES: Final = 32 * MiB
-"""The same in bytes: the memory that a connected but silent peer costs a sender, in libzmq's queue
-or in the peer's own. Receive queues have no limit (``transport.zeromq`` explains why). So a member
-holds at most this and one message for each other member and client."""
+"""Unanswered bytes of one node at one peer: the memory that a connected but silent peer costs a
+sender, in libzmq's queue or in the peer's own. Receive queues have no limit (``transport.zeromq``
+explains why). So a member holds at most this and one message for each other member and client."""
 
 CREDIT_PROBE_SECONDS: Final = 0.5
 CREDIT_PROBE_SECONDS_MAX: Final = 30.0
 """A peer without credit gets one more request after this time, in case its answers were lost rather
-than late. The pause then doubles each time, up to the maximum."""
+than late. The backoff then doubles each time, up to the maximum."""
 
 HEDGE_FLOOR_SECONDS: Final = 0.001
 """No read is hedged earlier: below this, an answer is late because of this process."""
@@ -151,12 +149,12 @@ HEDGE_FLOOR_SECONDS: Final = 0.001
 HEDGE_SHARE: Final = 0.1
 HEDGE_BURST: Final = 20
 """Hedged requests for each read: the extra work that a slow peer may cause, whatever else is wrong.
-So many more are saved up in quiet times, for the reads in flight to a peer when it freezes."""
+The burst is a token bucket's capacity, for the reads in flight to a peer when it freezes."""
 
 RETRY_SHARE: Final = 0.1
 RETRY_BURST: Final = 20
-"""Retries at another owner after ``Overloaded``, for each request, and so many more saved up in
-quiet times. Retries that grow with the load keep a ring down (Bronson and others, HotOS 2021)."""
+"""Retries at another owner after ``Overloaded``, per request, and the burst allowed after a quiet
+period. Retries that grow with the load keep a ring down (Bronson and others, HotOS 2021)."""
 
 BACKGROUND_BYTES_PER_SECOND: Final = 16 * MiB
 """Rate of repair, hints and transfers while no request is slowed down: 5,000 rows of a KiB."""
@@ -165,7 +163,7 @@ BACKGROUND_ROW_BYTES: Final = 2 * KiB
 """Cost of a row in addition to its bytes: both sides process it for some 30 us."""
 
 BACKGROUND_BURST_SECONDS: Final = 0.125
-"""So many seconds of the whole rate are saved up. A burst delays the foreground for no longer."""
+"""Token bucket capacity, in seconds of the full rate: the longest that a burst delays requests."""
 
 BACKGROUND_PAUSE_SECONDS: Final = 0.01
 """Minimum time between two checks whether background work may continue."""
@@ -178,8 +176,8 @@ TRANSIT_PEERS_MAX: Final = 4096
 """Peers and clients whose clocks are compared with this node's. Beyond it the oldest is dropped."""
 
 QUEUE_SECONDS: Final = 0.1
-"""If every frame has waited for so long, this node is overloaded. It then refuses to coordinate new
-requests, so that it answers the accepted ones in time (CoDel: Nichols and Jacobson 2012)."""
+"""If every frame has waited for this long, this node is overloaded. It then refuses to coordinate
+new requests, so that it answers the accepted ones in time (CoDel: Nichols and Jacobson 2012)."""
 
 QUEUE_INTERVAL_SECONDS: Final = 0.1
 """The interval in which every frame must have waited. A burst passes within it."""
@@ -193,11 +191,11 @@ RESTARTS_MAX: Final = 8
 topologies cannot send it back and forth for ever."""
 
 RETURNED_PEER_SECONDS: Final = 600.0
-"""For so long after a peer's return, reads also ask it, beyond their quorum, so that read repair
+"""For this long after a peer's return, reads also ask it, beyond their quorum, so that read repair
 reaches it."""
 
 FORWARD_LATE_SECONDS: Final = 0.25
-"""If an owner has not answered a forwarded request after so long, other requests avoid it, and a
+"""If an owner has not answered a forwarded request after this long, other requests avoid it, and a
 read is also sent to the next owner. Far above the time of a coordinator, which hedges its own reads
 after 30 ms."""
 
@@ -205,7 +203,7 @@ SLOW_MISSES_SECONDS: Final = 1.0
 """A peer that was slow for longer may have run out of credit, and missed messages."""
 
 ANSWER_LOST_SECONDS: Final = 10.0
-"""So long after its deadline an answer counts as lost, and its owner is tried again. No host is
+"""This long after its deadline an answer counts as lost, and its owner is tried again. No host is
 expected to hold its GIL for longer."""
 
 # --- transport ------------------------------------------------------------------------------------
@@ -238,7 +236,7 @@ SCAN_PAGE_BYTES: Final = 256 * KiB
 """Bytes in one page of a transfer, at least one row."""
 
 SOURCE_SILENT_SECONDS: Final = 10.0
-"""After so long without an answer, a transfer skips a peer whose copy it does not need."""
+"""After this long without an answer, a transfer skips a peer whose copy it does not need."""
 
 # --- trees ----------------------------------------------------------------------------------------
 
@@ -253,20 +251,20 @@ TREE_BEGIN_ROWS: Final = 16
 """The cost of starting with a partition, in rows of a step."""
 
 TREE_RETRY_SECONDS: Final = 1.0
-"""Pause after a partition could not be read. It doubles each time."""
+"""Initial backoff after a partition could not be read. The backoff doubles each time."""
 
 TREE_RETRY_SECONDS_MAX: Final = 8.0
-"""The longest pause. Once other owners have restored the lost rows, the partition gets its tree."""
+"""Maximum backoff. Once other owners have restored the lost rows, the partition gets its tree."""
 
 TREE_CHECK_SECONDS: Final = 30.0
-"""Time between two partitions whose trees are checked against the store, which reads all of their
-rows. A node that owns all 512 needs four hours."""
+"""Scrub interval. Each scrub reads one partition, and checks it against its tree. A node that owns
+all 512 needs four hours."""
 
 EXCHANGE_RETRY_SECONDS: Final = 2.0
-"""After so long without an answer, an anti-entropy exchange repeats its request."""
+"""After this long without an answer, an anti-entropy exchange repeats its request."""
 
 EXCHANGE_TRIES: Final = 3
-"""Requests without an answer before the exchange is cancelled."""
+"""Unanswered attempts after which an exchange is aborted."""
 
 EXCHANGE_SETTLE_SECONDS: Final = 0.5
 """Time between two comparisons of leaves that differ. Writes in flight have arrived by then."""
@@ -302,13 +300,13 @@ rebuilt, because a shutdown must be quick."""
 # --- tombstones -----------------------------------------------------------------------------------
 
 TOMBSTONE_GRACE_SECONDS: Final = 60.0
-"""Minimum age at which a tombstone is collected. No request is in flight for so long."""
+"""Minimum age at which a tombstone is collected. No request is in flight for this long."""
 
 COLLECT_SECONDS: Final = 10.0
 """Time between two rounds of tombstone collection, and two reports of a member's horizons."""
 
 ROUND_STEP_SECONDS: Final = 5.0
-"""After so long without an answer a round is cancelled. The next one follows soon."""
+"""After this long without an answer a round is cancelled. The next one follows soon."""
 
 ROUND_PARTITIONS_MAX: Final = 512
 """Partitions of one round, so that its messages stay below 16 KB."""
@@ -318,7 +316,7 @@ READ_BARRIER_SECONDS: Final = ROUND_STEP_SECONDS / 2
 in time for the round's driver."""
 
 FENCE_SECONDS: Final = 12.0
-"""After so long a round can no longer finish: above two of its steps."""
+"""A round cannot finish after this time, which exceeds the timeouts of two steps."""
 
 CATCH_UP_ROWS: Final = 128
 CATCH_UP_SECONDS: Final = 2.0
@@ -343,8 +341,8 @@ HINT_PAGE_ITEMS: Final = 128
 """Records in one message of hinted handoff. A target gets one such message at a time."""
 
 HINT_PAGE_BYTES: Final = 256 * KiB
-"""Bytes of records in one such message, at least one record. A returning member gets so many from
-each of the others at once, beside its other work."""
+"""Bytes of records in one such message, at least one record. A returning member gets one page from
+each other member at a time, beside its other work."""
 
 HINT_COUNT_ITEMS: Final = 256
 """Hints that are counted in one step after a start or a change, in two milliseconds."""
@@ -353,16 +351,16 @@ HINT_TICK_SECONDS: Final = 1.0
 """Time between two checks whether hints can be delivered. A peer's return starts this at once."""
 
 HINT_ANSWER_SECONDS: Final = 5.0
-"""After so long without an answer, a page of hints is sent again."""
+"""After this long without an answer, a page of hints is sent again."""
 
 HINT_RETRY_SECONDS_MAX: Final = 8.0
-"""A refused page is sent again after a second, then two, and so on up to this: a full disk stays
-full for longer than a second."""
+"""Maximum backoff for a refused page. The backoff starts at a second and doubles, because a full
+disk stays full for a while."""
 
 # --- forming a ring -------------------------------------------------------------------------------
 
 SEEK_SECONDS: Final = 0.1
-"""Time between two requests of a process that looks for its ring."""
+"""Interval at which a joining process polls its seeds."""
 
 UPKEEP_SECONDS: Final = 1.0
 """Time between two checks of a node's clock ceiling, its address and its parked requests."""
@@ -372,26 +370,26 @@ GOSSIP_SECONDS: Final = 5.0
 because no other had a link to it, learns of the newer topology."""
 
 REMOVE_SECONDS: Final = 10.0
-"""A member in memory is lost after it was silent for so long: no host is expected to hold its GIL
+"""A member in memory is lost after it was silent for this long: no host is expected to hold its GIL
 for longer."""
 
 REPLACE_SECONDS: Final = 10.0
 """How long a member with a data directory has to be silent before another process at its address
-takes its place. It may have moved, and still be starting."""
+replaces it. The member may have moved, and still be starting."""
 
 JOINT_SECONDS: Final = 1.0
 """How long the requests of a moving partition wait for an unreachable new owner."""
 
 VOTER_SECONDS: Final = 60.0
-"""A voter that is down for so long is replaced by another member."""
+"""A voter that is down for this long is replaced by another member."""
 
 FOUND_GRACE_SECONDS: Final = 1.0
 """How long a founder waits for silent seeds, because one of them may know an existing ring."""
 
 OLD_PLACE_SECONDS: Final = 2.0
 """A member that returns at another address may be a copy of its data directory. While the link to
-the old address is up, it is refused as a copy only after so long: a dead link takes nearly as long
-to fail."""
+the old address is up, it is refused as a copy only after this long: a dead link takes nearly as
+long to fail."""
 
 HEARSAY_SECONDS: Final = 10.0
 """How long a founder waits after another process has reported a ring. A running process repeats the

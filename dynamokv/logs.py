@@ -16,8 +16,8 @@ from typing import Final
 
 from dynamokv.threads import OwnThread, on_own_thread
 
-PATIENCE_SECONDS: Final = 0.05
-"""Long enough for other threads to finish their own records."""
+LOCK_TIMEOUT_SECONDS: Final = 0.05
+"""Wait for a handler's lock: long enough for another thread to finish writing a record."""
 
 
 class _Logger(logging.Logger):
@@ -43,7 +43,7 @@ class _Logger(logging.Logger):
             for handler in _handlers(self):
                 if handler.lock is None:
                     continue
-                if not handler.lock.acquire(timeout=PATIENCE_SECONDS):
+                if not handler.lock.acquire(timeout=LOCK_TIMEOUT_SECONDS):
                     return False
                 held.callback(handler.lock.release)
             super().callHandlers(record)

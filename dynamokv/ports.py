@@ -82,7 +82,7 @@ class Reader(Protocol):
         ...
 
     def scan_readable(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The same, without the ranges that the store has quarantined."""
+        """Like ``scan_visible``, but without the ranges that the store has quarantined."""
         ...
 
     def is_changing(self, start: bytes, end: bytes) -> bool:
@@ -142,15 +142,15 @@ class StorageEngine(Protocol):
         forgot: True if acknowledged writes may be missing, because a file was truncated, damaged or
             quarantined when the engine was opened. The node then writes under a new actor.
         congested: True if the next ``apply`` may block, because of missing space or too much
-            unfinished work. The node then calls it off the event loop. An engine that never blocks
-            returns False.
+            unfinished work. The node then calls ``apply`` off the event loop. An engine that never
+            blocks returns False.
     """
 
     forgot: bool
 
     @property
     def congested(self) -> bool:
-        """See above. Read before every write, so it has to be fast."""
+        """Whether the next ``apply`` may block. Read before every write, so it must be fast."""
         ...
 
     def get(self, key: bytes) -> bytes | None:
@@ -185,7 +185,7 @@ class StorageEngine(Protocol):
         ...
 
     def checkpoint(self, directory: Path) -> None:
-        """Write a copy, as of now, that the same engine can open. ``directory`` must not exist."""
+        """Write a snapshot that the same engine can open to ``directory``, which must not exist."""
         ...
 
     def stats(self) -> Mapping[str, Stat]:
@@ -214,15 +214,15 @@ class Quarantines(Protocol):
         ...
 
     def heal(self, ranges: Sequence[Range]) -> None:
-        """Lift the quarantine of these ranges, or of parts of them, which ``quarantined`` has
-        returned earlier. All rows that other owners still have were written again. The damaged rows
-        that were not are gone, and the ranges become readable.
+        """Lift the quarantine of these ranges, which lie within ranges that ``quarantined``
+        returned earlier. The node has rewritten all rows that other owners still have. The
+        remaining damaged rows are dropped, and the ranges become readable.
 
-        The quarantine stays outside of these ranges, and for damage that is found during this call,
-        because no owner was asked for those rows. On return, the rewritten rows are on the disk,
-        and after them the end of the quarantine. Called as ``apply`` is, and raises the same
-        errors, or ``CorruptionError`` if more damage is found. The quarantine then stays, partly or
-        as it was.
+        Other ranges stay quarantined, and so does damage that is found during this call, because no
+        owner was asked for those rows. The rewritten rows must reach the disk before the end of the
+        quarantine does, and both before the call returns. Threading and errors are as for
+        ``apply``. Raises ``CorruptionError`` if more damage is found; the quarantine then stays,
+        wholly or in part.
         """
         ...
 
@@ -234,9 +234,9 @@ class ReportsLoss(Protocol):
     If an engine reports the loss only once, the next start then knows nothing of it."""
 
     def taken_in(self) -> None:
-        """The consequences of ``forgot`` are on the disk, so the next opening need not report it
-        again. A repeated report, for example after a crash, costs work but loses nothing. Called as
-        ``apply`` is, and raises as that does."""
+        """Acknowledge the loss: the node has durably handled ``forgot``, so the engine need not
+        report it at the next opening. A repeated report, for example after a crash, costs work but
+        loses nothing. Threading and errors are as for ``apply``."""
         ...
 
 
@@ -287,7 +287,7 @@ class ReadFile(Protocol):
     """A file that is open for reading, by any number of threads at once."""
 
     def read_at(self, offset: int, size_bytes: int) -> bytes:
-        """So many bytes from this offset, or fewer at the end of the file."""
+        """``size_bytes`` bytes from this offset, or fewer at the end of the file."""
         ...
 
     def size(self) -> int:
@@ -295,7 +295,7 @@ class ReadFile(Protocol):
         ...
 
     def close(self) -> None:
-        """A second call does nothing."""
+        """Close the file. A second call does nothing."""
         ...
 
 
@@ -303,7 +303,7 @@ class AppendFile(Protocol):
     """A file that is open for appending. It can only grow, or be truncated to an earlier length."""
 
     def append(self, data: bytes) -> None:
-        """Write all of it, or raise ``OSError``. After an error the file may contain part of it."""
+        """Write all the data, or raise ``OSError``. A failed write may leave part of the data."""
         ...
 
     def truncate(self, size_bytes: int) -> None:
@@ -366,13 +366,14 @@ class Transport(Protocol):
 
 
 class Serializer(Protocol):
-    """Converts values to bytes and back (``serializer=``). Must raise ``ValueError`` or
-    ``TypeError`` for values that it does not support."""
+    """The interface of a custom serializer (``serializer=``), which converts values to bytes and
+    back. ``dumps`` must raise ``ValueError`` or ``TypeError`` for values that it does not support.
+    """
 
     def dumps(self, value: object, /) -> bytes:
-        """Encode."""
+        """Encode a value as bytes."""
         ...
 
     def loads(self, data: bytes, /) -> object:
-        """Decode the result of ``dumps``."""
+        """Decode bytes that ``dumps`` returned, and return the value."""
         ...

@@ -1,9 +1,8 @@
-"""File descriptors and threads of this process: acquire them, or fail with an error that says what
-to do.
+"""Acquire file descriptors and threads, or raise a ``ResourceExhausted`` that says what to do.
 
-Without this, callers get an ``OSError`` or a ``RuntimeError`` that names neither the limit nor the
+Otherwise callers get an ``OSError`` or a ``RuntimeError`` that names neither the limit nor the
 required number, and asyncio leaves half an event loop behind. ``transport.context`` describes how
-libzmq behaves without them.
+libzmq behaves when these resources run out.
 """
 
 from __future__ import annotations
@@ -18,8 +17,7 @@ from typing import Final
 from dynamokv.errors import ResourceExhausted
 
 NO_DESCRIPTOR: Final = frozenset({errno.EMFILE, errno.ENFILE})
-"""Error numbers for missing descriptors: at the limit of this process, and at that of the
-machine."""
+"""The descriptor limit of this process, or of the machine, is reached."""
 
 SHORTAGE: Final = NO_DESCRIPTOR | {errno.EAGAIN, errno.ENOMEM}
 """Error numbers when a process cannot be started now, but perhaps later."""
@@ -32,8 +30,11 @@ START: Final = 32
 for a first link, and some to spare."""
 
 
+_OUT_OF_MEMORY: Final = "out of memory: free some memory, or raise this process's memory limit"
+
+
 def take(count: int) -> list[int]:
-    """Open so many descriptors, or as many as possible."""
+    """Open ``count`` placeholder descriptors, or as many as the limit allows."""
     taken: list[int] = []
     try:
         taken.append(os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
@@ -47,17 +48,12 @@ def take(count: int) -> list[int]:
 
 
 def give_back(taken: list[int]) -> None:
-    """Close these descriptors."""
     while taken:
         os.close(taken.pop())
 
 
 def require(count: int) -> None:
-    """Check that so many descriptors are free at this moment.
-
-    Raises:
-        ResourceExhausted: there are fewer.
-    """
+    """Raise ``ResourceExhausted`` unless ``count`` descriptors are free now."""
     taken = take(count)
     found = len(taken)
     give_back(taken)
@@ -66,40 +62,35 @@ def require(count: int) -> None:
 
 
 def too_few(needed: int, found: int) -> ResourceExhausted:
-    """The error for missing descriptors."""
     return ResourceExhausted(
-        f"too many open files: {needed} more are needed, and this process may open {found}; raise "
-        "its limit (ulimit -n), or close some"
+        f"too many open files: {needed} more are needed, but this process may only open {found}; "
+        "raise its limit (ulimit -n), or close other files"
     )
 
 
 @contextmanager
 def explained() -> Iterator[None]:
-    """Within it, errors for missing descriptors or memory become ``ResourceExhausted``."""
+    """Turn errors for exhausted descriptors or memory into ``ResourceExhausted``."""
     try:
         yield
     except MemoryError as error:
-        raise ResourceExhausted("out of memory") from error
+        raise ResourceExhausted(_OUT_OF_MEMORY) from error
     except Exception as error:
         # Both OSError and zmq.ZMQError have this attribute.
         number = getattr(error, "errno", None)
         # Python raises this one if it has no memory for a module's bytecode.
         if type(error) is SystemError and "without exception set" in str(error):
-            raise ResourceExhausted("out of memory") from error
+            raise ResourceExhausted(_OUT_OF_MEMORY) from error
         if number in NO_DESCRIPTOR:
-            text = f"{error}: raise the limit of open files (ulimit -n), or close some"
+            text = f"{error}: raise the limit of open files (ulimit -n), or close other files"
             raise ResourceExhausted(text) from error
         if number == errno.ENOMEM:
-            raise ResourceExhausted("out of memory") from error
+            raise ResourceExhausted(_OUT_OF_MEMORY) from error
         raise
 
 
 def start_thread(thread: threading.Thread) -> None:
-    """Start a thread.
-
-    Raises:
-        ResourceExhausted: the thread limit is reached, or there is no memory for its stack.
-    """
+    """Start a thread. Raises ``ResourceExhausted`` at the thread limit, or without memory."""
     try:
         thread.start()
     except (RuntimeError, MemoryError) as error:
@@ -107,8 +98,7 @@ def start_thread(thread: threading.Thread) -> None:
 
 
 def no_thread(name: str, error: Exception) -> ResourceExhausted:
-    """The error for a thread that could not be started."""
     return ResourceExhausted(
-        f"no thread for {name} ({type(error).__name__}: {error}): raise the limit of processes "
-        "(ulimit -u, or that of the container), or the memory"
+        f"cannot start a thread for {name} ({type(error).__name__}: {error}): raise the process "
+        "limit (ulimit -u, or the container's limit), or the memory limit"
     )

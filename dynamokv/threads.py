@@ -1,11 +1,12 @@
 """The threads of this library, and a check whether code runs on one of them.
 
-Code of the application can run on these threads: a logging handler, a ``__del__`` method that the
-garbage collector calls, a storage engine. If it makes a blocking call on a handle there, the call
-deadlocks, because the same thread would have to answer it. So such a call is refused at once.
+Application code can run on these threads: a logging handler, a ``__del__`` method that the garbage
+collector calls, a storage engine. A blocking dynamokv call from such code would deadlock, because
+the same thread would have to answer it. So such a call is refused at once.
 
-With gevent or eventlet, these threads are greenlets. Unlike threads, greenlets go on in a forked
-child, where they would use the parent's sockets and write to its store. So the child suspends them.
+With gevent or eventlet, these threads are greenlets. Unlike threads, greenlets keep running in a
+forked child, where they would use the parent's sockets and write to its store. So the child
+suspends them.
 """
 
 from __future__ import annotations
@@ -24,10 +25,10 @@ START_BYTES: Final = 12 << 20
 """The stack of a thread, which is 8 MiB on Linux, and what it needs to begin."""
 
 _own: set[int] = set()
-"""Identifiers of the running ones."""
+"""Identifiers of the library's running threads."""
 
 _greenlets: set[Any] = set()
-"""Those of them that are greenlets."""
+"""The library's running threads that are greenlets."""
 
 
 class OwnThread(threading.Thread):
@@ -37,18 +38,17 @@ class OwnThread(threading.Thread):
         super().__init__(name=name, target=job, args=arguments, daemon=True)
 
     def start(self) -> None:
-        """Run it. Raises ``RuntimeError`` if there is no memory for it, or no more threads.
+        """Start the thread. Raises ``RuntimeError`` at the thread limit, or without memory.
 
-        Python itself would wait for ever for a thread that has a stack, and no memory to begin.
+        Memory is checked first, because Python hangs if a thread gets a stack but cannot start.
         """
         try:
             mmap(-1, START_BYTES).close()
         except OSError as error:
-            raise RuntimeError(f"no memory for a thread: {error.strerror}") from error
+            raise RuntimeError(f"not enough memory to start a thread: {error.strerror}") from error
         super().start()
 
     def run(self) -> None:
-        """Called by ``start``."""
         _own.add(threading.get_ident())
         greenlet = sys.modules.get("greenlet")
         current = greenlet and greenlet.getcurrent()
@@ -62,7 +62,6 @@ class OwnThread(threading.Thread):
 
 
 def on_own_thread() -> bool:
-    """Whether the caller runs on a thread of this library."""
     return threading.get_ident() in _own
 
 
@@ -70,9 +69,9 @@ def check_may_wait() -> None:
     """Refuse a blocking call on a thread of this library: raise ``UsageError``."""
     if threading.get_ident() in _own:
         raise UsageError(
-            "this call would wait for itself: it was made on a thread of dynamokv's own, as by a "
-            "logging handler, a __del__ method or a storage engine. Nothing was applied; have a "
-            "thread of the application make it, which takes the work from a queue.SimpleQueue"
+            "this blocking call would deadlock: it was made on an internal thread of dynamokv, for "
+            "example by a logging handler, a __del__ method or a storage engine. Nothing was "
+            "applied. Pass the work to a thread of the application, e.g. by a queue.SimpleQueue"
         )
 
 
@@ -84,9 +83,9 @@ def _forget_parent() -> None:
 
 
 def _suspend(target: Any) -> None:
-    """Let a greenlet never go on. Killing it would run its clean-up on the parent's files.
+    """Suspend a greenlet permanently. Killing it would run its clean-up on the parent's files.
 
-    A trace function is the only way to run other code in a greenlet. This one never returns.
+    A trace function is the only way to run other code in a greenlet. ``stay`` never returns.
     """
     greenlet = sys.modules["greenlet"]
     caller = greenlet.getcurrent()

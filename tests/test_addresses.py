@@ -32,7 +32,7 @@ def test_one_spelling(one: str, others: list[str]) -> None:
      "127.1:1", "[::1:1", "[h]:1", "::1", "fe80::1:", "h:1:2", "..:1", "a..b:1", "h:\u0661",
      "'h':1", "\0:1"],
 )  # fmt: skip
-def test_what_is_no_address(address: str) -> None:
+def test_invalid_addresses_are_refused(address: str) -> None:
     with pytest.raises(ValueError, match=r"^must be 'host:port'"):
         spelled(address)
 
@@ -43,7 +43,7 @@ def test_a_scheme_is_named_with_the_address_behind_it(address: str) -> None:
         spelled(address)
 
 
-def test_whatever_is_taken_keeps_its_spelling_and_can_be_taken_apart() -> None:
+def test_canonical_addresses_are_stable_and_can_be_split() -> None:
     rng, taken = Random(5), 0
     for _ in range(20_000):
         host = "".join(rng.choices("aB.:[]1207-_%f /", k=rng.randrange(1, 6)))
@@ -62,7 +62,7 @@ def test_whatever_is_taken_keeps_its_spelling_and_can_be_taken_apart() -> None:
 def test_loopback() -> None:
     for host in ("127.0.0.1", "127.9.9.9", "::1", "localhost"):
         assert is_loopback(host)
-    for host in ("10.0.0.1", "127.example", "0.0.0.0", "::", "h"):
+    for host in ("10.0.0.1", "127.example", "0.0.0.0", "::", "h", "127.a.example.org"):
         assert not is_loopback(host)
 
 
@@ -73,7 +73,3 @@ def test_a_host_that_only_binds_is_never_advertised(host):
         NodeConfig(address=f"{host}:7401", insecure=True)
     with pytest.raises(ConfigError, match="advertise"):
         NodeConfig(advertise=f"{host}:7401")
-
-
-def test_a_name_that_begins_with_127_is_not_loopback():
-    assert not is_loopback("127.members.example.org")

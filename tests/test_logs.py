@@ -84,7 +84,7 @@ def test_a_handler_that_fails_costs_the_record_only(
         assert kv.get("k") == 1
         assert kv.get("log") is None
     said = capsys.readouterr().err
-    assert "would wait for itself" in said
+    assert "would deadlock" in said
     assert "ZeroDivisionError" in said
 
 

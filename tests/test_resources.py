@@ -1,4 +1,4 @@
-"""What this process is short of is refused with the number that is needed, and in time."""
+"""Exhausted descriptors, memory and threads raise errors that name the limit."""
 
 from __future__ import annotations
 
@@ -37,12 +37,12 @@ def test_a_shortage_is_explained(error: Exception, text: str) -> None:
         raise error
 
 
-def test_anything_else_is_left_as_it_is() -> None:
+def test_other_errors_pass_unchanged() -> None:
     with pytest.raises(PermissionError), resources.explained():
         raise PermissionError(errno.EACCES, "no")
 
 
-def test_a_thread_that_cannot_be_had(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_thread_limit_raises_resource_exhausted(monkeypatch: pytest.MonkeyPatch) -> None:
     threads_left(monkeypatch, 0)
-    with pytest.raises(ResourceExhausted, match=r"no thread for worker .*ulimit -u"):
+    with pytest.raises(ResourceExhausted, match=r"cannot start a thread for worker .*ulimit -u"):
         resources.start_thread(threading.Thread(name="worker"))

@@ -1,17 +1,9 @@
-"""Settings: a frozen dataclass for members and one for clients. Each field states its unit, default
-and trade-off.
+"""Settings: ``NodeConfig`` for a member and ``ClientConfig`` for a client.
 
 Order of precedence: explicit argument > ``DYNAMOKV_<FIELD>`` in the environment > TOML file >
-default. An unknown name in any of the three is a ``ConfigError`` with the nearest known name,
-because an ignored misspelt option would only be found in production.
+default. Each value is parsed alone (``parsing``), and then checked against the other settings.
 
-The TOML file is named by ``config=`` or ``DYNAMOKV_CONFIG`` and has the fields at its top level::
-
-    seeds = ["10.0.0.1:7401", "10.0.0.2:7401"]
-    data_dir = "/var/lib/app/ring"
-    durability = "interval"
-
-Settings that are valid alone, but not together: their names, and the text of the error.
+The tables of ``docs/configuration.md`` are generated from the docstrings of the fields.
 """
 
 from __future__ import annotations
@@ -57,17 +49,23 @@ from dynamokv.security.secret import Secret, masked
 from dynamokv.types import Consistency, Durability, RateLimit
 
 CLUSTER_WIDE = ("partitions", "n")
-"""Fields that the founder fixes for ever. A joining process with other values is refused."""
+"""Settings that are fixed at founding. A joining process with other values is refused."""
 
 _Config = TypeVar("_Config", "NodeConfig", "ClientConfig")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True, eq=False, repr=False)
 class NodeConfig(ByFields):
-    """The settings of a member. Create it directly, or let ``join`` load it."""
+    """The settings of a member.
+
+    ``join`` builds a ``NodeConfig`` from its keyword arguments, the environment and a TOML file.
+    You can also create the object yourself, and pass it as ``config=``.
+
+    Raises ``ConfigError`` if a setting is invalid, or two settings contradict each other.
+    """
 
     address: str = "127.0.0.1:0"
-    """``host:port`` to bind. Port 0 picks a free one (see ``Node.address``); choose a fixed one if
+    """``host:port`` to bind. Port 0 picks a free port (see ``Node.address``). Use a fixed port if
     this member is a seed."""
 
     advertise: str | None = None
@@ -75,185 +73,204 @@ class NodeConfig(ByFields):
     0.0.0.0."""
 
     seeds: tuple[str, ...] = ()
-    """Addresses of members to find the ring by, the same on every member, in any order. The least
-    of them, as text, founds the ring. Default: a ring of one."""
+    """Addresses of members to contact when joining. Use the same list on every member, in any
+    order. The seed that sorts first as a string founds the ring. Default: start a new ring with one
+    member."""
 
     data_dir: Path | None = None
-    """Directory of identity and data. Default: memory only, so that every start makes a new member,
-    and the others replace the one before."""
+    """Directory for the member's identity and data. Default: memory only, so each start creates a
+    new, empty member."""
 
     shared: bool | Literal["attach"] = False
-    """Whether the processes of this host that name the same ``data_dir`` or, without one, the same
-    address share one member. One of them runs it, and the others use it. With ``attach``, this
-    process uses it and never runs it, as a shell or a cron job should."""
+    """If true, the processes of this host that use the same ``data_dir`` (or the same ``address``,
+    without a directory) share one member: one process runs the member, and the others send their
+    calls to it. With ``attach``, this process uses the shared member but never runs it; choose that
+    for shells and cron jobs."""
 
     cluster: str = "dynamokv"
-    """Name of the ring, checked at join. Use a different name for each ring of a network."""
+    """Name of the ring, checked at join. Use a different name for each ring on the same network."""
 
     zone: str | None = None
-    """Failure domain (host, rack, availability zone). Replicas of a key go to distinct zones while
-    there are enough."""
+    """Failure domain (host, rack, availability zone). Replicas of a key go to distinct zones if
+    there are enough zones."""
 
     weight: int = 1
-    """Relative share of the data, 1 to 100. A machine with twice the disk takes 2."""
+    """Relative share of the data, 1 to 100. A member with weight 2 stores twice as much as a member
+    with weight 1."""
 
     secret: tuple[Secret, ...] = field(default=(), repr=False)
-    """What ``python -m dynamokv keygen`` printed, the same in all members and clients: it encrypts
-    their traffic and keeps all others out. During a rotation two, the one to serve first."""
+    """The ring's shared secret, from ``python -m dynamokv keygen``. The secret encrypts traffic,
+    and only processes that have it can connect. During a key rotation, give two secrets; this
+    process serves with the first."""
 
     secret_file: Path | None = None
-    """A file with the secret, instead of ``secret``. It is read again while the process runs."""
+    """A file that contains the secret, instead of ``secret``. Changes to the file apply without a
+    restart."""
 
     authorized_keys: Path | None = None
-    """A file with the public keys of all members and clients, if each has a secret of its own. It
-    is read again while the process runs."""
+    """A file with the public keys of all members and clients, if each process has its own secret.
+    Changes to the file apply without a restart."""
 
     insecure: bool = False
-    """Allow a bind beyond loopback without keys: every process that can reach the port can then
-    read and write all data."""
+    """Allow binding a non-loopback address without a secret: every process that can reach the port
+    can then read and write all data."""
 
     durability: Durability = Durability.FSYNC
-    """``fsync`` (default), ``interval`` or ``os``: see ``types.Durability``. The weaker ones are
-    faster, and can only lose data in a power cut."""
+    """When writes are synced to disk: ``fsync`` before each acknowledgement, ``interval``
+    periodically, ``os`` when the operating system decides. ``interval`` and ``os`` are faster, but
+    can lose recent writes in a power cut."""
 
     fsync_interval: float = 0.1
-    """Seconds between two fsyncs at durability ``interval``: the writes that a power cut may cost
-    this member's own replica."""
+    """Seconds between two fsyncs at durability ``interval``. A power cut can lose this many seconds
+    of writes on this member."""
 
     consistency: int = Consistency.QUORUM
     """Default consistency level of all calls. ONE reads locally and may be stale; ALL fails while
     one owner is down."""
 
     request_timeout: float = 5.0
-    """Default timeout of a call, in seconds. A shorter one fails sooner, a longer one survives a
-    pause of a peer."""
+    """Default timeout of a call, in seconds. A shorter timeout fails sooner; a longer timeout rides
+    out a pause of another member."""
 
     hedge_after: float = 0.03
-    """Seconds after which an unanswered read also asks one more owner, at the latest; sooner if
-    its peers usually answer sooner. A longer time saves work. At most a tenth of the reads are
-    hedged."""
+    """Maximum seconds before an unanswered read is also sent to another owner (a hedged read).
+    Reads are hedged sooner if the owners usually answer sooner. A higher value causes fewer extra
+    reads. At most a tenth of the reads are hedged."""
 
     partitions: int = limits.PARTITIONS_DEFAULT
-    """Equal parts of the key space, a power of two, fixed for ever. Take more for rings that may
-    exceed 100 members."""
+    """Number of equal parts of the key space: a power of two, fixed when the ring is founded. Use
+    more for rings that may exceed 100 members."""
 
     n: int = 3
-    """Replicas of each key, fixed for ever. With quorums, 3 survives one lost member, 5 survives
-    two."""
+    """Number of replicas of each key, fixed when the ring is founded. At ``QUORUM``, 3 replicas
+    tolerate one failed member, and 5 tolerate two."""
 
     expect_members: int | None = None
-    """Members to wait for before the ring is founded and serves. Default: one seed founds the ring
-    alone, once more than half of the seeds run, and the others join it. With 1, it does so whatever
-    other seeds run. With most of the seeds, such as 2 of 3, the least one may be missing."""
+    """Number of members to wait for before a new ring is founded. Default: the first seed (in
+    string order) founds the ring once more than half of the seeds are running. With 1, the first
+    seed does not wait for other seeds. With a majority of the seeds, such as 2 of 3, the ring can
+    be founded without the first seed."""
 
     replace: str | None = None
-    """Address or id of a member that is gone for good, whose place this one takes at its first
-    start. Default: the member that was last at this address, if it is gone."""
+    """Address or id of a permanently lost member, which this member replaces at its first start.
+    Default: replace the member that last had this address, if that member is gone."""
 
     wait: bool = True
-    """Whether a new member waits until it has copied its share of the data. With false it serves at
-    once, and asks the others meanwhile."""
+    """Whether ``join`` waits until a new member has copied its share of the data. If false, the
+    member serves calls immediately, using the current owners until the copy is complete."""
 
     sibling_cap: int = limits.SIBLINGS_MAX
-    """Siblings of one key beyond which a put with an old context is refused, because some client
-    writes and never merges."""
+    """Maximum number of siblings (concurrent values) of one key. A put with an outdated context
+    that would exceed the cap raises ``TooManySiblings``."""
 
     max_clock_drift: float = limits.CLOCK_DRIFT_MAX_MS / 1000
-    """Seconds that a peer's timestamp may be ahead before its message is refused and counted."""
+    """Seconds that a peer's timestamp may be ahead of this member's clock. Writes with later
+    timestamps are refused."""
 
     in_flight_max: int = limits.IN_FLIGHT_MAX
-    """Requests in flight at once. Beyond it, calls of this process wait for their turn, and those
-    of clients and other members get ``Overloaded`` before any work."""
+    """Maximum number of requests in flight. Above the limit, this process's own calls queue, and
+    requests from clients and other members fail with ``Overloaded``."""
 
     in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
-    """Bytes of the requests in flight: names, values and answers together. Beyond it, calls raise
-    ``Overloaded`` as well. Raise it, with the memory, for many large values at once."""
+    """Maximum total bytes of the keys, values and replies in flight. Above the limit, calls raise
+    ``Overloaded``. Increase the limit for many concurrent large values, if memory allows."""
 
     rate_limit: RateLimit | None = None
-    """Calls and bytes a second of this member's own process and its clients, such as ``1000/s
-    50MiB/s``. Beyond it, calls raise ``RateLimited``. Default: none."""
+    """Maximum calls and bytes per second for this member's process and its clients together, such
+    as ``1000/s 50MiB/s``. Above the limit, calls raise ``RateLimited``. Default: no limit."""
 
     client_rate_limit: RateLimit | None = None
-    """The same for each single client."""
+    """Rate limit for each client, in the format of ``rate_limit``."""
 
     bucket_rate_limits: tuple[tuple[str, RateLimit], ...] = ()
-    """The same for single buckets, such as ``carts=100/s; sessions=500/s``."""
+    """Rate limits for individual buckets, such as ``carts=100/s; sessions=500/s``."""
 
     background_bytes_per_second: int = limits.BACKGROUND_BYTES_PER_SECOND
-    """Bytes a second that repair, hinted handoff and transfers may move while no request is slowed
-    down. Each row counts for 2 KiB more than its size. The rate falls to an eighth while requests
-    or the event loop are slow. More heals sooner."""
+    """Maximum bytes per second for repair, hinted handoff and data transfers. Each row counts as
+    its size plus 2 KiB. The rate drops automatically while requests or the event loop are slow. A
+    higher rate repairs sooner."""
 
     tree_check_interval: float = limits.TREE_CHECK_SECONDS
-    """Seconds between two partitions that are read completely and checked against their Merkle
-    trees. A shorter time finds disk corruption sooner, a longer one reads less."""
+    """Seconds between two scrubs. Each scrub reads one whole partition, and checks it against its
+    Merkle tree. A shorter interval finds disk corruption sooner, but reads more."""
 
     hint_bytes: int = limits.HINT_BYTES
-    """Bytes on this member's disk for hints: writes that other members miss. More covers longer
-    outages."""
+    """Maximum disk bytes for hints: writes that this member stores for members that are down. More
+    space covers longer outages."""
 
     hint_bytes_per_target: int = limits.HINT_BYTES_PER_TARGET
-    """The same for one such member. Anti-entropy finds the writes beyond it by comparing the
-    replicas."""
+    """Maximum disk bytes of hints for any single member that is down. Anti-entropy repairs the
+    writes that do not fit."""
 
     tombstone_grace: float = limits.TOMBSTONE_GRACE_SECONDS
     """Seconds before a tombstone, or an expired value, may be collected, once all members agree.
-    Above any clock difference and any request's timeout; a shorter time frees space sooner."""
+    Keep the grace period longer than any clock skew and any request timeout. A shorter period frees
+    space sooner."""
 
     memtable_bytes: int = 32 * limits.MiB
-    """Bytes of new rows in memory before they are written to a table; up to three times as many are
-    held. A smaller one restarts faster, a larger one writes less."""
+    """Bytes of new rows in memory before they are written to an SSTable; up to three memtables of
+    this size are held. A smaller memtable restarts faster, and a larger memtable writes less to
+    disk."""
 
     cache_bytes: int = 64 * limits.MiB
     """Bytes of memory for rows and blocks read from disk, and for table indexes. Raise it when
     ``cache_hit_rate`` is low."""
 
     engine: Callable[[Path], StorageEngine] | None = None
-    """Your own storage engine, called with the data directory. Default: the durable one, or memory
-    without ``data_dir``."""
+    """Factory of a custom storage engine, called with the data directory. Default: the built-in LSM
+    engine, or an in-memory engine without ``data_dir``."""
 
     serializer: Serializer | None = None
-    """Your own encoding of values. Default: CBOR. Every member and client of a ring must use the
-    same one."""
+    """Custom serializer for values: an object with ``dumps`` and ``loads``. Default: CBOR. Every
+    member and client of a ring must use the same serializer."""
 
     def __post_init__(self) -> None:
-        places = _settle(self, _NODE_PARSERS)
-        for names, text in (*keys_together(self), *together(self)):
-            raise ConfigError(_at(places, names) + text)
+        sources = _parse_fields(self, _NODE_PARSERS)
+        for names, text in (*_secret_conflicts(self), *_member_conflicts(self)):
+            raise ConfigError(_prefix(sources, names) + text)
 
     @property
     def has_keys(self) -> bool:
-        """Whether traffic is encrypted, and only known keys are admitted."""
+        """True if ``secret`` or ``secret_file`` is set, so that connections are encrypted and
+        authenticated."""
         return bool(self.secret) or self.secret_file is not None
 
     @classmethod
     def load(cls, source: NodeConfig | str | Path | None = None, **explicit: Any) -> NodeConfig:
-        """The settings by precedence. ``source``: a TOML file, or a finished ``NodeConfig``, which
-        only ``explicit`` changes."""
+        """Build a ``NodeConfig`` from keyword arguments, ``DYNAMOKV_*`` environment variables and a
+        TOML file, in that order of precedence.
+
+        ``source`` is the path of the TOML file, or an existing ``NodeConfig``. An existing config
+        is copied with the keyword arguments applied, and the environment is ignored. Raises
+        ``ConfigError`` for an unknown or invalid setting.
+        """
         return _load(cls, source, explicit)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True, eq=False, repr=False)
 class ClientConfig(ByFields):
-    """The settings of a client, which is no member."""
+    """The settings of a client: a process that connects to a ring but stores no data. Raises
+    ``ConfigError`` if a setting is invalid, or ``nodes`` is empty."""
 
     nodes: tuple[str, ...] = ()
-    """Addresses of members to connect to first, kept as seeds for ever. List two or more, in case
-    a member is down."""
+    """Addresses of members to connect to. The client discovers the other members, and keeps these
+    addresses as a fallback. List two or more, in case a member is down."""
 
     cluster: str = "dynamokv"
     """Name of the ring, checked at connect."""
 
     secret: tuple[Secret, ...] = field(default=(), repr=False)
-    """What ``python -m dynamokv keygen`` printed, the same in all members and clients: it encrypts
-    their traffic and keeps all others out. During a rotation two, the one to serve first."""
+    """The ring's shared secret, from ``python -m dynamokv keygen``. The secret encrypts traffic,
+    and only processes that have it can connect. During a key rotation, give two secrets; this
+    process serves with the first."""
 
     secret_file: Path | None = None
-    """A file with the secret, instead of ``secret``. It is read again while the process runs."""
+    """A file that contains the secret, instead of ``secret``. Changes to the file apply without a
+    restart."""
 
     authorized_keys: Path | None = None
-    """A file with the public keys of all members and clients, if each has a secret of its own. It
-    is read again while the process runs."""
+    """A file with the public keys of all members and clients, if each process has its own secret.
+    Changes to the file apply without a restart."""
 
     consistency: int = Consistency.QUORUM
     """Default consistency level of all calls."""
@@ -262,34 +279,41 @@ class ClientConfig(ByFields):
     """Default timeout of a call, in seconds."""
 
     in_flight_max: int = limits.IN_FLIGHT_MAX
-    """Requests in flight at once. Beyond it, calls wait for their turn."""
+    """Maximum number of requests in flight. Further calls queue in this process."""
 
     in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
-    """Bytes of the requests in flight: names, values and answers together. Beyond it, calls raise
-    ``Overloaded`` as well. Raise it, with the memory, for many large values at once."""
+    """Maximum total bytes of the keys, values and replies in flight. Above the limit, calls raise
+    ``Overloaded``. Increase the limit for many concurrent large values, if memory allows."""
 
     serializer: Serializer | None = None
-    """Your own encoding of values. Default: CBOR. Every member and client of a ring must use the
-    same one."""
+    """Custom serializer for values: an object with ``dumps`` and ``loads``. Default: CBOR. Every
+    member and client of a ring must use the same serializer."""
 
     def __post_init__(self) -> None:
-        places = _settle(self, _CLIENT_PARSERS)
+        sources = _parse_fields(self, _CLIENT_PARSERS)
         if not self.nodes:
             raise ConfigError(
-                _at(places, ["nodes"])
+                _prefix(sources, ["nodes"])
                 + "nodes is empty: give the address of at least one member, as 'host:port'"
             )
-        for names, text in keys_together(self):
-            raise ConfigError(_at(places, names) + text)
+        for names, text in _secret_conflicts(self):
+            raise ConfigError(_prefix(sources, names) + text)
 
     @property
     def has_keys(self) -> bool:
-        """Whether traffic is encrypted, and only known keys are admitted."""
+        """True if ``secret`` or ``secret_file`` is set, so that connections are encrypted and
+        authenticated."""
         return bool(self.secret) or self.secret_file is not None
 
     @classmethod
     def load(cls, source: ClientConfig | str | Path | None = None, **explicit: Any) -> ClientConfig:
-        """The settings by precedence, as for ``NodeConfig.load``."""
+        """Build a ``ClientConfig`` from keyword arguments, ``DYNAMOKV_*`` environment variables and
+        a TOML file, in that order of precedence.
+
+        ``source`` is the path of the TOML file, or an existing ``ClientConfig``. An existing config
+        is copied with the keyword arguments applied, and the environment is ignored. Raises
+        ``ConfigError`` for an unknown or invalid setting.
+        """
         return _load(cls, source, explicit)
 
 
@@ -303,33 +327,32 @@ def _load(
     if not isinstance(source, (str, Path, type(None))):
         kind = type(source).__name__
         raise ConfigError(f"config must be a {cls.__name__} or a TOML file's path, not {kind}")
-    values = {name: given for name, given in _found(source).items() if name in known}
-    return cls(**_over(values, explicit))
+    values = {name: given for name, given in _external_settings(source).items() if name in known}
+    return cls(**_overridden(values, explicit))
 
 
-def _found(source: str | Path | None) -> dict[str, Given]:
+def _external_settings(source: str | Path | None) -> dict[str, Given]:
     """The settings in the file and the environment, not yet converted."""
     file = config_file(source)
-    return _over(from_file(file, _ALL_FIELDS) if file else {}, from_environment(_ALL_FIELDS))
+    return _overridden(from_file(file, _ALL_FIELDS) if file else {}, from_environment(_ALL_FIELDS))
 
 
 def setting(name: str, source: str | Path | None = None) -> Any:
-    """One setting from the environment or the TOML file, converted. None if neither has it.
+    """One setting from the environment or the TOML file, converted. Returns None if it is not set.
 
-    Raises:
-        ConfigError: its value is invalid, or the file cannot be read.
+    Raises: ConfigError: the value is invalid, or the file cannot be read.
     """
-    given = _found(source).get(name)
+    given = _external_settings(source).get(name)
     try:
         return None if given is None else (_NODE_PARSERS | _CLIENT_PARSERS)[name](given.value)
     except ValueError as error:
         assert given is not None
-        raise ConfigError(masked(f"{given.place}: {name} {error}")) from None
+        raise ConfigError(masked(f"{given.source}: {name} {error}")) from None
 
 
 def ring_addresses(source: str | Path | None = None) -> tuple[str, ...]:
-    """Where the environment or the TOML file says that the ring is: ``nodes``, or else the address
-    and the seeds of the member that they describe. Empty if they name no address."""
+    """The ring's addresses according to the environment and the TOML file: ``nodes`` if set,
+    otherwise the configured member's own address and its seeds. May be empty."""
     if nodes := setting("nodes", source):
         return tuple(nodes)
     found = list(setting("seeds", source) or ())
@@ -340,32 +363,34 @@ def ring_addresses(source: str | Path | None = None) -> tuple[str, ...]:
     return tuple(dict.fromkeys(found))
 
 
-def _over(values: dict[str, Any], later: Mapping[str, Any]) -> dict[str, Any]:
-    """The settings of both sources. A secret replaces one that was given in another way."""
+def _overridden(values: dict[str, Any], later: Mapping[str, Any]) -> dict[str, Any]:
+    """``values`` updated with ``later``. ``secret`` and ``secret_file`` override each other."""
     if not _SECRETS.isdisjoint(later):
         values = {name: value for name, value in values.items() if name not in _SECRETS}
     return {**values, **later}
 
 
-def _settle(config: NodeConfig | ClientConfig, parsers: Mapping[str, Parser]) -> dict[str, str]:
-    """Convert and check every field. Returns the places of those that come from a file or the
-    environment."""
-    places: dict[str, str] = {}
+def _parse_fields(
+    config: NodeConfig | ClientConfig, parsers: Mapping[str, Parser]
+) -> dict[str, str]:
+    """Convert and check every field. Returns the source of each field that was set by a file or an
+    environment variable."""
+    sources: dict[str, str] = {}
     for option, parse in parsers.items():
         value = getattr(config, option)
         if type(value) is Given:
-            places[option], value = value.place, value.value
+            sources[option], value = value.source, value.value
         try:
             object.__setattr__(config, option, parse(value))
         except ValueError as error:
-            text = masked(f"{_at(places, [option])}{option} {error}")
+            text = masked(f"{_prefix(sources, [option])}{option} {error}")
             raise ConfigError(text) from None
-    return places
+    return sources
 
 
-def _at(places: Mapping[str, str], names: list[str]) -> str:
-    """The places of these settings, as the beginning of an error text."""
-    found = [places[name] for name in names if name in places]
+def _prefix(sources: Mapping[str, str], names: list[str]) -> str:
+    """The sources of these settings, as the beginning of an error text."""
+    found = [sources[name] for name in names if name in sources]
     return f"{', '.join(found)}: " if found else ""
 
 
@@ -419,24 +444,24 @@ _NODE_PARSERS: Final[dict[str, Parser]] = {
     "engine": optional(engine),
 }
 _ALL_FIELDS: Final = {f.name for cls in (NodeConfig, ClientConfig) for f in fields(cls)}
-"""One file or environment may configure both a member and a client of an application. Each takes
-the fields that it knows."""
+"""One file or environment may configure both a member and a client of an application. Each ignores
+all but the fields that it knows."""
 
 
-def keys_together(config: NodeConfig | ClientConfig) -> Iterator[tuple[list[str], str]]:
-    """The contradictions among the settings of keys."""
+def _secret_conflicts(config: NodeConfig | ClientConfig) -> Iterator[tuple[list[str], str]]:
+    """Contradictions among the secret settings: the settings involved, and the error text."""
     if config.secret and config.secret_file is not None:
         yield ["secret", "secret_file"], "secret and secret_file are both given: remove one of them"
     if config.authorized_keys is not None and not config.has_keys:
         yield (
             ["authorized_keys"],
-            "authorized_keys needs a secret of this process: pass secret_file, with what "
-            "'python -m dynamokv keygen' prints",
+            "authorized_keys needs a secret of this process: set secret_file to a file with the "
+            "output of 'python -m dynamokv keygen'",
         )
 
 
-def together(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
-    """All others of a member."""
+def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
+    """Contradictions among a member's other settings, in the same form."""
     if config.shared == "attach":
         return  # the process that runs the member has these settings
     levels = (Consistency.QUORUM, Consistency.ALL)
@@ -450,13 +475,15 @@ def together(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
         yield (
             ["address"],
             f"address {config.address} is reachable from other machines and this member has no "
-            "keys: bind 127.0.0.1, or pass secret_file with what 'python -m dynamokv keygen' "
-            "prints, or insecure=True if everyone on that network may read and write everything",
+            "secret: bind 127.0.0.1, or set secret_file to a file with the output of "
+            "'python -m dynamokv keygen', or pass insecure=True if everyone on that network may "
+            "read and write everything",
         )
     if config.engine is not None and config.data_dir is None:
         yield ["engine"], "engine needs data_dir: your engine is called with this directory"
     if config.advertise is None and is_only_for_binding(host):
         yield (
             ["address"],
-            f"address {config.address} is not one that peers can reach: pass advertise='host:port'",
+            f"address {config.address} can be bound, but other members cannot connect to it: also "
+            "pass advertise='host:port'",
         )

@@ -3,8 +3,8 @@
 Text comes from the environment, a file or a caller. Editors, secret stores and ``--env-file`` leave
 blanks, line ends and quotes around it, which are removed. Every unambiguous spelling is accepted.
 
-If a value is invalid, the parser raises ``ValueError``. Its text continues the name of the setting,
-for example "must be a whole number, not 'x'".
+If a value is invalid, the parser raises ``ValueError``. The caller puts the name of the setting
+before the message: "weight" and "must be a whole number, not 'x'".
 """
 
 from __future__ import annotations
@@ -52,7 +52,6 @@ _BYTES: Final = {"b": 1} | {
 
 
 def optional(parser: Parser) -> Parser:
-    """Also accept ``None``."""
     return lambda value: None if value is None else parser(value)
 
 
@@ -77,7 +76,7 @@ def stripped(value: str) -> str:
 
 
 def unquoted(value: str) -> str:
-    """Also remove quotes around a text. They remain when a deployment takes a file literally."""
+    """Strip a string and the quotes around it, which ``--env-file`` leaves in place."""
     value = stripped(value)
     if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
         return stripped(value[1:-1])
@@ -85,26 +84,23 @@ def unquoted(value: str) -> str:
 
 
 def text(value: Any) -> str:
-    """Any text that UTF-8 can encode."""
     if not isinstance(value, str):
-        raise ValueError(f"must be text, not {value!r}")
+        raise ValueError(f"must be a string, not {value!r}")
     try:
         value.encode()
     except UnicodeEncodeError:
-        raise ValueError(f"must be text that UTF-8 can carry, not {value!r}") from None
+        raise ValueError(f"must be a string that can be encoded as UTF-8, not {value!r}") from None
     return stripped(value)
 
 
 def name(value: Any) -> str:
-    """A name of 1 to ``BUCKET_NAME_BYTES_MAX`` bytes."""
     found = unquoted(text(value))
     if not 0 < len(found.encode()) <= limits.BUCKET_NAME_BYTES_MAX:
-        raise ValueError(f"must have 1 to {limits.BUCKET_NAME_BYTES_MAX} bytes, not {value!r}")
+        raise ValueError(f"must be 1 to {limits.BUCKET_NAME_BYTES_MAX} bytes long, not {value!r}")
     return found
 
 
 def integer(value: Any) -> int:
-    """A whole number."""
     with suppress(TypeError, ValueError):
         if isinstance(value, str):
             return int(unquoted(value))
@@ -114,7 +110,6 @@ def integer(value: Any) -> int:
 
 
 def power_of_two(value: Any) -> int:
-    """A power of two."""
     number = integer(value)
     if number & (number - 1):
         raise ValueError(f"must be a power of two, not {value}")
@@ -196,7 +191,6 @@ def rate_limits(value: Any) -> tuple[tuple[str, RateLimit], ...]:
 
 
 def flag(value: Any) -> bool:
-    """True or false."""
     word = unquoted(value).lower() if isinstance(value, str) else ""
     if value is True or word in _TRUE:
         return True
@@ -206,7 +200,6 @@ def flag(value: Any) -> bool:
 
 
 def sharing(value: Any) -> bool | str:
-    """True, false or ``attach``."""
     if isinstance(value, str) and unquoted(value).lower() == "attach":
         return "attach"
     with suppress(ValueError):
@@ -215,7 +208,6 @@ def sharing(value: Any) -> bool | str:
 
 
 def durability(value: Any) -> Durability:
-    """A durability, or its name."""
     if isinstance(value, Durability):
         return value
     with suppress(ValueError):
@@ -245,7 +237,6 @@ def address(value: Any) -> str:
 
 
 def reachable(value: Any) -> str:
-    """An address that peers can connect to."""
     found = spelled(unquoted(text(value)))
     if is_only_for_binding(split_address(found)[0]):
         raise ValueError(f"must be an address that peers can reach, not {value!r}")
@@ -266,8 +257,8 @@ def addresses(value: Any) -> tuple[str, ...]:
 
 
 def addresses_to_ask(value: Any) -> tuple[str, ...]:
-    """The same for a client, which does not compare addresses. ``localhost`` is kept, because it
-    may be reachable by IPv6 only."""
+    """Like ``addresses``, but keeps ``localhost``: a client does not compare addresses, and the
+    member may be reachable by IPv6 only."""
     return tuple(dict.fromkeys(spelled(word, keep_localhost=True) for word in _words(value)))
 
 
@@ -290,18 +281,18 @@ def path(value: Any) -> Path:
         raise ValueError(f"must be a path, not {value!r}")
     typed, word = Path(value), unquoted(str(value))
     if SECRET_PREFIX in word.lower():
-        raise ValueError("must be a path, and is a secret: pass that as secret")
+        raise ValueError("must be a file path, but the value is a secret: pass it as secret=...")
     if not word:
         raise ValueError(
-            "must be a path, and it is empty: '.' is the working directory, and without any path "
-            "nothing outlives this process"
+            "must be a path, but the value is empty: use '.' for the working directory, or leave "
+            "the setting out (without data_dir, data is kept in memory only)"
         )
     if "\0" in word or not _encodable(word):
         raise ValueError(f"must be a path, not {value!r}")
     try:
         meant = Path(word).expanduser()
     except RuntimeError:
-        raise ValueError(f"must be a path, not {value!r}: there is no such user") from None
+        raise ValueError(f"must be a valid path, but no such user exists in {value!r}") from None
     is_template = re.search(r"://|\$[\w({]", word) is not None
     if typed != meant or is_template:
         # Earlier versions took the path literally, and then the data is there.
@@ -309,7 +300,7 @@ def path(value: Any) -> Path:
             if typed.exists():
                 return typed
     if is_template:
-        raise ValueError(f"must be a path, without a variable or a scheme, not {value!r}")
+        raise ValueError(f"must be a plain path, without a $variable or URL scheme, not {value!r}")
     return meant
 
 
@@ -329,12 +320,13 @@ def secrets(value: Any) -> tuple[Secret, ...]:
     if not isinstance(words, (list, tuple)) or not all(
         isinstance(it, (str, Secret)) for it in words
     ):
-        raise ValueError(f"must be a text that keygen printed, not of type {type(value).__name__}")
+        kind = type(value).__name__
+        raise ValueError(f"must be a secret string from 'python -m dynamokv keygen', not {kind}")
     found: list[Secret] = []
     for word in words:
         found += [word] if isinstance(word, Secret) else secrets_in(word)
     if not found:
-        raise ValueError("is empty: pass what 'python -m dynamokv keygen' prints")
+        raise ValueError("is empty: pass the secret that 'python -m dynamokv keygen' prints")
     return tuple(found)
 
 
@@ -344,7 +336,7 @@ def secrets_in(text: str) -> list[Secret]:
     try:
         return [Secret.parse(stripped(word)) for word in words if stripped(word)]
     except ValueError as error:
-        hint = ". The path of a file belongs into secret_file" if str(error) == NOT_OURS else ""
+        hint = ". To read the secret from a file, use secret_file" if str(error) == NOT_OURS else ""
         raise ValueError(f"{error}{hint}") from None
 
 
@@ -352,19 +344,17 @@ def secrets_in(text: str) -> list[Secret]:
 
 
 def engine(value: Any) -> Any:
-    """A class or function that opens a storage engine."""
     if callable(value):
         return value
     raise ValueError(
-        "takes a class or a function that is called with the data directory, such as "
+        "must be a storage engine class or function that takes the data directory, such as "
         f"dynamokv.storage.rocksdb.RocksDBEngine, not {value!r}"
     )
 
 
 def serializer(value: Any) -> Any:
-    """An object that encodes and decodes values."""
     if not all(_takes_one(getattr(value, method, None)) for method in ("dumps", "loads")):
-        cure = f": make one, {value.__name__}()" if isinstance(value, type) else ""
+        cure = f": pass an instance, {value.__name__}()" if isinstance(value, type) else ""
         raise ValueError(
             f"must be an object with the methods dumps(value) and loads(data), not {value!r}{cure}"
         )
@@ -374,8 +364,9 @@ def serializer(value: Any) -> Any:
             made = value.dumps(None)
         if not isinstance(made, bytes):
             raise ValueError(
-                f"must make bytes, and {value.__name__}.dumps makes {type(made).__name__}: pass an "
-                "object whose dumps(value) encodes that, and whose loads(data) decodes it"
+                f"must encode values as bytes, but {value.__name__}.dumps returns "
+                f"{type(made).__name__}: pass a serializer whose dumps(value) returns bytes, and "
+                "whose loads(data) accepts bytes"
             )
     return value
 

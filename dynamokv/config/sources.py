@@ -1,15 +1,10 @@
-"""Sources of settings outside of the program: a TOML file, and the environment.
+"""Read settings from a TOML file and from environment variables, without interpreting them.
 
-Knows: how editors encode text, and which variables a platform sets by itself. Must not know: the
-meaning of the settings.
-
-Rules:
-    - Each value carries its place, so that an error can name the file and line, or the variable.
-    - An unknown name is refused, with the nearest known one. An ignored misspelt option would only
-      be found in production.
-    - An empty variable counts as unset, because deployments leave variables empty that they do not
-      use. The exception is ``data_dir``: an empty path is an error, because a member without a
-      directory loses its data.
+- Each value carries its source, so that an error can name the file and line, or the variable.
+- An unknown name is refused, with the nearest known name. An ignored misspelt option would only be
+  found in production.
+- An empty variable counts as unset, because deployments often leave unused variables empty. An
+  empty ``data_dir`` is an error instead, because a member without a directory loses its data.
 """
 
 from __future__ import annotations
@@ -28,7 +23,7 @@ from dynamokv.errors import ConfigError
 ENV_PREFIX: Final = "DYNAMOKV_"
 ENV_CONFIG_FILE: Final = "DYNAMOKV_CONFIG"
 ENV_OF_TOOLS: Final = frozenset({ENV_CONFIG_FILE, "DYNAMOKV_LOG_LEVEL"})
-"""Variables with the prefix that are no fields, so they must not be refused as misspelt ones."""
+"""Variables with the prefix that are not settings, and must not be refused as misspelt."""
 
 _SERVICE: Final = re.compile(
     r"(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_\w+)?)"
@@ -50,28 +45,26 @@ UTF-16."""
 
 
 class Given(NamedTuple):
-    """A setting as it was found, and its place for error texts."""
+    """A setting's unparsed value, and its source for error messages."""
 
     value: Any
-    place: str
+    source: str
 
 
 def config_file(source: str | Path | None) -> Path | None:
-    """The configuration file: the one that was passed, or else the one that the environment
-    names."""
-    place = "config"
+    """The path that was passed, or else the path in ``DYNAMOKV_CONFIG``."""
+    name = "config"
     if source is None:
-        place, source = ENV_CONFIG_FILE, stripped(os.environ.get(ENV_CONFIG_FILE, ""))
+        name, source = ENV_CONFIG_FILE, stripped(os.environ.get(ENV_CONFIG_FILE, ""))
         if not source:
             return None
     try:
         return path(source)
     except ValueError as error:
-        raise ConfigError(f"{place} {error}") from None
+        raise ConfigError(f"{name} {error}") from None
 
 
 def from_file(file: Path, known: Collection[str]) -> dict[str, Given]:
-    """The settings in a TOML file."""
     try:
         data = file.read_bytes()
     except OSError as error:
@@ -84,11 +77,11 @@ def from_file(file: Path, known: Collection[str]) -> dict[str, Given]:
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
         raise ConfigError(
-            f"{file} is not TOML: line {line} is not UTF-8, save the file in that encoding"
+            f"{file} is not TOML: line {line} is not UTF-8; save the file as UTF-8"
         ) from error
     except tomllib.TOMLDecodeError as error:
         raise ConfigError(
-            f"{file} is not TOML: {error}; text needs quotes, and blanks have to be plain ones"
+            f"{file} is not TOML: {error}; put strings in quotes, and use only ASCII spaces"
         ) from error
     lines = document.split("\n")
     found: dict[str, Given] = {}
@@ -96,14 +89,13 @@ def from_file(file: Path, known: Collection[str]) -> dict[str, Given]:
         line = _line_of(name, lines)
         tail = f" (line {line})"
         if isinstance(value, dict):
-            tail += ". Settings stand at the top of the file, outside of any [table]"
+            tail += ". Settings belong at the top of the file, outside of any [table]"
         refuse_unknown([name], known, f"option in {file}: ", tail=tail)
         found[name] = Given(value, f"{file}, line {line}")
     return found
 
 
 def from_environment(known: Collection[str]) -> dict[str, Given]:
-    """The settings in the environment."""
     found: dict[str, Given] = {}
     for variable, value in sorted(os.environ.items()):
         if (
@@ -163,7 +155,7 @@ def _line_of(name: str, lines: list[str]) -> int:
         if begins.match(line):
             try:
                 tomllib.loads("\n".join(lines[:number]))
-            except tomllib.TOMLDecodeError:  # it stands within a text of several lines
+            except tomllib.TOMLDecodeError:  # the match is inside a multi-line string
                 continue
             return number + 1
     return 1

@@ -222,7 +222,7 @@ def test_what_would_wait_for_itself_is_refused(name: str, node: dynamokv.Node) -
     before = node.get("other")
     error = on_loop(node, lambda: CALLS[name](node))
     assert isinstance(error, UsageError)
-    assert "would wait for itself" in str(error)
+    assert "would deadlock" in str(error)
     assert "thread of the application" in str(error)
     assert node.get("other") == before
 

@@ -66,10 +66,10 @@ def test_settings_name_the_cure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     cases: list[tuple[dict[str, Any], str]] = [
         ({"secret": "hunter2"}, "^secret is not what 'python -m dynamokv keygen' prints"),
         ({"secret": str(good)}, "secret_file"),
-        ({"secret": 7}, "not of type int"),
+        ({"secret": 7}, "keygen', not int"),
         ({"secret": ""}, "secret is empty"),
         ({"secret": []}, "secret is empty"),
-        ({"secret_file": dynamokv.new_secret()}, "is a secret: pass that as secret"),
+        ({"secret_file": dynamokv.new_secret()}, "is a secret: pass it as secret"),
         ({"secret": dynamokv.new_secret(), "secret_file": good}, "remove one of them"),
         ({"secret_file": opened}, f"chmod 600 {opened}"),
         ({"secret_file": word}, "line 2 is not what"),

@@ -47,7 +47,7 @@ TYPED: Final[list[tuple[Parser, Any, Any]]] = [
 
 
 @pytest.mark.parametrize(("parse", "given", "meant"), TYPED)
-def test_what_can_only_mean_one_thing_is_taken(parse: Parser, given: Any, meant: Any) -> None:
+def test_unambiguous_spellings_are_accepted(parse: Parser, given: Any, meant: Any) -> None:
     assert parse(given) == meant
 
 
@@ -71,12 +71,12 @@ REFUSED: Final[list[tuple[Parser, Any, str]]] = [
 
 
 @pytest.mark.parametrize(("parse", "given", "said"), REFUSED)
-def test_what_cannot_is_refused_with_an_example(parse: Parser, given: Any, said: str) -> None:
+def test_invalid_values_are_refused_with_an_example(parse: Parser, given: Any, said: str) -> None:
     with pytest.raises(ValueError, match=f"^must be .*{said}"):
         parse(given)
 
 
-def test_a_directory_that_has_such_a_name_is_meant(
+def test_an_existing_directory_is_taken_literally(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Earlier versions took names literally, and the data is where they put it."""
@@ -105,9 +105,9 @@ def test_serializers() -> None:
     for given in ("json", object(), 5, Asynchronous(), pickletools):
         with pytest.raises(ValueError, match=r"dumps\(value\) and loads\(data\), not"):
             parsing.serializer(given)
-    with pytest.raises(ValueError, match=r"make one, Json\(\)"):
+    with pytest.raises(ValueError, match=r"pass an instance, Json\(\)"):
         parsing.serializer(Json)
-    with pytest.raises(ValueError, match=r"json\.dumps makes str"):
+    with pytest.raises(ValueError, match=r"json\.dumps returns str"):
         parsing.serializer(json)
 
 
@@ -119,7 +119,7 @@ PARSERS: Final = [
 
 
 @pytest.mark.parametrize("parse", PARSERS, ids=lambda parse: parse.__name__)
-def test_anything_else_is_a_value_error(parse: Parser) -> None:
+def test_arbitrary_input_raises_only_value_error(parse: Parser) -> None:
     rng, refused = Random(3), []
     things = [
         None,
@@ -142,4 +142,4 @@ def test_anything_else_is_a_value_error(parse: Parser) -> None:
         except ValueError as error:
             refused.append(str(error))
     assert len(refused) > 2
-    assert not [text for text in refused if not text.startswith(("must ", "takes "))]
+    assert not [text for text in refused if not text.startswith("must ")]

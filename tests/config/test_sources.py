@@ -51,11 +51,11 @@ def test_a_value_is_refused_with_its_line(toml: Path) -> None:
         NodeConfig.load(toml)
 
 
-@pytest.mark.parametrize("face", [NodeConfig, ClientConfig])
-def test_every_field_is_parsed(face: type[NodeConfig | ClientConfig]) -> None:
-    """One without a parser would hold what the environment says, with its place."""
-    parsers = config._NODE_PARSERS if face is NodeConfig else config._CLIENT_PARSERS
-    assert set(parsers) == {field.name for field in fields(face)}
+@pytest.mark.parametrize("kind", [NodeConfig, ClientConfig])
+def test_every_field_is_parsed(kind: type[NodeConfig | ClientConfig]) -> None:
+    """A field without a parser would hold the unparsed value from the environment."""
+    parsers = config._NODE_PARSERS if kind is NodeConfig else config._CLIENT_PARSERS
+    assert set(parsers) == {field.name for field in fields(kind)}
 
 
 def test_a_value_is_refused_with_its_variable(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -72,14 +72,14 @@ def test_a_value_is_refused_with_its_variable(monkeypatch: pytest.MonkeyPatch) -
         ClientConfig.load()
 
 
-def test_a_serializer_is_no_text(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_serializer_from_the_environment_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DYNAMOKV_SERIALIZER", "json")
-    for face in (dynamokv.join, lambda: dynamokv.connect(["127.0.0.1:1"])):
+    for opening in (dynamokv.join, lambda: dynamokv.connect(["127.0.0.1:1"])):
         with pytest.raises(ConfigError, match=r"^DYNAMOKV_SERIALIZER: serializer must be an obj"):
-            face()
+            opening()
 
 
-def test_an_empty_variable_is_one_that_is_not_set(
+def test_an_empty_variable_counts_as_unset(
     monkeypatch: pytest.MonkeyPatch, toml: Path, tmp_path: Path
 ) -> None:
     toml.write_text('zone = "file"\n')
@@ -114,7 +114,7 @@ PLATFORM: Final = {
 }
 
 
-def test_what_kubernetes_and_docker_set_is_no_setting(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_kubernetes_and_docker_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     for variable, value in PLATFORM.items():
         monkeypatch.setenv(variable, value)
     assert NodeConfig.load() == NodeConfig()
@@ -125,7 +125,7 @@ def test_what_kubernetes_and_docker_set_is_no_setting(monkeypatch: pytest.Monkey
     [("DYNAMOKV_PORT", "7401"), ("DYNAMOKV_NAME", "a"), ("DYNAMOKV_ENV_A", "1"),
      ("DYNAMOKV_HOST", "10.0.0.1"), ("DYNAMOKV_ENV", "prod")],
 )  # fmt: skip
-def test_what_people_set_in_vain_is_refused(
+def test_unknown_variables_that_resemble_platform_ones_are_refused(
     monkeypatch: pytest.MonkeyPatch, variable: str, value: str
 ) -> None:
     monkeypatch.setenv(variable, value)
