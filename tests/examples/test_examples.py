@@ -8,7 +8,7 @@ from typing import Final
 import pytest
 
 from tests.documents import expected_output, run_python
-from tests.testing.plugged import run_pytest
+from tests.testing.pytest_runner import run_pytest
 
 FOLDER: Final = Path(__file__).resolve().parents[2] / "examples"
 TESTS: Final = sorted(FOLDER.glob("test_*.py"))

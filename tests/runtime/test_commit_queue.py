@@ -1,13 +1,22 @@
-"""Rows that go: what is newest while their end is on its way."""
+"""Rows that go: what is newest while their end is on its way.
+
+An engine works with and without the optional ports ``Quarantines`` and ``ReportsLoss``.
+
+Engines of other authors were never asked to end a quarantine. The commit queue guessed from the
+names of methods whether an engine could do so, and no port had those names.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from dynamokv.errors import DiskFull
-from dynamokv.ports import Changes, Row
+import pytest
+
+from dynamokv.errors import CorruptionError, DiskFull
+from dynamokv.ports import Changes, Quarantines, ReportsLoss, Row
 from dynamokv.protocol.effects import Write, Written
 from dynamokv.runtime.commit_queue import CommitQueue, Job
+from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
 from tests.protocol.fakes import Store
@@ -222,3 +231,63 @@ def test_an_action_at_rest_runs_before_a_released_effect_starts_the_next_batch()
     apply, done = store._job
     done(apply())
     assert was_busy == [False]
+
+
+class ForeignEngine(MemoryEngine):
+    """An engine of another author: its quarantined ranges overlap and are not sorted."""
+
+    def __init__(self) -> None:
+        super().__init__({b"%d" % n: b"row" for n in range(10)})
+        self.bad = [(b"6", b"8"), (b"2", b"4"), (b"3", b"4")]
+        self.healed: list[tuple[bytes, bytes]] = []
+
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        if any(a < end and start < b for a, b in self.bad):
+            raise CorruptionError("damaged")
+        return super().scan(start, end)
+
+    def quarantined(self) -> list[tuple[bytes, bytes]]:
+        return self.bad
+
+    def heal(self, ranges: Sequence[tuple[bytes, bytes]]) -> None:
+        self.healed += ranges
+        self.bad = []
+
+
+class ImmediateQueue(CommitQueue):
+    """A commit queue that runs its jobs at once."""
+
+    def _start(self, job: Job) -> None:
+        do, tell = job
+        tell(do())
+
+
+def test_quarantined_ranges_are_left_out_of_scans_and_can_be_ended() -> None:
+    engine = ForeignEngine()
+    queue = ImmediateQueue(engine, Durability.OS)
+    assert [key for key, _ in queue.scan_readable(b"1", b"9")] == [b"1", b"4", b"5", b"8"]
+    lost = engine.quarantined()
+    queue.lift_quarantine(lost)
+    assert engine.healed == lost
+    assert len(list(queue.scan_readable(b"", b"a"))) == 10
+
+
+def test_an_engine_without_a_quarantine_has_nothing_to_end() -> None:
+    queue = ImmediateQueue(MemoryEngine({b"1": b"row"}), Durability.OS)
+    queue.lift_quarantine([(b"", b"a")])
+    assert list(queue.scan_readable(b"", b"a")) == [(b"1", b"row")]
+    assert queue.idle
+
+
+@pytest.mark.parametrize("engine", [ForeignEngine, LSMEngine])
+def test_engines_with_a_quarantine_offer_the_port(engine: type[object]) -> None:
+    assert issubclass(engine, Quarantines)
+    assert not issubclass(MemoryEngine, Quarantines)
+
+
+def test_an_engine_that_reports_no_loss_needs_no_acknowledgement() -> None:
+    queue = ImmediateQueue(MemoryEngine(), Durability.OS)
+    queue.acknowledge_loss()
+    assert queue.idle
+    assert issubclass(LSMEngine, ReportsLoss)
+    assert not issubclass(MemoryEngine, ReportsLoss)

@@ -14,7 +14,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import ANY_VERSION, encode_call
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, name_of
 from tests.protocol.atomic.requests import delete, write
-from tests.runtime.hands import PEER, ROUTE, Core
+from tests.runtime.fake_executor import PEER, ROUTE, Core
 
 OTHER_ROUTE = b"\0\1\2\3\5"
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.testing.plugged import run_pytest
+from tests.testing.pytest_runner import run_pytest
 
 FAILING = """
 def test_broken(dynamokv_ring):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import socket
 import subprocess
 import sys
@@ -18,6 +19,27 @@ from dynamokv.transport.zeromq import ZeroMQTransport
 
 GREETING = b"\xff\x00\x00\x00\x00\x00\x00\x00\x01\x7f\x03\x00NULL" + bytes(48)
 """What a ZMTP 3 peer says first: signature, version, mechanism, filler (rfc.zeromq.org/spec/23)."""
+
+HTTP = b"GET / HTTP/1.1\r\nHost: 127.0.0.1\r\nUser-Agent: curl/8.5.0\r\nAccept: */*\r\n\r\n"
+TLS = bytes.fromhex("16030100c8010000c40303") + random.Random(1).randbytes(189)
+
+GARBAGE: dict[str, bytes] = {
+    "nothing": b"",
+    "zeros": bytes(100),
+    "ones": b"\xff" * 100,
+    "http": HTTP,
+    "http, a lot": HTTP * 50,
+    "http, short": b"GET /\r\n\r\n",
+    "tls": TLS,
+    "ssh": b"SSH-2.0-OpenSSH_9.6\r\n",
+    "redis": b"*1\r\n$4\r\nPING\r\n",
+    "half a greeting": GREETING[:20],
+    "a greeting and random bytes": GREETING + random.Random(2).randbytes(200),
+    "another mechanism": GREETING[:12] + b"CURVE" + GREETING[17:],
+    "an older protocol": GREETING[:10] + b"\x01" + b"\x05\x00" + b"\x01\x00\x05hello",
+    "the oldest protocol": b"\x01\x00\x06\x00hello" * 3,
+    **{f"random {seed}": random.Random(seed).randbytes(40 * seed) for seed in range(1, 9)},
+}
 
 FROZEN = """
 import os, signal, zmq

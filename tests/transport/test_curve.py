@@ -13,8 +13,7 @@ import zmq
 from dynamokv.security.keyring import KeyPair, Keyring, Role
 from dynamokv.security.secret import Secret
 from dynamokv.transport.curve import Guard
-from tests.transport.ends import End, raw_socket, tcp
-from tests.transport.test_strangers import GARBAGE
+from tests.transport.ends import GARBAGE, End, raw_socket, tcp
 from tests.waiting import until_async
 
 LOOPBACK = "127.0.0.1:0"

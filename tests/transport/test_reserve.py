@@ -1,15 +1,24 @@
-"""Descriptors kept for peers: spent on those that come, and taken again when there are some."""
+"""Descriptors kept for peers: spent on those that come, and taken again when there are some.
+
+Peers and clients come and go while a member's application has used up its descriptors.
+"""
 
 from __future__ import annotations
 
 import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 import pytest
 
+import dynamokv
 from dynamokv.transport.reserve import SIZE, SPENT_SECONDS, Reserve
 from tests.shortage import descriptors_left, nothing_left
 from tests.transport.ends import ends
-from tests.waiting import until_async
+from tests.waiting import until, until_async
 
 LOOPBACK = "127.0.0.1:0"
 
@@ -79,3 +88,118 @@ async def test_a_link_that_finds_no_descriptor_is_made_later(
         await until_async(lambda: a.links.count((b"peer", True)) == 2, "the link to elsewhere")
         assert a.transport.send(b"peer", b"frame")
         await until_async(lambda: c.frames == [b"frame"], "the frame")
+
+
+ROOT = Path(__file__).resolve().parents[2]
+
+PEER = """
+import sys, dynamokv
+seed, folder = sys.argv[1:]
+address = "127.0.0.1:0"
+for line in sys.stdin:
+    if line == "come\\n":
+        kv = dynamokv.join(address, seeds=[seed], data_dir=folder, timeout=20)
+        address = kv.address
+    else:
+        kv.close()
+    print("done", flush=True)
+"""
+
+CLIENTS = """
+import sys, dynamokv
+try:
+    clients = [dynamokv.connect([sys.argv[1]], timeout=5) for _ in range(int(sys.argv[2]))]
+except dynamokv.JoinError as error:
+    print(type(error).__name__)
+else:
+    print("connected")
+"""
+
+
+class Peer:
+    """Another member, in a process of its own."""
+
+    def __init__(self, process: subprocess.Popen[str]) -> None:
+        self._process = process
+
+    def tell(self, what: str) -> None:
+        """Have it ``come`` or ``go``, without waiting for it."""
+        assert self._process.stdin is not None
+        self._process.stdin.write(what + "\n")
+        self._process.stdin.flush()
+
+    def wait(self) -> None:
+        """Until it has done what it was told."""
+        assert self._process.stdout is not None
+        assert self._process.stdout.readline() == "done\n"
+
+
+@contextmanager
+def peer(seed: str, folder: Path) -> Iterator[Peer]:
+    command = [sys.executable, "-c", PEER, seed, str(folder)]
+    with subprocess.Popen(
+        command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as process:
+        try:
+            yield Peer(process)
+        finally:
+            process.kill()
+
+
+def come_and_go(top: Path, numbers: range) -> None:
+    """With each number of free descriptors, all other members restart."""
+    with ExitStack() as stack:
+        kv = stack.enter_context(dynamokv.join("127.0.0.1:0", data_dir=top / "a"))
+        peers = [stack.enter_context(peer(kv.address, top / name)) for name in "bc"]
+
+        def all_up() -> bool:
+            members = kv.status()["members"].values()
+            return [member["state"] for member in members] == ["up"] * (1 + len(peers))
+
+        for one in peers:
+            one.tell("come")
+            one.wait()
+        until(all_up, "the ring")
+        for number in numbers:
+            with descriptors_left(number):
+                for what in ("go", "come"):
+                    for one in peers:
+                        one.tell(what)
+                    for one in peers:
+                        one.wait()
+                kv.put("number", number)
+            until(all_up, f"all are up again after a shortage with {number} left", 5.0)
+            assert kv.get("number") == number
+
+
+def test_members_restart(tmp_path: Path) -> None:
+    come_and_go(tmp_path, range(0, 8, 7))
+
+
+@pytest.mark.chaos
+@pytest.mark.timeout(900)
+def test_members_restart_with_any_number_of_descriptors(tmp_path: Path) -> None:
+    come_and_go(tmp_path, range(61))
+
+
+def clients(address: str) -> subprocess.Popen[str]:
+    """A process that opens more clients than a member's reserve has room for."""
+    command = [sys.executable, "-c", CLIENTS, address, "30"]
+    return subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
+
+
+def outcome(process: subprocess.Popen[str]) -> str:
+    with process:
+        assert process.stdout is not None
+        return process.stdout.read()
+
+
+def test_clients_that_cannot_be_accepted_hear_so_in_time() -> None:
+    with dynamokv.join("127.0.0.1:0") as kv:
+        with descriptors_left(20) as hoard:
+            process = clients(kv.address)
+            hoard.take_all()
+            assert outcome(process) == "JoinTimeout\n"
+            kv.put("key", "still served")
+        assert outcome(clients(kv.address)) == "connected\n"
+        assert kv.get("key") == "still served"

@@ -1,39 +1,26 @@
-"""Whatever comes in at the port of a node: it is dropped, it is counted, and the node goes on."""
+"""Whatever comes in at the port of a node: it is dropped, it is counted, and the node goes on.
+
+A connection that does not speak ZMTP 3 is counted and closed.
+
+A port scan, a health check or a browser became a peer of the node. libzmq takes whatever does not
+begin like ZMTP 3 for a peer of version 1, which says nothing before its messages. So the bytes of
+an HTTP request arrived as frames, and the connection stayed open for ever. Where the bytes made no
+message, no counter moved. The transport now accepts version 3 only.
+"""
 
 from __future__ import annotations
 
 import contextlib
-import random
 
 import pytest
 import zmq
 
+import dynamokv
 from dynamokv import limits
-from tests.transport.ends import GREETING, End, ends, raw_socket, tcp
-from tests.waiting import until_async
+from tests.transport.ends import GARBAGE, GREETING, HTTP, End, ends, raw_socket, tcp
+from tests.waiting import until, until_async
 
 LOOPBACK = "127.0.0.1:0"
-
-HTTP = b"GET / HTTP/1.1\r\nHost: 127.0.0.1\r\nUser-Agent: curl/8.5.0\r\nAccept: */*\r\n\r\n"
-TLS = bytes.fromhex("16030100c8010000c40303") + random.Random(1).randbytes(189)
-
-GARBAGE: dict[str, bytes] = {
-    "nothing": b"",
-    "zeros": bytes(100),
-    "ones": b"\xff" * 100,
-    "http": HTTP,
-    "http, a lot": HTTP * 50,
-    "http, short": b"GET /\r\n\r\n",
-    "tls": TLS,
-    "ssh": b"SSH-2.0-OpenSSH_9.6\r\n",
-    "redis": b"*1\r\n$4\r\nPING\r\n",
-    "half a greeting": GREETING[:20],
-    "a greeting and random bytes": GREETING + random.Random(2).randbytes(200),
-    "another mechanism": GREETING[:12] + b"CURVE" + GREETING[17:],
-    "an older protocol": GREETING[:10] + b"\x01" + b"\x05\x00" + b"\x01\x00\x05hello",
-    "the oldest protocol": b"\x01\x00\x06\x00hello" * 3,
-    **{f"random {seed}": random.Random(seed).randbytes(40 * seed) for seed in range(1, 9)},
-}
 
 
 async def still_works(end: End) -> None:
@@ -239,3 +226,23 @@ async def test_a_stranger_beside_a_friend_is_counted_while_the_friend_stays() ->
                 )
         await until_async(lambda: len(end.frames) == 30, "every friend is heard")
         assert end.transport.handshakes_failed == 30
+
+
+def test_foreign_bytes_are_counted_and_the_connection_is_closed() -> None:
+    with dynamokv.join() as kv:
+        for count, garbage in enumerate((HTTP, bytes(100), b"SSH-2.0-OpenSSH_9.6\r\n"), 1):
+            with tcp(kv.address) as connection:
+                connection.sendall(garbage)
+                until(lambda n=count: failed(kv) == n, "it is counted")  # type: ignore[misc]
+                connection.settimeout(20.0)
+                try:
+                    while connection.recv(1024):
+                        pass
+                except ConnectionResetError:
+                    pass
+        assert kv.metrics()["counters"]["frames_rejected"] == 0
+
+
+def failed(kv: dynamokv.Node) -> int:
+    count: int = kv.metrics()["counters"]["handshakes_failed"]
+    return count

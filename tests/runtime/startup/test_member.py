@@ -1,8 +1,16 @@
-"""Members that come back with settings in another spelling than the ring has them."""
+"""Members that come back with settings in another spelling than the ring has them.
+
+If a start is cancelled in the moment in which its store opens, the store is closed again.
+
+The result was dropped with the task. The threads of the store ran on, and its directory stayed
+locked.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import socket
+import threading
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -12,10 +20,12 @@ import pytest
 import dynamokv
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import decode, encode
+from dynamokv.runtime.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
 from tests.chaos.ring import free_addresses
+from tests.waiting import until_async
 
 
 def founded(directory: Path, change: Callable[[RingRecord], RingRecord]) -> str:
@@ -66,3 +76,19 @@ def test_a_seed_by_the_name_of_this_machine(tmp_path: Path) -> None:
     with dynamokv.join(address, seeds=[seed]) as kv, dynamokv.connect([seed]) as client:
         kv.put("k", 1)
         assert client.get("k") == 1
+
+
+@pytest.mark.asyncio
+async def test_a_result_that_a_cancelled_task_did_not_take_is_disposed_of() -> None:
+    disposed: list[str] = []
+    task = asyncio.create_task(in_thread("opening", lambda: "store", disposed.append))
+    await asyncio.sleep(0)
+    for thread in threading.enumerate():
+        if thread.name == "opening":
+            # The event loop is blocked meanwhile, so that the result waits in its queue.
+            thread.join()
+    asyncio.get_running_loop().call_soon(task.cancel)
+    with pytest.raises(asyncio.CancelledError):
+        await task
+    await until_async(lambda: disposed, "it is disposed of")
+    assert disposed == ["store"]

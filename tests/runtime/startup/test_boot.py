@@ -2,6 +2,13 @@
 
 A read error at the start cost a member its identity. Its files were set aside as damaged, and it
 started under a new id with an empty store.
+
+A restarted member accepts announcements of its ring from its first event on.
+
+The member was ready at once or a second later, by chance. It knows its ring from its disk, but the
+frame reader learned it only at the first event with an effect. Until then, the member dropped what
+peers sent as frames of a stranger, their announcement above all. It was ready when the peers
+announced themselves again.
 """
 
 from __future__ import annotations
@@ -12,6 +19,9 @@ import random
 import pytest
 
 from dynamokv.errors import CorruptionError, StorageError
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.effects import Effect
+from dynamokv.ring.record_codec import encode
 from dynamokv.runtime.startup.boot import remembered
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import READS, Fault
@@ -19,6 +29,7 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import IDENTITY_ROW, name_of
+from tests.runtime.fake_executor import PEER, TOPOLOGY, Core, FakeExecutor
 from tests.storage.lsm.stores import open_store
 
 
@@ -77,3 +88,17 @@ def test_a_store_that_lost_its_identity_gets_no_new_one() -> None:
         with pytest.raises(CorruptionError, match="begin with an empty one"):
             remembered(engine, random.Random(0))
         engine.close()
+
+
+def test_an_announcement_right_after_the_start_is_accepted() -> None:
+    core = Core(topology=None)
+    fake = FakeExecutor(core)
+
+    def start() -> list[Effect]:
+        core.state.topology = TOPOLOGY
+        return [e.Connect(PEER, "127.0.0.1:2")]
+
+    fake.executor.perform(start())
+    fake.receive(m.Announce(encode(TOPOLOGY)))
+    assert fake.core.events == [e.Received(PEER, m.Announce(encode(TOPOLOGY)))]
+    assert not fake.executor.counters["frames_before_join"]

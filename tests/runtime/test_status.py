@@ -1,11 +1,19 @@
-"""Which members ``status()`` shows as joining."""
+"""Which members ``status()`` shows as joining.
+
+``status()`` and the errors of management calls name the members whose disks are full.
+"""
+
+from __future__ import annotations
 
 from types import SimpleNamespace
 
 import pytest
 
 from dynamokv.ring.record import MemberState
-from dynamokv.runtime.status import _joining
+from dynamokv.runtime.management import View
+from dynamokv.runtime.status import _joining, members
+from tests.protocol.membership.changing_ring import ChangingRing
+from tests.protocol.membership.test_full_disk import fill, in_order
 
 
 @pytest.mark.parametrize(
@@ -26,3 +34,13 @@ def test_only_new_members_are_joining(owners, filling, leaving, joining) -> None
     ]
     record = SimpleNamespace(members=members, owners=[tuple(owners)])
     assert _joining(record, set(filling)) == set(joining)
+
+
+def test_a_change_that_waits_for_the_only_voter_names_its_disk() -> None:
+    ring = ChangingRing(2)
+    voter, other = in_order(ring)
+    fill(ring, voter)
+    ring.cluster.run_until(lambda: bool(other.state.full))
+    seen = members(other.state)
+    assert [it["address"] for it in seen.values() if it["disk_full"]] == [voter.address]
+    assert f"the disk refuses writes at {voter.address}" in View(seen, {}).text([])

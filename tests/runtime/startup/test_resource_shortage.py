@@ -16,7 +16,7 @@ from dynamokv import resources
 from dynamokv.api import public  # now: under pytest its first use would import it, and open files
 from tests.shortage import descriptors_left, nothing_left, threads_left
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 SECONDS = 3.0
 
 

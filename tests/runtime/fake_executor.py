@@ -107,7 +107,7 @@ class Wire:
         ]
 
 
-class Hands:
+class FakeExecutor:
     """An executor with its surroundings."""
 
     def __init__(
