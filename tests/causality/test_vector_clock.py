@@ -246,3 +246,12 @@ def test_a_dot_not_above_its_actor_would_be_lost() -> None:
 
     high = update(stale, elsewhere.context, write(A, 31))
     assert dots(join(high, elsewhere)) == [(A, 31)]
+
+
+# --- Copies of one write differ in their expiry if an owner has missed a ``touch``.
+
+
+def test_the_later_expiry_stays_on_either_side() -> None:
+    dot = Dot(b"an actor", 5)
+    missed, touched = (KeyState((Version(dot, b"v", False, ms),), dict([dot])) for ms in (10, 20))
+    assert join(missed, touched) == join(touched, missed) == touched

@@ -11,7 +11,7 @@ from dynamokv.ring import record_codec
 from dynamokv.wire import codec
 from dynamokv.wire import record as records
 from dynamokv.wire.context import open_token
-from tests.protocol.lone import CLIENT, NAME, Lone
+from tests.protocol.single_node import CLIENT, NAME, SingleNode
 from tests.ring import rings
 from tests.wire.samples import pack, unpack
 from tests.wire.test_golden import RECORD
@@ -36,7 +36,7 @@ class Member:
 
     def __init__(self) -> None:
         self._frames = 0
-        self._member = Lone()
+        self._member = SingleNode()
 
     def __call__(self, data: bytes) -> None:
         """Receive one frame."""
@@ -46,7 +46,7 @@ class Member:
             return
         self._frames += 1
         if self._frames % FRAMES_OF_A_MEMBER == 0:
-            self._member = Lone()
+            self._member = SingleNode()
         member, chance = self._member, Random(self._frames)
         for message in messages:
             member.receive(chance.choice([*member.peers, CLIENT]), message)

@@ -13,7 +13,7 @@ from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
-from tests.protocol.lone import Bench, of, only
+from tests.protocol.single_node import Bench, of, only
 from tests.ring import rings
 
 HERE, THERE = rings.member(0).address, rings.member(1).address

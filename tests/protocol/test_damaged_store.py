@@ -10,7 +10,7 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from tests.protocol.fakes import Store
-from tests.protocol.lone import ACTOR, ELSE, NOW, Lone, record, reply, request_id, sent
+from tests.protocol.single_node import ACTOR, ELSE, NOW, SingleNode, record, reply, request_id, sent
 
 HELD = record((ELSE, NOW - 9, b"held"))
 THEIRS = record((ELSE, NOW - 5, b"theirs"))
@@ -33,8 +33,8 @@ class Damaged(Store):
         raise CorruptionError("block 7 is damaged")
 
 
-def damaged(count: int = 3) -> Lone:
-    lone = Lone(count)
+def damaged(count: int = 3) -> SingleNode:
+    lone = SingleNode(count)
     lone.store = lone.state.reader = Damaged()
     return lone
 

@@ -6,7 +6,7 @@ from random import Random
 
 from dynamokv.protocol.process_state import ProcessState, Settings
 from tests.protocol.joining import seeking
-from tests.protocol.lone import ELSE, NAME, NOW, Lone, record
+from tests.protocol.single_node import ELSE, NAME, NOW, SingleNode, record
 from tests.ring.records import ids, owned_by
 from tests.ring.rings import node_id
 
@@ -14,21 +14,21 @@ HELD = record((ELSE, NOW, b"value"))
 
 
 def test_an_owner_reads_its_own_copy() -> None:
-    lone = Lone()
+    lone = SingleNode()
     assert lone.state.read_here(NAME) == b""
     lone.hold(HELD)
     assert lone.state.read_here(NAME) == HELD
 
 
 def test_a_damaged_copy_is_left_to_other_owners() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(HELD)
     lone.store.disk.damaged = {lone.row}
     assert lone.state.read_here(NAME) is None
 
 
 def test_neither_a_former_owner_nor_a_client_reads_by_itself() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     lone.hold(HELD)
     lone.learn(owned_by(lone.topology, *ids(1, 2, 3)))
     assert lone.state.read_here(NAME) is None

@@ -2,22 +2,33 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from random import Random
+from typing import Any, Final
+
 import pytest
 
+from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.protocol import effects as e
+from dynamokv.protocol import replica
+from dynamokv.protocol.effects import Effect, Event
 from dynamokv.protocol.replica import COPY_BUDGET_MS
+from dynamokv.testing.disk import SimulatedDisk
+from dynamokv.testing.simulation.cluster import Cluster
+from dynamokv.testing.simulation.process import Process
+from dynamokv.types import Actor, Consistency
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import RefusedReason
-from tests.protocol.lone import (
+from tests.protocol.single_node import (
     ACTOR,
     ELSE,
     NAME,
     NOW,
     OTHER,
-    Lone,
+    SingleNode,
     of,
     only,
     record,
@@ -31,7 +42,9 @@ FAR_AHEAD = record((ELSE, NOW + (10_001 << 20), b"tomorrow"))
 ABSENT = name_of(b"", b"absent")
 
 
-def replicate(lone: Lone, *held: bytes, id: int = 7, names: list[bytes] | None = None) -> m.Message:
+def replicate(
+    lone: SingleNode, *held: bytes, id: int = 7, names: list[bytes] | None = None
+) -> m.Message:
     rows = [lone.state.locate(name)[0] for name in names or [NAME]]
     return m.Replicate(id, 1, 5000, rows, list(held))
 
@@ -40,7 +53,7 @@ def replicate(lone: Lone, *held: bytes, id: int = 7, names: list[bytes] | None =
 
 
 def test_the_acknowledgement_waits_for_the_disk() -> None:
-    lone = Lone()
+    lone = SingleNode()
     effects = lone.receive(lone.peers[0], replicate(lone, NEW))
     assert of(e.Send, effects) == []
     (write,) = of(e.Write, effects)
@@ -51,7 +64,7 @@ def test_the_acknowledgement_waits_for_the_disk() -> None:
 
 def test_what_is_known_already_is_acknowledged_by_the_log_as_well() -> None:
     """It may be here and not durable yet, and then it is written with what promises it."""
-    lone = Lone()
+    lone = SingleNode()
     lone.receive(lone.peers[0], replicate(lone, NEW))
     effects = lone.receive(lone.peers[1], replicate(lone, OLD, id=8))
     assert effects == [
@@ -70,7 +83,7 @@ def test_what_is_known_already_is_acknowledged_by_the_log_as_well() -> None:
 
 
 def test_what_a_disk_refused_is_written_by_the_next_promise_of_it() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.receive(lone.peers[0], replicate(lone, NEW))
     assert lone.store.begin()
     lone.receive(lone.peers[1], replicate(lone, NEW, id=8))
@@ -84,7 +97,7 @@ def test_what_a_disk_refused_is_written_by_the_next_promise_of_it() -> None:
 
 
 def test_a_disk_that_refuses_is_told() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.receive(lone.peers[0], replicate(lone, NEW))
     refused = only(m.Refused, lone.durable(failing="DiskFull"))
     assert (refused.id, refused.reason) == (7, RefusedReason.STORAGE)
@@ -92,7 +105,7 @@ def test_a_disk_that_refuses_is_told() -> None:
 
 
 def test_incoming_records_are_joined_with_what_is_held() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(OLD)
     lone.receive(lone.peers[0], replicate(lone, BESIDE))
     assert [version.value for version in lone.held().versions] == [b"old", b"beside"]
@@ -102,7 +115,7 @@ def test_incoming_records_are_joined_with_what_is_held() -> None:
 
 def test_what_a_record_does_not_cover_is_shown_with_the_acknowledgement() -> None:
     """A put without a context is to replace it, and its coordinator may lack it."""
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(OLD)
     names = [ABSENT, NAME]
     assert of(e.Send, lone.receive(lone.peers[0], replicate(lone, NEW, BESIDE, names=names))) == []
@@ -112,7 +125,7 @@ def test_what_a_record_does_not_cover_is_shown_with_the_acknowledgement() -> Non
 
 def test_what_came_before_by_another_way_is_shown_too() -> None:
     """Read repair may have brought the very record already."""
-    lone = Lone()
+    lone = SingleNode()
     both = record((ELSE, NOW - 9, b"old"), (OTHER, NOW - 5, b"beside"))
     lone.hold(both)
     lone.receive(lone.peers[0], replicate(lone, BESIDE))
@@ -121,7 +134,7 @@ def test_what_came_before_by_another_way_is_shown_too() -> None:
 
 
 def test_a_record_that_was_replaced_here_already_is_acknowledged() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(record((ELSE, NOW - 3, b"newer")))
     lone.receive(lone.peers[0], replicate(lone, NEW))
     assert lone.durable() == [e.Send(lone.peers[0], m.Replicated(7))]
@@ -130,7 +143,7 @@ def test_a_record_that_was_replaced_here_already_is_acknowledged() -> None:
 def test_what_stays_beside_the_replacement_of_a_record_is_shown() -> None:
     """Of two plain writes by one coordinator, the later one arrived first. The earlier one was then
     acknowledged as if it had replaced everything, while an older value was still there."""
-    lone = Lone()
+    lone = SingleNode()
     both = record((ELSE, NOW - 3, b"newer"), (OTHER, NOW - 5, b"beside"))
     lone.hold(both)
     lone.receive(lone.peers[0], replicate(lone, NEW))
@@ -139,14 +152,14 @@ def test_what_stays_beside_the_replacement_of_a_record_is_shown() -> None:
 
 
 def test_a_repair_wants_no_answer() -> None:
-    lone = Lone()
+    lone = SingleNode()
     effects = lone.receive(lone.peers[0], replicate(lone, NEW, id=0))
     assert effects == [e.Write([(lone.row, NEW)])]
     assert lone.receive(lone.peers[0], replicate(lone, NEW, id=0)) == []
 
 
 def test_the_lag_of_what_is_applied_is_measured() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.wait(0.03)
     lone.receive(lone.peers[0], replicate(lone, record((ELSE, NOW + (10 << 20), b"x"))))
     assert list(lone.state.lags_ms) == [20]
@@ -155,7 +168,7 @@ def test_the_lag_of_what_is_applied_is_measured() -> None:
 @pytest.mark.parametrize("budget_ms", [5000, 0, COPY_BUDGET_MS])
 def test_only_writes_of_coordinators_count_as_lag(budget_ms: int) -> None:
     """Hints and the copies of anti-entropy showed the age of the data as replication lag."""
-    lone = Lone()
+    lone = SingleNode()
     for actor in (ELSE, bytes(reversed(ELSE))[:-1] + b"?"):  # the second is a sibling
         message = replicate(lone, record((actor, NOW, b"x")))
         lone.receive(lone.peers[0], message._replace(budget_ms=budget_ms))
@@ -166,7 +179,7 @@ def test_only_writes_of_coordinators_count_as_lag(budget_ms: int) -> None:
 
 
 def test_a_record_from_too_far_ahead_is_refused_whole_and_moves_no_clock() -> None:
-    lone = Lone()
+    lone = SingleNode()
     names = [NAME, ABSENT]
     effects = lone.receive(lone.peers[0], replicate(lone, FAR_AHEAD, NEW, names=names))
     assert of(e.Write, effects) == []
@@ -179,7 +192,7 @@ def test_a_record_from_too_far_ahead_is_refused_whole_and_moves_no_clock() -> No
 
 
 def test_a_record_within_the_drift_moves_the_clock() -> None:
-    lone = Lone()
+    lone = SingleNode()
     ahead = NOW + (9_999 << 20)
     lone.receive(lone.peers[0], replicate(lone, record((ELSE, ahead, b"x"))))
     lone.put()
@@ -188,7 +201,7 @@ def test_a_record_within_the_drift_moves_the_clock() -> None:
 
 @pytest.mark.parametrize("junk", [b"", b"junk", NEW[:-1], NEW + b"x"])
 def test_poison_is_refused_whole(junk: bytes) -> None:
-    lone = Lone()
+    lone = SingleNode()
     effects = lone.receive(lone.peers[0], replicate(lone, NEW, junk, names=[NAME, ABSENT]))
     assert of(e.Write, effects) == []
     refused = only(m.Refused, effects)
@@ -199,7 +212,7 @@ def test_poison_is_refused_whole(junk: bytes) -> None:
 
 @pytest.mark.parametrize("bad", [FAR_AHEAD, b"junk"])
 def test_a_repair_that_is_refused_is_not_answered(bad: bytes) -> None:
-    lone = Lone()
+    lone = SingleNode()
     assert lone.receive(lone.peers[0], replicate(lone, bad, id=0)) == []
 
 
@@ -207,7 +220,7 @@ def test_a_repair_that_is_refused_is_not_answered(bad: bytes) -> None:
 
 
 def test_a_peer_that_knows_more_of_this_node_than_its_store_proves_amnesia() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(OLD)
     effects = lone.receive(lone.peers[0], replicate(lone, record((ACTOR, NOW - 3, b"forgotten"))))
     assert lone.state.actor != ACTOR
@@ -222,7 +235,7 @@ def test_a_peer_that_knows_more_of_this_node_than_its_store_proves_amnesia() -> 
 
 
 def test_what_is_written_and_not_durable_yet_is_not_forgotten() -> None:
-    lone = Lone()
+    lone = SingleNode()
     message = next(iter(sent(m.Replicate, lone.put()).values()))
     lone.receive(lone.peers[0], m.Replicate(8, 1, 5000, message.keys, message.records))
     assert lone.state.actor == ACTOR
@@ -230,7 +243,7 @@ def test_what_is_written_and_not_durable_yet_is_not_forgotten() -> None:
 
 def test_a_write_that_the_disk_refused_is_forgotten() -> None:
     """Its peers may hold it: under the old name, the next write here would erase it there."""
-    lone = Lone()
+    lone = SingleNode()
     lone.put(b"lost here")
     lone.put(b"lost here too", ticket=2)
     lone.durable(failing="DiskFull")
@@ -246,19 +259,19 @@ def test_a_write_that_the_disk_refused_is_forgotten() -> None:
 # --- showing --------------------------------------------------------------------------------------
 
 
-def fetch(lone: Lone, *digests: int) -> m.Message:
+def fetch(lone: SingleNode, *digests: int) -> m.Message:
     rows = [lone.row, lone.state.locate(ABSENT)[0]]
     return m.Fetch(7, 1, 5000, rows, list(digests))
 
 
 def test_records_are_shown() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(OLD)
     assert only(m.Fetched, lone.receive(lone.peers[0], fetch(lone))).records == [OLD, b""]
 
 
 def test_equal_digests_are_the_same() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(OLD)
     effects = lone.receive(lone.peers[0], fetch(lone, records.digest(OLD), 0))
     assert effects == [e.Send(lone.peers[0], m.Same(7))]
@@ -267,6 +280,109 @@ def test_equal_digests_are_the_same() -> None:
 
 
 def test_what_is_not_durable_is_not_shown() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.receive(lone.peers[0], replicate(lone, NEW))
     assert only(m.Fetched, lone.receive(lone.peers[1], fetch(lone))).records == [b"", b""]
+
+
+# --- If the disk refuses a record, the replica refuses every duplicate of it as well. A record came
+# twice while the disk was full. The first copy was refused. The second brought nothing new beside
+# the first, which was still being written. So it caused no write that the disk could refuse, and
+# was acknowledged. Where the refusal got lost, the write counted at an owner that did not have it,
+# and later reads at QUORUM missed it.
+
+
+def test_a_duplicate_is_refused_with_the_write_it_waits_for() -> None:
+    cluster = Cluster()
+    asked, full, _ = cluster.ring(3)
+    disk = full.machine.disk
+    assert isinstance(disk, SimulatedDisk)
+    disk.capacity_bytes = 0
+    cluster.network.duplicate.share = 1.0
+    answers: list[type] = []
+
+    def watch(process: Process, event: Event | None, _: list[Effect]) -> None:
+        if type(event) is e.Received and event.peer == full.state.node_id:
+            answers.append(type(event.message))
+
+    cluster.watchers.append(watch)
+    name = name_of(b"", b"k")
+    request = m.PutRequest(0, 0, 1_000, Consistency.ALL, True, False, 0, [name], [b"v"], [])
+    assert type(cluster.ask(asked, request)) is m.Failed
+    cluster.run(1.0)
+    assert full.engine.get(asked.state.locate(name)[0]) is None
+    assert m.Refused in answers
+    assert m.Replicated not in answers
+
+
+# --- What usual writes become at a replica, with next to no work, is what joining makes of them.
+
+
+pytestmark = pytest.mark.unmeasured
+
+NAMES: Final = [row_keys.name_of(b"", b"%d" % number) for number in range(3)]
+TIMES: Final = (1, NOW - 9, NOW - 5, NOW, NOW + 3, NOW + (9_999 << 20), NOW + (10_001 << 20))
+"""The last one is too far ahead of any clock here."""
+
+MESSAGES: Final = 80
+
+
+def random_record(random: Random) -> bytes:
+    """Mostly one value of one actor."""
+    versions: dict[Dot, Version] = {}
+    context: dict[Actor, int] = {}
+    for _ in range(random.choice((1, 1, 1, 1, 2, 0))):
+        dot = Dot(random.choice((ACTOR, ELSE, OTHER)), random.choice(TIMES))
+        tombstone = random.random() < 0.2
+        value = b"" if tombstone else random.randbytes(random.randrange(3))
+        versions[dot] = Version(dot, value, tombstone, random.choice((0, 0, 5)))
+        context[dot.actor] = max(dot.time, context.get(dot.actor, 0))
+    if not versions or random.random() < 0.2:
+        context[random.choice((ELSE, OTHER))] = NOW + 4
+    return records.encode(KeyState(tuple(versions[dot] for dot in sorted(versions)), context))
+
+
+def spoilt(random: Random, sound: bytes) -> bytes:
+    """With a bit flipped, cut, or longer."""
+    bit = random.randrange(len(sound) * 8)
+    flipped = bytearray(sound)
+    flipped[bit // 8] ^= 1 << bit % 8
+    return random.choice((bytes(flipped), sound[: bit // 8], sound + b"x"))
+
+
+def outcome(serve: Callable[..., list[e.Effect]], case: dict[str, Any]) -> tuple[Any, ...]:
+    """Effects, and what later decisions depend on."""
+    lone = SingleNode()
+    state = lone.state
+    keys = [state.locate(name)[0] for name in case["names"]]
+    for name, held in case["held"].items():
+        lone.hold(held, name)
+    for partition in {row_keys.partition_of(key) for key in keys}:
+        if case["horizon"]:
+            state.horizons.adopt(partition, case["horizon"])
+        if case["fenced"]:
+            state.horizons.fence(partition, NOW - 4, b"a member")
+    message = m.Replicate(case["id"], 1, 5000, keys, case["records"])
+    effects = serve(state, lone.peers[0], message)
+    return effects, state.hybrid.last, state.actor, state.amnesia, +state.counters
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_a_usual_write_is_taken_in_as_any_other(seed: int) -> None:
+    random = Random(seed)
+    for _ in range(MESSAGES):
+        held = {name: random_record(random) for name in NAMES if random.random() < 0.6}
+        names = random.sample(NAMES, random.choice((1, 1, 2, 3)))
+        found = [random_record(random) for _ in names]
+        found = [spoilt(random, one) if random.random() < 0.1 else one for one in found]
+        if random.random() < 0.1:
+            found = [held.get(name, one) for name, one in zip(names, found, strict=True)]
+        case = {
+            "held": held,
+            "names": names,
+            "records": found,
+            "horizon": random.choice((0, 0, NOW - 5, NOW + 1)),
+            "fenced": random.random() < 0.15,
+            "id": random.choice((7, 7, 7, 0)),
+        }
+        assert outcome(replica.serve_replicate, case) == outcome(replica._join, case), case

@@ -19,18 +19,18 @@ from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import FailedCode, RefusedReason
-from tests.protocol.council import X
-from tests.protocol.lone import (
+from tests.protocol.single_node import (
     CLIENT,
     ELSE,
     NOW,
-    Lone,
+    SingleNode,
     get_request,
     of,
     only,
     put_request,
     record,
 )
+from tests.protocol.tombstone_gc.collecting_members import X
 from tests.simulation.campaign.trees import wrong_trees
 from tests.support.records import record as record_of
 from tests.support.records import tombstone
@@ -38,7 +38,7 @@ from tests.support.records import tombstone
 
 @pytest.mark.parametrize("shutdown_written", [False, True])
 def test_no_request_is_coordinated_after_the_stop(shutdown_written: bool) -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(record((ELSE, NOW - 9, b"base")))
     lone.step(e.Stop())
     if shutdown_written:
@@ -64,14 +64,14 @@ def test_no_request_is_coordinated_after_the_stop(shutdown_written: bool) -> Non
     ],
 )
 def test_other_calls_are_refused_after_the_stop_too(request_) -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.step(e.Stop())
     refused = only(m.Refused, lone.receive(CLIENT, request_))
     assert refused == (9, RefusedReason.NOT_READY, "closing")
 
 
 def test_no_tombstone_is_collected_after_the_stop() -> None:
-    lone = Lone()
+    lone = SingleNode()
     partition = row_keys.partition_of(lone.row)
     lone.store.write(e.Write([(lone.row, record_of(tombstone(X, NOW - 50)))]))
     lone.durable()

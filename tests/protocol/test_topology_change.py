@@ -16,12 +16,12 @@ from typing import Any
 from dynamokv.protocol import effects as e
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from tests.protocol.lone import (
+from tests.protocol.single_node import (
     ELSE,
     NAME,
     NOW,
     OTHER,
-    Lone,
+    SingleNode,
     no_reply,
     of,
     record,
@@ -33,7 +33,7 @@ from tests.ring.records import owned_by, renewed
 
 
 def test_two_writes_of_one_key_that_waited_for_a_topology_are_both_kept() -> None:
-    lone = Lone()
+    lone = SingleNode()
     newer = renewed(lone.topology)
     one, other = record((ELSE, NOW, b"one")), record((OTHER, NOW, b"other"))
     for peer, id, held in zip(lone.peers, (7, 8), (one, other), strict=True):
@@ -45,7 +45,7 @@ def test_two_writes_of_one_key_that_waited_for_a_topology_are_both_kept() -> Non
 
 
 def test_a_second_refresh_does_not_forward_a_write_again() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     ((target, request),) = sent(m.PutRequest, lone.put(names=[lone.name(mine=False)])).items()
     newer = renewed(lone.topology)
     assert sent(m.PutRequest, lone.refresh(target, request.id, newer))
@@ -53,7 +53,7 @@ def test_a_second_refresh_does_not_forward_a_write_again() -> None:
 
 
 def test_many_refusals_of_one_epoch_count_as_one_change() -> None:
-    lone = Lone(9, n=9)
+    lone = SingleNode(9, n=9)
     id, newer = request_id(lone.put()), renewed(lone.topology)
     effects = [effect for peer in lone.peers for effect in lone.refresh(peer, id, newer)]
     assert no_reply(effects)
@@ -65,7 +65,7 @@ def test_many_refusals_of_one_epoch_count_as_one_change() -> None:
     assert reply(effects).needed == 5
 
 
-def counted_across(lone: Lone, request: Any, answer: m.Message) -> Any:
+def counted_across(lone: SingleNode, request: Any, answer: m.Message) -> Any:
     """The reply to a request of which one owner answered before it was replaced, and the other one
     afterwards."""
     first, second = lone.peers
@@ -79,13 +79,13 @@ def counted_across(lone: Lone, request: Any, answer: m.Message) -> Any:
 
 
 def test_a_receipt_names_the_epoch_whose_owners_it_counts() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put(level=Consistency.ALL))
     lone.durable()
     assert counted_across(lone, id, m.Replicated(id)).epoch == 1
 
 
 def test_a_read_names_the_epoch_whose_owners_it_counts() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.get(level=Consistency.ALL))
     assert counted_across(lone, id, m.Fetched(id, [b""])).epoch == 1

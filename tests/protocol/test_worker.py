@@ -22,7 +22,8 @@ from dynamokv.wire.context import token_of
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import FailedCode
 from tests.protocol.atomic.requests import increment, read
-from tests.protocol.lone import (
+from tests.protocol.single_client import shown
+from tests.protocol.single_node import (
     ACTOR,
     ELSE,
     NOW,
@@ -33,7 +34,6 @@ from tests.protocol.lone import (
     record,
     reply,
 )
-from tests.protocol.test_client import shown
 from tests.ring.records import renewed, ring_record
 
 RING = ring_record(3, partitions=8)

@@ -8,7 +8,7 @@ from dynamokv.wire.atomic import Outbid
 from tests.protocol.atomic.coordinating import OTHER, Coordinator, claim_in
 from tests.protocol.atomic.requests import increment
 from tests.protocol.fakes import Store
-from tests.protocol.lone import of
+from tests.protocol.single_node import of
 
 
 def test_increments_whose_timers_are_due_together_get_different_numbers():

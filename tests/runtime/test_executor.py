@@ -24,7 +24,7 @@ from dynamokv.wire import frame as frames
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from tests.protocol.atomic.requests import increment
-from tests.protocol.lone import put_request
+from tests.protocol.single_node import put_request
 from tests.runtime.fake_executor import ME, OURS, PEER, ROUTE, TOPOLOGY, Core, FakeExecutor
 from tests.waiting import until_async
 

@@ -12,8 +12,7 @@ import pytest
 from dynamokv.ring.record import MemberState
 from dynamokv.runtime.management import View
 from dynamokv.runtime.status import _joining, members
-from tests.protocol.membership.changing_ring import ChangingRing
-from tests.protocol.membership.test_full_disk import fill, in_order
+from tests.protocol.membership.changing_ring import ChangingRing, fill, in_order
 
 
 @pytest.mark.parametrize(

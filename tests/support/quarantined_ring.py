@@ -13,7 +13,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import name_of, partition_of
 from tests.protocol.fakes import Disk
-from tests.protocol.lone import get_request, put_request
+from tests.protocol.single_node import get_request, put_request
 
 NAMES = ["n1", "n2", "n3"]
 

@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from struct import Struct
 from typing import Any
 
+from hypothesis import strategies as st
+
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.merkle import messages as trees
 from dynamokv.types import Actor
@@ -196,3 +198,22 @@ def raw_record(
     head = _HEAD.pack(version, zero, len(versions), len(context))
     entries = b"".join(_ENTRY.pack(*entry) for entry in context)
     return head + entries + b"".join(_VERSION.pack(*one) for one in versions) + values
+
+
+WALLS = st.integers(0, 5)
+
+
+@st.composite
+def states(draw: st.DrawFn) -> KeyState:
+    """Any state with a few siblings, also of the same actor."""
+    actors = st.sampled_from([A, B, C]) | st.binary(min_size=8, max_size=8).map(Actor)
+    times = st.integers(1, 6) | st.integers(1, U64 - 1)
+    context = draw(st.dictionaries(actors, times, max_size=4))
+    versions = []
+    for actor, last in context.items():
+        for time in draw(st.sets(st.integers(1, last), max_size=2)):
+            tombstone = draw(st.booleans())
+            value = b"" if tombstone else draw(st.binary(max_size=3))
+            expires_ms = draw(WALLS | st.integers(0, U64 - 1))
+            versions.append(Version(Dot(actor, time), value, tombstone, expires_ms))
+    return KeyState(tuple(sorted(versions)), context)

@@ -19,8 +19,7 @@ from dynamokv.wire.context import (
     token_after,
     token_of,
 )
-from tests.wire.samples import STATE, U64, A, B
-from tests.wire.test_record import states
+from tests.wire.samples import STATE, U64, A, B, states
 
 pytestmark = pytest.mark.unmeasured
 

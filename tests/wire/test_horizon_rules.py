@@ -13,8 +13,7 @@ from dynamokv.types import Actor
 from dynamokv.wire import record as records
 from dynamokv.wire.horizon_rules import admit, collectable_at, unknown_below
 from tests.support.records import record, tombstone, value
-from tests.wire.samples import A, B
-from tests.wire.test_record import states
+from tests.wire.samples import A, B, states
 
 pytestmark = pytest.mark.unmeasured
 

@@ -12,25 +12,7 @@ from dynamokv.causality.vector_clock import EMPTY, Dot, KeyState, Version, join,
 from dynamokv.types import Actor
 from dynamokv.wire import record as records
 from tests.causality.oracle import World, worlds
-from tests.wire.samples import STATE, U64, A, B, C, Entries, RawVersion, raw_record
-
-WALLS = st.integers(0, 5)
-
-
-@st.composite
-def states(draw: st.DrawFn) -> KeyState:
-    """Any state with a few siblings, also of the same actor."""
-    actors = st.sampled_from([A, B, C]) | st.binary(min_size=8, max_size=8).map(Actor)
-    times = st.integers(1, 6) | st.integers(1, U64 - 1)
-    context = draw(st.dictionaries(actors, times, max_size=4))
-    versions = []
-    for actor, last in context.items():
-        for time in draw(st.sets(st.integers(1, last), max_size=2)):
-            tombstone = draw(st.booleans())
-            value = b"" if tombstone else draw(st.binary(max_size=3))
-            expires_ms = draw(WALLS | st.integers(0, U64 - 1))
-            versions.append(Version(Dot(actor, time), value, tombstone, expires_ms))
-    return KeyState(tuple(sorted(versions)), context)
+from tests.wire.samples import STATE, U64, WALLS, A, B, C, Entries, RawVersion, raw_record, states
 
 
 def test_the_only_value_is_there_though_it_has_expired() -> None:

@@ -11,7 +11,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
 from dynamokv.wire import frame as frames
 from dynamokv.wire.keys import name_of, row_key
-from tests.protocol.lone import ELSE, NOW, Lone, of, record
+from tests.protocol.single_node import ELSE, NOW, SingleNode, of, record
 
 TAG = bytes(8)
 
@@ -28,7 +28,7 @@ def some(count: int, first: int = 0) -> dict[bytes, bytes]:
     return {row(number): held(value=b"%d" % number) for number in range(first, first + count)}
 
 
-class Side(Lone):
+class Side(SingleNode):
     """One of them. Its rows are put into its store, and its trees are built from that."""
 
     def __init__(self, number: int, rows: dict[bytes, bytes], **settings: Any) -> None:

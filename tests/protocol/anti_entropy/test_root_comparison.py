@@ -5,13 +5,15 @@ from __future__ import annotations
 from dynamokv.limits import EXCHANGE_ROUND_SECONDS
 from dynamokv.merkle.messages import CompareRoots, SameRoots
 from dynamokv.protocol.anti_entropy.root_comparison import ROOTS_MAX
-from tests.protocol.lone import CLIENT, Lone, sent
+from tests.protocol.single_node import CLIENT, SingleNode, sent
 from tests.ring.records import renewed, ring_record, with_all_voters
 
 
-def asking() -> tuple[Lone, bytes, CompareRoots]:
+def asking() -> tuple[SingleNode, bytes, CompareRoots]:
     """A member that has asked another one, whom, and what."""
-    lone = Lone(topology=with_all_voters(ring_record(2, n=2, partitions=32)), n=2, partitions=32)
+    lone = SingleNode(
+        topology=with_all_voters(ring_record(2, n=2, partitions=32)), n=2, partitions=32
+    )
     for _ in range(round(EXCHANGE_ROUND_SECONDS)):
         asked = sent(CompareRoots, lone.after(1.0))
         if asked:
@@ -47,7 +49,7 @@ def test_an_answer_counts_once_and_from_the_member_that_was_asked() -> None:
 def test_roots_that_differed_are_asked_for_again_only_if_their_partitions_have_changed() -> None:
     """Each record of a move made both sides hash the trees of all partitions that had to wait."""
     count = 2 * ROOTS_MAX
-    lone = Lone(topology=ring_record(2, n=2, partitions=count), n=2, partitions=count)
+    lone = SingleNode(topology=ring_record(2, n=2, partitions=count), n=2, partitions=count)
     for partition in range(count):
         lone.state.trees.begin_empty(partition)
     roots, (peer,) = lone.node.anti_entropy._roots, set(lone.state.member_ids) - {lone.me}

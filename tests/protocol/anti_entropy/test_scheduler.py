@@ -10,11 +10,12 @@ from dynamokv import limits
 from dynamokv.merkle.messages import CompareRoots, SameRoots
 from dynamokv.merkle.tree import LEAVES
 from dynamokv.protocol import effects as e
+from dynamokv.testing.ring import Ring
 from dynamokv.types import Actor
 from tests.merkle.stores import leaf_of
 from tests.protocol.anti_entropy.pair import Pair, held, row, some
-from tests.protocol.lone import NOW, Lone, of, record
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying
+from tests.protocol.single_node import NOW, SingleNode, of, record
 
 pytestmark = pytest.mark.unmeasured
 
@@ -73,7 +74,7 @@ def test_an_answer_that_is_cut_is_asked_for_again(monkeypatch: pytest.MonkeyPatc
 def test_one_key_among_a_million_moves_less_than_64_kib() -> None:
     """Of a million keys in a partition, those of the differing leaf are here. The others would be
     read, and nothing of them travels."""
-    lone = Lone()
+    lone = SingleNode()
     seed = lone.state.trees.seed
     keys = [row(number) for number in range(1_000_000) if leaf_of(row(number), seed) == 7]
     assert 0.9 < len(keys) * LEAVES / 1_000_000 < 1.1
@@ -113,7 +114,7 @@ def test_each_partition_is_compared_once_a_round_by_one_of_two() -> None:
 
 
 def test_the_age_of_a_round_is_that_of_the_slowest_peer() -> None:
-    lone = Lone(2, n=2, up=[0])
+    lone = SingleNode(2, n=2, up=[0])
     anti_entropy = lone.node.anti_entropy
     for _ in range(round(limits.EXCHANGE_ROUND_SECONDS) + 2):
         lone.after(limits.EXCHANGE_BEAT_SECONDS)
@@ -170,7 +171,7 @@ def test_partitions_with_unhinted_writes_are_compared() -> None:
 
 
 def test_a_member_compares_only_partitions_that_it_owns() -> None:
-    lone = Lone(5, n=1)
+    lone = SingleNode(5, n=1)
     theirs = next(p for p in range(8) if lone.me not in lone.state.owners[p])
     wanted = lone.node.anti_entropy.waiting
     lone.node.anti_entropy.schedule(theirs)
@@ -199,7 +200,7 @@ def test_a_next_owner_compares_its_copy_with_all_owners_and_they_do_not_ask_it()
 def test_so_many_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "EXCHANGES_PER_PEER", 2)
     monkeypatch.setattr(limits, "EXCHANGES_MAX", 3)
-    lone = Lone()
+    lone = SingleNode()
     repeated = lone.after(limits.EXCHANGE_RETRY_SECONDS)
     asked = {effect.peer: effect.message for effect in of(e.Send, repeated)}
     assert not lone.node.anti_entropy.sessions, "all roots are compared first"
@@ -212,7 +213,7 @@ def test_so_many_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_new_ring_begins_anew() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.after(0.1)
     assert lone.node.anti_entropy.sessions
     before = dict(lone.node.anti_entropy.sessions)
@@ -237,3 +238,50 @@ def test_a_question_about_a_partition_takes_the_place_of_ones_own() -> None:
         pair.run(0.5)
     assert pair.equal
     assert sum(side.count("exchanges_given_up") for side in (pair.one, pair.other)) <= 8
+
+
+# --- The scheduler wakes for the comparison that is due first, not for the first one in the queue.
+# A comparison that is due in two seconds waited behind one that is due in eight.
+
+
+def test_the_earliest_comparison_sets_the_deadline() -> None:
+    lone = SingleNode()
+    anti_entropy, now = lone.node.anti_entropy, lone.state.clock.monotonic()
+    for session in list(anti_entropy.sessions.values()):
+        anti_entropy._drop(session)
+    anti_entropy._startable = False
+    anti_entropy._rounds_at = now + 100.0
+    lone.state.trees.fresh.clear()
+    anti_entropy._compare_later(lone.peers[0], 3, now + 8.0)
+    anti_entropy._compare_later(lone.peers[1], 3, now + 2.0)
+    assert anti_entropy.due == pytest.approx(now + 2.0)
+    anti_entropy.tick(now + 2.0)
+    anti_entropy._startable = False
+    for session in list(anti_entropy.sessions.values()):
+        anti_entropy._drop(session)
+    anti_entropy._startable = False
+    assert anti_entropy.due == pytest.approx(now + 8.0)
+
+
+# --- The status counts partitions without a Merkle tree as waiting for a comparison. A member that
+# had just started reported `waiting` as 0 before it had compared anything. Applications that waited
+# for 0 read old copies.
+
+
+def test_partitions_without_a_tree_are_waiting() -> None:
+    with Ring(3) as ring:
+        ring[0].put("key", 0)
+        ring.crash(2)
+        ring[0].put("key", 1)
+        ring.restart(2)
+        looks = 0
+        while (trees := ring[2].status()["trees"])["unknown"]:
+            assert trees["waiting"] > 0
+            looks += 1
+            ring.advance(0.01)
+        assert looks
+        for _ in range(1000):
+            if not ring[2].status()["trees"]["waiting"]:
+                break
+            ring.advance(0.01)
+        assert ring[2].get("key", consistency="ONE") == 1

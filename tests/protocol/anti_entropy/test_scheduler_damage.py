@@ -22,7 +22,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.keys import partition_of
 from tests.protocol.anti_entropy.pair import Pair, Side, row, some
 from tests.protocol.fakes import Store
-from tests.protocol.lone import Lone, of, sent
+from tests.protocol.single_node import SingleNode, of, sent
 
 
 def ranges(*keys: bytes) -> list[Range]:
@@ -148,7 +148,7 @@ def test_an_exchange_that_began_before_more_was_lost_does_not_count() -> None:
 
 def test_what_was_written_again_and_is_lost_again_is_another_damage() -> None:
     """Even if no read found it in between."""
-    lone = Lone()
+    lone = SingleNode()
     lost = ranges(row(1))
     lone.store.quarantined = lambda: lost
     lone.state.load.background_rate.spend(0.0, 1 << 40)
@@ -202,7 +202,7 @@ def test_two_who_cannot_read_everything_tell_each_other_what_they_can() -> None:
 
 
 def test_a_damaged_read_makes_its_partition_unreadable() -> None:
-    lone = Lone()
+    lone = SingleNode()
     trees = lone.state.trees
     lone.state.damaged_read(map(partition_of, [row(1), row(2, partition=5)]))
     assert trees.unreadable.keys() == {3, 5}
@@ -218,14 +218,14 @@ def test_a_damaged_read_makes_its_partition_unreadable() -> None:
 
 
 def test_a_partition_that_goes_takes_its_damage_along() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.state.damaged_read(map(partition_of, [row(1)]))
     lone.state.trees.adopt(lone.topology, [0], lone.state.actor)
     assert not lone.state.trees.unreadable
 
 
 def test_one_who_cannot_read_everything_answers_only_another_such_one() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.state.load.background_rate.spend(0.0, 1 << 40)
     lone.state.damaged_read(map(partition_of, [row(1)]))
     peer = lone.peers[0]

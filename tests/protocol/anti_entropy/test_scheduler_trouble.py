@@ -17,7 +17,7 @@ from dynamokv.protocol.anti_entropy.exchange import ANSWER_SECONDS, ExchangeSess
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import name_of, row_key
 from tests.protocol.anti_entropy.pair import Pair, held, row, some
-from tests.protocol.lone import CLIENT, NOW, OTHER, Lone, of, record, sent
+from tests.protocol.single_node import CLIENT, NOW, OTHER, SingleNode, of, record, sent
 
 FAR = NOW + (3600 * 1000 << 20)
 
@@ -51,7 +51,7 @@ def test_a_lost_message_is_made_up_for(kind: str) -> None:
 
 
 def test_a_peer_that_never_answers_is_given_up() -> None:
-    lone = Lone()
+    lone = SingleNode()
     seconds = limits.EXCHANGE_RETRY_SECONDS
     for _ in range(limits.EXCHANGE_TRIES + 1):
         lone.after(seconds)
@@ -61,7 +61,7 @@ def test_a_peer_that_never_answers_is_given_up() -> None:
 
 
 def test_a_peer_that_is_gone_is_not_waited_for() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.after(0.1)
     peer = lone.peers[0]
     assert any(session.peer == peer for session in lone.node.anti_entropy.sessions.values())
@@ -71,7 +71,7 @@ def test_a_peer_that_is_gone_is_not_waited_for() -> None:
 
 
 def test_a_message_that_never_left_ends_its_exchange() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.after(0.1)
     anti_entropy = lone.node.anti_entropy
     (id, session) = next(iter(anti_entropy.asked.items()))
@@ -83,7 +83,7 @@ def test_a_message_that_never_left_ends_its_exchange() -> None:
 
 
 def test_an_answer_from_another_peer_is_ignored() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.after(0.1)
     anti_entropy = lone.node.anti_entropy
     (id, session) = next(iter(anti_entropy.asked.items()))
@@ -98,7 +98,7 @@ def test_an_answer_from_another_peer_is_ignored() -> None:
 
 @pytest.mark.parametrize("answer", [Compared(0, b"", [], []), m.Replicated(0), Differing(0, [3])])
 def test_an_answer_to_another_question_ends_the_exchange(answer: Any) -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.after(0.1)
     (id, session) = next(iter(lone.node.anti_entropy.asked.items()))
     lone.receive(session.peer, answer._replace(id=id))
@@ -168,7 +168,7 @@ def test_a_disk_that_refuses_what_was_fetched_ends_it_until_later() -> None:
 
 
 def test_news_of_an_exchange_that_is_over_is_no_news() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.step(e.ExchangeStored(lone.peers[0], 3, 12345, True))
     lone.after(0.1)
     (peer, partition), session = next(iter(lone.node.anti_entropy.sessions.items()))
@@ -240,7 +240,7 @@ def test_a_peer_without_a_tree_is_left_alone_until_it_has_one() -> None:
 
 
 def test_only_what_both_own_is_compared_on_a_return() -> None:
-    lone = Lone(5, n=2)
+    lone = SingleNode(5, n=2)
     for peer in lone.peers:
         shared = sum(lone.me in owners and peer in owners for owners in lone.state.owners)
         wanted = lone.node.anti_entropy.waiting
@@ -249,7 +249,7 @@ def test_only_what_both_own_is_compared_on_a_return() -> None:
 
 
 def test_an_asker_that_cannot_read_gives_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    lone = Lone()
+    lone = SingleNode()
     tree = lone.state.trees.tree(3)
     assert tree is not None
 
@@ -297,7 +297,7 @@ def test_what_went_meanwhile_is_not_pushed() -> None:
 
 
 def test_only_members_are_answered_and_only_about_trees_that_are_known() -> None:
-    lone = Lone()
+    lone = SingleNode()
     question = CompareRoot(7, 1, 3, bytes(16))
     for peer in (CLIENT, lone.peers[0]):
         effects = lone.receive(peer, question)
@@ -312,7 +312,7 @@ def test_only_members_are_answered_and_only_about_trees_that_are_known() -> None
 
 
 def test_nonsense_is_counted() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.receive(lone.peers[0], CompareKeys(7, 1, 3, [], 0, b"", b"", [1], []))
     assert lone.state.counters["poison_questions"] == 1
 
@@ -321,7 +321,7 @@ def test_listings_are_bounded_and_forgotten_with_their_asker(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "EXCHANGE_LISTINGS_MAX", 2)
-    lone = Lone()
+    lone = SingleNode()
     peer = lone.peers[0]
     for id in (1, 2, 2, 3):
         lone.receive(peer, CompareKeys(id, 1, 3, [0], 9, b"", b"", [], []))
@@ -335,7 +335,7 @@ def test_listings_are_bounded_and_forgotten_with_their_asker(
 
 
 def test_a_listing_that_cannot_be_read_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    lone = Lone()
+    lone = SingleNode()
 
     def damaged(start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         raise CorruptionError("block 7 is damaged")
@@ -347,7 +347,7 @@ def test_a_listing_that_cannot_be_read_is_refused(monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_listing_may_take_several_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    lone = Lone()
+    lone = SingleNode()
     monkeypatch.setattr(limits, "TREE_STEP_ROWS", 4)
     monkeypatch.setattr(limits, "TREE_BEGIN_ROWS", 1)
     for number in range(10):

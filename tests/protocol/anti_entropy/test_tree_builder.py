@@ -6,19 +6,19 @@ from dynamokv import limits
 from dynamokv.errors import CorruptionError
 from dynamokv.protocol import effects as e
 from dynamokv.wire.keys import name_of, row_key
-from tests.protocol.lone import ELSE, NOW, Lone, of, record
+from tests.protocol.single_node import ELSE, NOW, SingleNode, of, record
 from tests.simulation.campaign.trees import rebuilt
 
 MUCH = 1 << 40
 KEPT = record((ELSE, NOW - 9, b"v"))
 
 
-def rows(lone: Lone, partition: int, count: int) -> None:
+def rows(lone: SingleNode, partition: int, count: int) -> None:
     for number in range(count):
         lone.store.rows[row_key(partition, name_of(b"", b"k%d" % number))] = KEPT
 
 
-def until_built(lone: Lone) -> int:
+def until_built(lone: SingleNode) -> int:
     """Steps until all trees are known."""
     steps = 0
     while lone.state.trees.unknown:
@@ -28,12 +28,12 @@ def until_built(lone: Lone) -> int:
     return steps
 
 
-def owed(lone: Lone, size_bytes: int) -> None:
+def owed(lone: SingleNode, size_bytes: int) -> None:
     """Background work has so much to pay off first."""
     lone.state.load.background_rate.spend(lone.state.clock.monotonic(), size_bytes)
 
 
-def all_right(lone: Lone) -> bool:
+def all_right(lone: SingleNode) -> bool:
     trees = lone.state.trees
     return all(
         tree == rebuilt(lone.store.disk, trees.seed, partition)
@@ -41,20 +41,20 @@ def all_right(lone: Lone) -> bool:
     )
 
 
-def anew(lone: Lone) -> None:
+def anew(lone: SingleNode) -> None:
     for partition in range(8):
         lone.state.trees.forget(partition)
 
 
 def test_a_new_member_has_all_its_trees_at_once() -> None:
-    lone = Lone()
+    lone = SingleNode()
     assert not lone.state.trees.unknown
     assert len(lone.state.trees.by_partition) == 8
     assert lone.state.counters["trees_built"] == 8
 
 
 def test_large_partitions_take_several_steps_in_which_others_write() -> None:
-    lone = Lone()
+    lone = SingleNode()
     rows(lone, 3, 3 * limits.TREE_STEP_ROWS)
     anew(lone)
     lone.put()
@@ -65,7 +65,7 @@ def test_large_partitions_take_several_steps_in_which_others_write() -> None:
 
 
 def test_a_tick_is_due_while_there_is_something_to_build() -> None:
-    lone = Lone()
+    lone = SingleNode()
     rows(lone, 3, 3 * limits.TREE_STEP_ROWS)
     anew(lone)
     lone.after(limits.TREE_STEP_SECONDS)
@@ -76,7 +76,7 @@ def test_a_tick_is_due_while_there_is_something_to_build() -> None:
 
 
 def test_a_build_waits_for_its_snapshot() -> None:
-    lone = Lone()
+    lone = SingleNode()
     anew(lone)
     lone.put()
     lone.store.begin()
@@ -90,7 +90,7 @@ def test_a_build_waits_for_its_snapshot() -> None:
 
 
 def test_nothing_is_built_while_other_work_goes_first() -> None:
-    lone = Lone()
+    lone = SingleNode()
     anew(lone)
     owed(lone, MUCH)
     lone.after(5.0)
@@ -101,7 +101,7 @@ def test_nothing_is_built_while_other_work_goes_first() -> None:
 
 
 def test_a_partition_that_cannot_be_read_is_tried_again_and_holds_up_no_other() -> None:
-    lone = Lone(tree_check_interval=10.0)
+    lone = SingleNode(tree_check_interval=10.0)
     anew(lone)
     readable = lone.store.scan_visible
 
@@ -124,7 +124,7 @@ def test_a_partition_that_cannot_be_read_is_tried_again_and_holds_up_no_other() 
 
 
 def test_a_member_without_a_share_builds_nothing() -> None:
-    lone = Lone(5, n=1)
+    lone = SingleNode(5, n=1)
     assert len(lone.state.trees.by_partition) < 8
     lone.state.trees.adopt(lone.topology, [], lone.state.actor)
     assert lone.node.builder.due > 1e9
@@ -134,7 +134,7 @@ def test_a_member_without_a_share_builds_nothing() -> None:
 
 
 def test_every_tree_is_compared_with_the_store_in_turn() -> None:
-    lone = Lone(tree_check_interval=10.0)
+    lone = SingleNode(tree_check_interval=10.0)
     built = lone.state.counters["trees_built"]
     for turn in range(8):
         assert lone.state.trees.checked_at is None
@@ -147,7 +147,7 @@ def test_every_tree_is_compared_with_the_store_in_turn() -> None:
 
 
 def test_a_tree_that_was_wrong_is_counted_said_and_mended() -> None:
-    lone = Lone(tree_check_interval=10.0)
+    lone = SingleNode(tree_check_interval=10.0)
     rows(lone, 0, 1)  # which no write has told
     effects = lone.after(10.0)
     [report] = of(e.Report, effects)
@@ -158,7 +158,7 @@ def test_a_tree_that_was_wrong_is_counted_said_and_mended() -> None:
 
 
 def test_a_check_waits_for_other_work_and_is_not_forgotten() -> None:
-    lone = Lone(tree_check_interval=10.0)
+    lone = SingleNode(tree_check_interval=10.0)
     built = lone.state.counters["trees_built"]
     owed(lone, MUCH)
     lone.after(10.0)
@@ -169,7 +169,7 @@ def test_a_check_waits_for_other_work_and_is_not_forgotten() -> None:
 
 
 def test_a_tree_that_promises_what_cannot_be_read_is_none() -> None:
-    lone = Lone(tree_check_interval=10.0)
+    lone = SingleNode(tree_check_interval=10.0)
 
     def scan(start: bytes, end: bytes) -> object:
         raise CorruptionError("block 7 is damaged")

@@ -11,16 +11,23 @@ import pytest
 from dynamokv import limits
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.errors import CorruptionError
+from dynamokv.merkle.tree import Tree
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.anti_entropy.trees import MerkleTrees
+from dynamokv.protocol.anti_entropy.trees import TOLD_MAX, MerkleTrees, PartitionTree
+from dynamokv.testing.disk import SimulatedDisk
+from dynamokv.testing.simulation.cluster import Cluster
+from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Actor
 from dynamokv.wire import keys as row_keys
+from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import name_of, row_key, tree_row
+from dynamokv.wire.record import encode, is_passing
 from tests.protocol.fakes import Store
-from tests.protocol.lone import ELSE, NOW, record
+from tests.protocol.single_node import ELSE, NOW, record
 from tests.ring.records import ring_record
-from tests.simulation.campaign.trees import rebuilt
+from tests.simulation.campaign.trees import rebuilt, wrong_trees
+from tests.testing.simulation.clusters import back, held, put, put_of
 
 ME = Actor(b"actor me")
 RING = ring_record(3, partitions=8)
@@ -395,3 +402,209 @@ def test_nothing_is_kept_of_a_write_before_the_last_words() -> None:
     late = e.Write([(key_of(1), record((ELSE, NOW, b"late")))])
     assert trees.while_clean([late], stopping=True) == []
     assert trees.keep(ME) == []
+
+
+# --- One partition's book: what it says does not depend on when it is worked in.
+
+
+SEED = 7
+
+
+def key_in_one_partition(number: int) -> bytes:
+    return row_key(1, name_of(b"", b"%d" % number))
+
+
+def record_of(number: int) -> bytes:
+    return record((ELSE, NOW + number, b"v"))
+
+
+def deleted(number: int) -> bytes:
+    """A tombstone."""
+    dot = Dot(ELSE, NOW + number)
+    return encode(KeyState((Version(dot, b"", tombstone=True),), {ELSE: dot.time}))
+
+
+def taken(rows: dict[bytes, bytes]) -> PartitionTree:
+    """The plot of these rows, taken from a snapshot."""
+    tree = PartitionTree(Tree(SEED))
+    for key, row in rows.items():
+        tree.take(key, row)
+    return tree
+
+
+@pytest.fixture
+def replaced(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
+    """The keys that trees were told of."""
+    keys: list[bytes] = []
+    replace = Tree.replace
+
+    def seen(self: Tree, key: bytes, old: int, new: int) -> None:
+        keys.append(key)
+        replace(self, key, old, new)
+
+    monkeypatch.setattr(Tree, "replace", seen)
+    return keys
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_it_says_what_its_rows_say(seed: int) -> None:
+    random = Random(seed)
+    tree, rows = PartitionTree(Tree(SEED)), dict[bytes, bytes]()
+    for number in range(500):
+        key = key_in_one_partition(random.randrange(2 * TOLD_MAX))
+        new = random.choice((record_of(number), record_of(number), deleted(number), None))
+        tree.change(key, rows.pop(key, None), new)
+        if new is not None:
+            rows[key] = new
+        if random.random() < 0.02:
+            assert tree.rows == len(rows)
+            assert tree.passing == sum(map(is_passing, rows.values()))
+            assert tree.root() == taken(rows).root()
+    assert tree == taken(rows)
+    assert tree.branches() == taken(rows).branches()
+    assert [tree.leaves(n) for n in range(32)] == [taken(rows).leaves(n) for n in range(32)]
+
+
+def test_a_key_that_is_written_again_and_again_is_worked_in_once(replaced: list[bytes]) -> None:
+    tree = taken({key_in_one_partition(1): record_of(0)})
+    for number in range(10 * TOLD_MAX):
+        tree.change(key_in_one_partition(1), record_of(number), record_of(number + 1))
+    assert replaced == [key_in_one_partition(1)], "when it was taken"
+    assert tree == taken({key_in_one_partition(1): record_of(10 * TOLD_MAX)})
+    assert replaced == [key_in_one_partition(1)] * 3, "and once more on each side to compare"
+
+
+def test_many_changed_keys_are_hashed_before_the_next_comparison(replaced: list[bytes]) -> None:
+    tree = PartitionTree(Tree(SEED))
+    for number in range(3 * TOLD_MAX + 5):
+        tree.change(key_in_one_partition(number), None, record_of(number))
+        assert len(tree.after) < TOLD_MAX
+    assert len(replaced) == 3 * TOLD_MAX
+
+
+def test_rows_are_counted_without_hashing_any(replaced: list[bytes]) -> None:
+    """A node counts the rows of all its trees in one step, which took 0.07 s."""
+    tree = PartitionTree(Tree(SEED))
+    tree.change(key_in_one_partition(1), None, record_of(1))
+    tree.change(key_in_one_partition(2), None, deleted(2))
+    assert (tree.rows, tree.passing) == (2, 1)
+    assert replaced == []
+
+
+def test_plots_are_equal_when_all_of_them_is() -> None:
+    one = PartitionTree(Tree(1))
+    assert one == PartitionTree(Tree(1))
+    assert one != PartitionTree(Tree(1), rows=0, passing=1)
+    assert one != Tree(1)
+
+
+# --- Trees over the end of a life: kept by a clean stop, and by nothing else.
+
+
+pytestmark = pytest.mark.unmeasured
+
+
+def alone(*, memory: bool) -> tuple[Cluster, Process]:
+    cluster = Cluster(memory=memory)
+    (member,) = cluster.ring(1, n=1)
+    for number in range(50):
+        put(cluster, member, f"key {number}", "value")
+    return cluster, member
+
+
+def kept(process: Process) -> int:
+    rows = process.engine.scan(row_keys.TREE_ROWS, row_keys.END_OF_TREES)
+    return sum(1 for _ in rows)
+
+
+@pytest.mark.parametrize("memory", [False, True])
+def test_a_clean_stop_keeps_them(memory: bool) -> None:
+    cluster, member = alone(memory=memory)
+    roots = [member.state.trees.root(partition) for partition in range(8)]
+    cluster.stop(member)
+    again = cluster.start(member.machine)
+    assert kept(again) == 8
+    assert [again.state.trees.root(partition) for partition in range(8)] == roots
+    assert not list(wrong_trees(again))
+
+
+@pytest.mark.parametrize("memory", [False, True])
+def test_a_life_that_ends_otherwise_does_not(memory: bool) -> None:
+    """Also if the life before it kept them, and it wrote since."""
+    cluster, member = alone(memory=memory)
+    cluster.stop(member)
+    member = back(cluster, member)
+    put(cluster, member, "one more", "value")
+    cluster.power_cut(member)
+    again = cluster.start(member.machine)
+    assert kept(again) == 8
+    assert not again.state.trees.by_partition
+    cluster.run(1.0)
+    assert len(again.state.trees.by_partition) == 8
+    assert not list(wrong_trees(again))
+
+
+def test_what_is_on_its_way_when_a_member_stops_is_in_its_trees() -> None:
+    cluster, member = alone(memory=False)
+    for number in range(20):
+        member.request(put_of(f"late {number}", "value"))
+    cluster.stop(member)
+    again = cluster.start(member.machine)
+    assert len(again.state.trees.by_partition) == 8
+    assert not list(wrong_trees(again))
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_all_members_know_their_stores_whatever_ends_them(seed: int) -> None:
+    cluster = Cluster(seed)
+    cluster.ring(3)
+    random = cluster.random
+    for _ in range(12):
+        for number in range(random.randrange(20)):
+            asked = random.choice(list(cluster.running.values()))
+            names = [name_of(b"", b"key %d" % random.randrange(30))]
+            delete = random.random() < 0.3
+            values = [b"" if delete else b"%d" % number]
+            asked.request(m.PutRequest(0, 0, 300, 2, True, delete, 0, names, values, []))
+        cluster.run(random.choice((0.0, 0.001, 0.5)))
+        process = random.choice(list(cluster.running.values()))
+        end = random.choice((cluster.stop, cluster.kill, cluster.power_cut))
+        end(process)
+        cluster.start(process.machine)
+        assert not [text for one in cluster.running.values() for text in wrong_trees(one)]
+    cluster.run(5.0)
+    for process in cluster.running.values():
+        assert len(process.state.trees.by_partition) == 8
+        assert not list(wrong_trees(process))
+
+
+def test_the_first_write_after_a_clean_stop_invalidates_the_stored_trees() -> None:
+    """Also where the disk has refused the identity of this life.
+
+    A full disk refused that row, then had room again, and the member took in a write. After a power
+    cut, the next life used the trees of the clean stop, which described older rows.
+    """
+    cluster = Cluster()
+    asked, _, late = cluster.ring(3)
+    put(cluster, asked, "k", "old", level=3)
+    cluster.stop(late)
+    put(cluster, asked, "k", "new")
+    row = asked.state.locate(name_of(b"", b"k"))[0]
+    new = asked.engine.get(row)
+    assert new is not None
+    disk = late.machine.disk
+    assert isinstance(disk, SimulatedDisk)
+    disk.capacity_bytes = disk.used_bytes()
+    late = cluster.start(late.machine)
+    cluster.run(0.005)
+    disk.capacity_bytes = None
+    late.feed(
+        e.Received(asked.state.node_id, m.Replicate(7, asked.state.epoch, 5000, [row], [new]))
+    )
+    cluster.run(0.005)
+    assert held(late, "k") == ["new"]
+    assert not late.ready, "its identity is not durable yet"
+    cluster.power_cut(late)
+    again = cluster.start(late.machine)
+    assert held(again, "k") == ["new"]
+    assert not list(wrong_trees(again))

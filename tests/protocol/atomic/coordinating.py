@@ -19,12 +19,12 @@ from dynamokv.wire.atomic import (
 )
 from dynamokv.wire.keys import atomic_name, partition_of
 from tests.protocol.atomic.requests import write
-from tests.protocol.lone import ELSE, NOW, Lone, record, reply, sent
+from tests.protocol.single_node import ELSE, NOW, SingleNode, record, reply, sent
 
 OTHER = Actor(b"another1")
 
 
-class Coordinator(Lone):
+class Coordinator(SingleNode):
     """The first owner of a key.
 
     Attributes:

@@ -26,7 +26,7 @@ from dynamokv.wire.keys import atomic_name, partition_of
 from dynamokv.wire.messages import FailedCode
 from tests.protocol.atomic.coordinating import OTHER, Coordinator, elsewhere
 from tests.protocol.atomic.requests import delete, increment, read, write
-from tests.protocol.lone import Lone, failed, no_reply, only, reply, sent
+from tests.protocol.single_node import SingleNode, failed, no_reply, only, reply, sent
 from tests.ring.records import owned_by, renewed
 
 
@@ -243,7 +243,7 @@ def test_a_node_that_owns_no_copy() -> None:
 
 def test_a_forwarded_batch_whose_coordinator_is_lost() -> None:
     """Its calls may have been applied."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
     owners = lone.state.owners
     name = next(n for n in names if lone.me not in owners[partition_of(lone.state.locate(n)[0])])

@@ -16,7 +16,7 @@ from dynamokv.wire.atomic import AtomicBatch, AtomicRequest, Claim, ClaimAll, en
 from dynamokv.wire.keys import partition_of
 from tests.protocol.atomic.coordinating import OTHER, Coordinator
 from tests.protocol.atomic.requests import write
-from tests.protocol.lone import of, only
+from tests.protocol.single_node import of, only
 
 
 def damaged() -> Coordinator:

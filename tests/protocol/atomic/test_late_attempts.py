@@ -12,7 +12,7 @@ from dynamokv.wire.atomic import ALONE, AtomicBatch, Claimed, Outbid, Propose, R
 from dynamokv.wire.messages import FailedCode
 from tests.protocol.atomic.coordinating import OTHER, Coordinator, claim_in, elsewhere
 from tests.protocol.atomic.requests import increment
-from tests.protocol.lone import NOW, reply, sent
+from tests.protocol.single_node import NOW, reply, sent
 
 MORE = REQUESTS_KEPT + 6
 

@@ -14,7 +14,7 @@ from dynamokv.wire.atomic import Propose, Register
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, partition_of
 from dynamokv.wire.messages import Refused
 from tests.protocol.atomic.coordinating import Coordinator
-from tests.protocol.lone import sent
+from tests.protocol.single_node import sent
 
 TTL = 10
 NAME = atomic_name(LEASE_BUCKET.encode(), b"job")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
 from dynamokv.causality.hlc import time_at
@@ -26,7 +28,9 @@ from dynamokv.wire.keys import atomic_name, partition_of
 from dynamokv.wire.messages import FailedCode, RefusedReason
 from tests.protocol.atomic.coordinating import OTHER, Coordinator, claim_in, done_in, elsewhere
 from tests.protocol.atomic.requests import atomic_request, delete, increment, read, write
-from tests.protocol.lone import ELSE, NOW, Lone, failed, no_reply, of, record, sent
+from tests.protocol.membership.changing_ring import SECONDS, ChangingRing
+from tests.protocol.single_node import ELSE, NOW, SingleNode, failed, no_reply, of, record, sent
+from tests.ring.records import owned_by, renewed
 
 # --- the usual way --------------------------------------------------------------------------------
 
@@ -304,7 +308,7 @@ def test_a_clock_ahead_does_not_stop_it() -> None:
 
 @pytest.mark.parametrize("up", [[0, 1], []])
 def test_the_application_of_another_member_asks_the_first_owner(up: list[int]) -> None:
-    lone = Lone(up=up)
+    lone = SingleNode(up=up)
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
     owners = lone.state.owners
     name = next(n for n in names if owners[partition_of(lone.state.locate(n)[0])][0] != lone.me)
@@ -318,7 +322,7 @@ def test_the_application_of_another_member_asks_the_first_owner(up: list[int]) -
 
 def test_a_busy_first_owner_keeps_its_term() -> None:
     """Another coordinator would have to claim the key, and then the first one again."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
     owners = lone.state.owners
     name = next(n for n in names if lone.me not in owners[partition_of(lone.state.locate(n)[0])])
@@ -329,7 +333,7 @@ def test_a_busy_first_owner_keeps_its_term() -> None:
 
 def test_a_request_whose_coordinator_is_lost_is_applied_once() -> None:
     """The next owner recognises it. If there is none left, its outcome is unknown."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
     owners = lone.state.owners
     name = next(n for n in names if lone.me not in owners[partition_of(lone.state.locate(n)[0])])
@@ -357,3 +361,73 @@ def test_an_owner_whose_disk_refuses_writes_takes_no_request() -> None:
     (answer,) = of(e.Send, one.receive(b"client", request))
     assert isinstance(answer.message, m.Refused)
     assert answer.message.reason == RefusedReason.NOT_READY
+
+
+# --- The owners of an atomic key change while a request is under way.
+
+
+def test_a_proposal_that_starts_again_is_recognised() -> None:
+    """The owners changed while it was under way. It is applied once."""
+    one = Coordinator()
+    one.put(increment(1))
+    proposal = sent(Propose, one.ask(increment(1)))[one.peers[0]]
+    one.durable()
+    effects = one.refresh(one.peers[0], proposal.id, renewed(one.topology))
+    claim = claim_in(effects)
+    one.durable()
+    again = sent(Propose, one.agree(claim.id))[one.peers[0]]
+    one.durable()
+    assert done_in(one.accept(again.id)).content == atomic.integer(2)
+    assert one.held().content == atomic.integer(2)
+
+
+def test_while_a_key_moves_old_and_new_owners_decide() -> None:
+    """Each group alone could decide something else: those that have not heard of the move, and
+    those for which it has ended."""
+    one = Coordinator(count=5)
+    old = [owner for owner in one.owners_of(one.name_) if owner != one.me]
+    new = [peer for peer in one.peers if peer not in old]
+    partition = partition_of(one.key)
+    targets = {partition: (one.me, *new)}
+    one.learn(one.topology.begun(targets).joint([partition]))
+    claims = sent(Claim, one.ask(write()))
+    one.durable()
+    asked_of_old, asked_of_new = ([it for it in claims if it in group] for group in (old, new))
+    id = next(iter(claims.values())).id
+    assert sent(Propose, one.receive(asked_of_old[0], m.Same(id))) == {}
+    proposals = sent(Propose, one.receive(asked_of_new[0], m.Same(id)))
+    assert set(proposals) == {*old, *new}
+    one.durable()
+    id = proposals[old[0]].id
+    assert [no_reply(one.receive(owner, m.Replicated(id))) for owner in old] == [True, True]
+    assert done_in(one.receive(new[0], m.Replicated(id))).applied
+
+
+def test_one_that_lost_the_key_hands_the_request_back() -> None:
+    for proposed, code in ((False, FailedCode.REGROUP), (True, FailedCode.REPEAT)):
+        one = Coordinator()
+        if proposed:
+            one.put()
+        one.ask(write())
+        id = next(iter(of(e.Send, one.last))).message.id
+        effects = one.refresh(one.peers[0], id, owned_by(one.topology, *one.peers))
+        assert failed(effects) == code
+
+
+@pytest.mark.unmeasured
+def test_writes_go_on_while_a_second_member_copies_its_share() -> None:
+    """It was the first owner of some keys before it had all its partitions, and refused to
+    coordinate them. With no third owner to ask, their writes failed until the copy had ended."""
+    ring = ChangingRing(1)
+    (first,), early = ring.members, 0
+    newcomer = ring.start("n2")
+    for turn in range(3000):
+        if newcomer.ready:
+            break
+        early += newcomer.state.topology is not None and newcomer.state.owns_data
+        ticket = first.request(write(names=[atomic_name(b"", f"key {turn}".encode())]))
+        ring.cluster.run_until(partial(first.replies.__contains__, ticket), SECONDS)
+        assert type(first.replies[ticket]) is not m.Failed, first.replies[ticket]
+        ring.cluster.run(0.005)
+    assert newcomer.ready
+    assert early

@@ -30,7 +30,7 @@ from dynamokv.wire.keys import atomic_name, partition_of
 from dynamokv.wire.messages import FailedCode
 from tests.protocol.atomic.coordinating import OTHER, Coordinator, claim_in, elsewhere
 from tests.protocol.atomic.requests import increment, read, write
-from tests.protocol.lone import NOW, failed, no_reply, only, reply, sent
+from tests.protocol.single_node import NOW, failed, no_reply, only, reply, sent
 from tests.ring.records import owned_by, renewed
 
 

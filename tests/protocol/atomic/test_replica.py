@@ -12,13 +12,13 @@ from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Claim, Claimed, Outbid, Propose
 from dynamokv.wire.keys import atomic_name
 from dynamokv.wire.messages import RefusedReason
-from tests.protocol.lone import ELSE, NOW, Lone, of, only, record, sent
+from tests.protocol.single_node import ELSE, NOW, SingleNode, of, only, record, sent
 
 LOW, TERM, HIGH = (atomic.term_of(1, number, Actor(b"another1")) for number in (1, 2, 3))
 VALUE = record((ELSE, NOW, b"value"))
 
 
-class Owner(Lone):
+class Owner(SingleNode):
     """One of the owners of a key."""
 
     def __init__(self, **options: Any) -> None:

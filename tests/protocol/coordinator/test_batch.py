@@ -12,7 +12,7 @@ from dynamokv.ring.record import JointOwners
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import name_of
-from tests.protocol.lone import Lone, no_reply, of, reply, request_id, sent
+from tests.protocol.single_node import SingleNode, no_reply, of, reply, request_id, sent
 from tests.ring.records import newcomer, renewed
 
 
@@ -21,7 +21,7 @@ def names_of(count: int) -> list[bytes]:
 
 
 def test_names_of_the_same_owners_travel_together() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     names = names_of(200)
     groups = group(lone.state, names, [1] * 200)
     assert sorted(position for members in groups for position in members) == list(range(200))
@@ -31,11 +31,11 @@ def test_names_of_the_same_owners_travel_together() -> None:
 
 
 def test_in_a_ring_where_all_own_all_there_is_one_group() -> None:
-    assert group(Lone().state, names_of(200), [1] * 200) == [list(range(200))]
+    assert group(SingleNode().state, names_of(200), [1] * 200) == [list(range(200))]
 
 
 def test_writes_that_are_passed_on_travel_with_those_of_the_same_first_owner() -> None:
-    lone = Lone(4)
+    lone = SingleNode(4)
     names = names_of(200)
     groups = group(lone.state, names, [1] * 200, writes=True)
     assert sorted(position for members in groups for position in members) == list(range(200))
@@ -52,7 +52,7 @@ def test_writes_that_are_passed_on_travel_with_those_of_the_same_first_owner() -
 
 def test_names_of_a_partition_that_moves_travel_by_themselves() -> None:
     """Even if the owners are the same: a request for both would count only one quorum."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     names = names_of(200)
     first = lone.state.locate(names[0])[1]
     alike = [name for name in names if lone.state.locate(name)[1] == first]
@@ -78,7 +78,7 @@ def test_names_of_a_partition_that_moves_travel_by_themselves() -> None:
 
 
 def test_names_with_the_same_in_common_may_travel_together() -> None:
-    for lone in (Lone(3), Lone(6)):
+    for lone in (SingleNode(3), SingleNode(6)):
         for writes in (False, True):
             groups: dict[object, list[bytes]] = {}
             for name in (name_of(b"", b"%d" % number) for number in range(60)):
@@ -88,24 +88,24 @@ def test_names_with_the_same_in_common_may_travel_together() -> None:
 
 
 def test_an_owner_need_not_split_its_writes() -> None:
-    assert group(Lone().state, names_of(200), [1] * 200, writes=True) == [list(range(200))]
+    assert group(SingleNode().state, names_of(200), [1] * 200, writes=True) == [list(range(200))]
 
 
 def test_a_group_has_so_many_names() -> None:
     count = limits.BATCH_GROUP_ITEMS
-    groups = group(Lone().state, names_of(2 * count + 1), [0] * (2 * count + 1))
+    groups = group(SingleNode().state, names_of(2 * count + 1), [0] * (2 * count + 1))
     assert [len(members) for members in groups] == [count, count, 1]
 
 
 def test_a_group_has_so_many_bytes_or_one_name() -> None:
     whole = limits.BATCH_GROUP_BYTES
     sizes = [whole - 1, 1, 1, 2 * whole, whole // 2, whole // 2, 1]
-    groups = group(Lone().state, names_of(len(sizes)), sizes)
+    groups = group(SingleNode().state, names_of(len(sizes)), sizes)
     assert groups == [[0, 1], [2], [3], [4, 5], [6]]
 
 
 def test_no_group_is_too_large_whatever_comes() -> None:
-    lone, random = Lone(5), Random(0)
+    lone, random = SingleNode(5), Random(0)
     for _ in range(20):
         sizes = [random.randrange(limits.BATCH_GROUP_BYTES // 3) for _ in range(50)]
         for members in group(lone.state, names_of(50), sizes):
@@ -113,7 +113,7 @@ def test_no_group_is_too_large_whatever_comes() -> None:
 
 
 def test_nothing_makes_no_group() -> None:
-    assert group(Lone().state, [], []) == []
+    assert group(SingleNode().state, [], []) == []
 
 
 # --- while a member joins -------------------------------------------------------------------------
@@ -125,7 +125,7 @@ def test_a_batch_goes_on_under_a_new_topology() -> None:
     All members own all keys then, but in an order that differs by partition. The names counted as
     having different owners.
     """
-    lone = Lone(2)
+    lone = SingleNode(2)
     id = request_id(lone.put(names=names_of(50)))
     bigger = lone.topology.with_member(newcomer(2))
     orders = list(permutations([member.node_id for member in bigger.members]))
@@ -139,7 +139,7 @@ def test_a_batch_goes_on_under_a_new_topology() -> None:
 
 
 def test_names_with_the_same_owners_in_another_order_are_one_request() -> None:
-    lone = Lone()
+    lone = SingleNode()
     assert len(set(lone.state.owners)) > 1, "one order only: shows nothing"
     lone.get(*names_of(50))
     assert len(sent(m.Fetch, lone.last)) == 1

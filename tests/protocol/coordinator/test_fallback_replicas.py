@@ -13,14 +13,23 @@ from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.lone import NAME, Lone, failed, no_reply, of, reply, request_id, sent
+from tests.protocol.single_node import (
+    NAME,
+    SingleNode,
+    failed,
+    no_reply,
+    of,
+    reply,
+    request_id,
+    sent,
+)
 from tests.ring import rings
 from tests.ring.records import joint_with, renewed
 
 ONE, TWO, QUORUM, ALL = Consistency.ONE, Consistency.TWO, Consistency.QUORUM, Consistency.ALL
 
 
-class Away(Lone):
+class Away(SingleNode):
     """An owner of ``NAME`` in a ring of ``count``; of the other owners, the first ``unreachable``
     are.
 
@@ -32,7 +41,7 @@ class Away(Lone):
     def __init__(
         self, unreachable: int, count: int = 6, strangers: int = 9, **settings: Any
     ) -> None:
-        owners = Lone(count).state.locate(NAME)[1]
+        owners = SingleNode(count).state.locate(NAME)[1]
         number = next(at for at in range(count) if rings.node_id(at) in owners)
         super().__init__(count, number=number, up=(), **settings)
         self.others = [owner for owner in owners if owner != self.me]
@@ -98,7 +107,7 @@ def test_there_is_no_fallback_replica_while_all_owners_are_up() -> None:
 
 
 def test_there_is_no_fallback_replica_where_all_members_are_owners() -> None:
-    lone = Lone(up=[0])
+    lone = SingleNode(up=[0])
     effects = lone.put()
     assert sent(m.Hint, effects) == {}
     (write,) = of(e.Write, effects)

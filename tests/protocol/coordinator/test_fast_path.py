@@ -16,7 +16,7 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import name_of, partition_of
-from tests.protocol.lone import ELSE, NOW, Lone, get_request, of, put_request, record
+from tests.protocol.single_node import ELSE, NOW, SingleNode, get_request, of, put_request, record
 
 NAMES: Final = [name_of(b"", b"%d" % number) for number in range(3)]
 ELSEWHERE: Final = record((ELSE, NOW, b"written elsewhere"))
@@ -37,7 +37,7 @@ class Twins:
             "credit_messages": random.choice((4, 99)),
         }
         self.short, self.long = (
-            Lone(count, n=n, fast_path=short, **settings) for short in (True, False)
+            SingleNode(count, n=n, fast_path=short, **settings) for short in (True, False)
         )
         for lone in (self.short, self.long):
             lone.state.slow.clear()
@@ -45,7 +45,7 @@ class Twins:
         self.tickets = 0
         self.usual: Counter[type[Any]] = Counter()
 
-    def do(self, action: Callable[[Lone], list[Effect]]) -> None:
+    def do(self, action: Callable[[SingleNode], list[Effect]]) -> None:
         """Both do it, with the same effects."""
         effects = action(self.short)
         assert effects == action(self.long)
@@ -136,7 +136,7 @@ class Twins:
             lone.store.disk.damaged ^= {key}
 
 
-def phase_of(lone: Lone) -> tuple[Any, ...]:
+def phase_of(lone: SingleNode) -> tuple[Any, ...]:
     """What later decisions depend on."""
     state, pending = lone.state, lone.node.pending
     load = state.load

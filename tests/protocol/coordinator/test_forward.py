@@ -3,6 +3,7 @@ answers."""
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Any
 
 import pytest
@@ -10,14 +11,18 @@ import pytest
 from dynamokv.limits import FORWARD_LATE_SECONDS, RESTARTS_MAX
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.batch import first_owner
-from dynamokv.protocol.coordinator.forward import Forwarded, ForwardOp
+from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import Origin
+from dynamokv.testing.simulation.chance import Delay
+from dynamokv.testing.simulation.cluster import Cluster
+from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.wire import messages as m
+from dynamokv.wire import record as records
 from dynamokv.wire.messages import FailedCode
 from tests.protocol.atomic.requests import increment
-from tests.protocol.lone import (
-    Lone,
+from tests.protocol.single_node import (
+    SingleNode,
     failed,
     get_request,
     no_reply,
@@ -27,6 +32,7 @@ from tests.protocol.lone import (
     sent,
 )
 from tests.ring.records import renewed
+from tests.testing.simulation.clusters import put, put_of, values
 
 OVERLOADED = FailedCode.OVERLOADED
 
@@ -34,8 +40,8 @@ OVERLOADED = FailedCode.OVERLOADED
 class Passing:
     """A put of a member without a copy, on its way to the first owner."""
 
-    def __init__(self, lone: Lone | None = None, **fields: Any) -> None:
-        self.lone = lone or Lone(5)
+    def __init__(self, lone: SingleNode | None = None, **fields: Any) -> None:
+        self.lone = lone or SingleNode(5)
         name = self.lone.name(mine=False)
         self.owners = self.lone.state.locate(name)[1]
         self.start = self.lone.put(names=[name], **fields)
@@ -76,14 +82,14 @@ def test_a_failure_goes_back_as_it_is() -> None:
 
 def test_puts_of_a_key_go_to_its_first_owner() -> None:
     """What one of them replaces, the next one's coordinator has: it is the same."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     name = lone.name(mine=False)
     targets = [next(iter(sent(m.PutRequest, lone.put(names=[name])))) for _ in range(9)]
     assert targets == [first_owner(lone.state, name)] * 9
 
 
 def test_reads_spread_over_the_owners() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     name = lone.name(mine=False)
     targets = [
         next(iter(sent(m.GetRequest, operation(lone, get_request(name))[1]))) for _ in range(90)
@@ -143,7 +149,7 @@ def test_a_write_that_may_have_been_applied_is_never_passed_on_again(way: str) -
 
 
 def test_owners_that_are_down_are_not_tried() -> None:
-    lone = Lone(5, up=[])
+    lone = SingleNode(5, up=[])
     effects = lone.put(names=[lone.name(mine=False)])
     assert (failed(effects), of(e.Send, effects)) == (FailedCode.UNAVAILABLE, [])
     assert len(reply(effects).failed) == 3
@@ -160,7 +166,7 @@ def test_answers_of_others_are_not_taken_for_the_targets() -> None:
 
 
 def test_names_of_different_owners_have_to_be_grouped_again() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     effects = lone.put(names=[lone.name(mine=False), lone.name(mine=True)])
     assert (failed(effects), of(e.Send, effects)) == (FailedCode.REGROUP, [])
 
@@ -202,7 +208,7 @@ def test_a_topology_that_keeps_changing_ends_it() -> None:
 
 
 def test_an_owner_whose_disk_refuses_lets_another_coordinate() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.put()
     lone.durable(failing="DiskFull")
     for ticket in range(2, 8):
@@ -213,7 +219,7 @@ def test_an_owner_whose_disk_refuses_lets_another_coordinate() -> None:
 
 
 def test_alone_with_a_disk_that_refuses_nothing_can_be_written() -> None:
-    lone = Lone(1)
+    lone = SingleNode(1)
     lone.put()
     lone.durable(failing="DiskFull")
     lone.durable(failing="DiskFull")
@@ -225,7 +231,7 @@ def test_alone_with_a_disk_that_refuses_nothing_can_be_written() -> None:
 # --- reads and status, as a client passes them on -------------------------------------------------
 
 
-def operation(lone: Lone, request: Forwarded) -> tuple[PendingRequests, list[e.Effect]]:
+def operation(lone: SingleNode, request: m.CallRequest) -> tuple[PendingRequests, list[e.Effect]]:
     pending = PendingRequests(lone.state)
     deadline = lone.state.clock.monotonic() + 5.0
     made = ForwardOp(pending.new_id(), Origin(e.LOCAL, 1), request, deadline)
@@ -233,7 +239,7 @@ def operation(lone: Lone, request: Forwarded) -> tuple[PendingRequests, list[e.E
 
 
 def test_a_read_that_gets_no_answer_is_asked_of_the_next_owner() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     pending, effects = operation(lone, get_request(lone.name(mine=False)))
     tried = []
     while no_reply(effects):
@@ -245,7 +251,7 @@ def test_a_read_that_gets_no_answer_is_asked_of_the_next_owner() -> None:
 
 
 def test_a_read_at_its_deadline_failed() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     pending, effects = operation(lone, get_request(lone.name(mine=False)))
     ((target, _),) = sent(m.GetRequest, effects).items()
     assert pending.expire(lone.state.clock.monotonic() + 0.1) == []
@@ -256,7 +262,7 @@ def test_a_read_at_its_deadline_failed() -> None:
 
 def test_a_read_that_one_coordinator_could_not_end_is_asked_of_the_next() -> None:
     """A coordinator that was frozen reaches no replica in its first moment; others do."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     pending, effects = operation(lone, get_request(lone.name(mine=False)))
     ((first, request),) = sent(m.GetRequest, effects).items()
     alone = m.Failed(request.id, FailedCode.READ_FAILED, 2, 1, ["x (unreachable)"], "")
@@ -269,7 +275,7 @@ def test_a_read_that_one_coordinator_could_not_end_is_asked_of_the_next() -> Non
 @pytest.mark.parametrize("write", [False, True])
 def test_a_request_that_is_refused_as_late_goes_to_no_other_coordinator(write: bool) -> None:
     """A read that timed out says so; a write says that it was certainly not applied."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     name = lone.name(mine=False)
     asked = put_request(names=[name]) if write else get_request(name)
     pending, effects = operation(lone, asked)
@@ -282,7 +288,7 @@ def test_a_request_that_is_refused_as_late_goes_to_no_other_coordinator(write: b
 
 def test_a_read_that_every_owner_takes_for_late_was_late() -> None:
     """Its budget is told in milliseconds, so they may say so a little before its time is over."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     pending, effects = operation(lone, get_request(lone.name(mine=False)))
     lone.wait(4.9995)
     while asked := sent(m.GetRequest, effects):
@@ -293,7 +299,7 @@ def test_a_read_that_every_owner_takes_for_late_was_late() -> None:
 
 def test_a_read_that_is_late_is_asked_of_the_next_owner_as_well() -> None:
     """The first answer counts: a coordinator that is held up delays the read for a moment only."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     pending, effects = operation(lone, get_request(lone.name(mine=False)))
     ((held, request),) = sent(m.GetRequest, effects).items()
     lone.wait(FORWARD_LATE_SECONDS)
@@ -329,7 +335,7 @@ def refused_by_all(pending: PendingRequests, effects: list[e.Effect], code: int)
 @pytest.mark.parametrize("code", DENIALS)
 @pytest.mark.parametrize("write", [TOUCH, increment(1)], ids=["touch", "incr"])
 def test_a_write_whose_first_owner_was_lost_is_not_denied_by_the_next(write, code) -> None:
-    pending, effects = operation(Lone(5), write)
+    pending, effects = operation(SingleNode(5), write)
     ((first, request),) = of(e.Send, effects)
     effects = pending.fail(request.id, first, "connection lost", untouched=False)
     assert refused_by_all(pending, effects, code) in (FailedCode.INDETERMINATE, FailedCode.REPEAT)
@@ -337,12 +343,12 @@ def test_a_write_whose_first_owner_was_lost_is_not_denied_by_the_next(write, cod
 
 @pytest.mark.parametrize("write", [TOUCH, increment(1)], ids=["touch", "incr"])
 def test_a_write_that_every_owner_refuses_is_not_applied(write) -> None:
-    pending, effects = operation(Lone(5), write)
+    pending, effects = operation(SingleNode(5), write)
     assert refused_by_all(pending, effects, FailedCode.UNAVAILABLE) == FailedCode.UNAVAILABLE
 
 
 def test_a_hedged_touch_is_not_denied_by_the_second_member() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     pending, _ = operation(lone, TOUCH)
     lone.wait(FORWARD_LATE_SECONDS)
     effects = pending.expire(lone.state.clock.monotonic())
@@ -351,14 +357,14 @@ def test_a_hedged_touch_is_not_denied_by_the_second_member() -> None:
 
 @pytest.mark.parametrize("write", [TOUCH, increment(1)], ids=["touch", "incr"])
 def test_a_write_without_an_answer_at_its_deadline_is_indeterminate(write) -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     pending, _ = operation(lone, write)
     assert failed(pending.expire(lone.state.clock.monotonic() + 5.0)) == FailedCode.INDETERMINATE
 
 
 @pytest.mark.parametrize("write", [TOUCH, increment(1)], ids=["touch", "incr"])
 def test_a_write_that_is_refused_as_late_is_no_failed_read(write) -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     pending, effects = operation(lone, write)
     ((target, request),) = of(e.Send, effects)
     lone.wait(5.0)
@@ -367,7 +373,7 @@ def test_a_write_that_is_refused_as_late_is_no_failed_read(write) -> None:
 
 
 def test_hedges_of_what_is_passed_on_have_a_budget() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     lone.state.load.hedging.budget.tokens = 0.0
     pending, _ = operation(lone, get_request(lone.name(mine=False)))
     lone.wait(FORWARD_LATE_SECONDS)
@@ -391,9 +397,51 @@ def test_who_owes_an_answer_for_long_is_passed_nothing_more() -> None:
 
 
 def test_any_member_may_tell_its_status() -> None:
-    lone = Lone()
+    lone = SingleNode()
     asked = set()
     for _ in range(9):
         _, effects = operation(lone, m.StatusRequest(0, 0, 5000))
         asked |= set(sent(m.StatusRequest, effects))
     assert asked == set(lone.peers)
+
+
+# --- A client spreads its keys over the owners, and sends all puts of one key to one coordinator. -
+# The client sent every put to the member with the least id among the owners that all partitions
+# share. That member did the work of the whole ring. - When the puts went round the owners instead,
+# two puts of one key became siblings. The second one met a coordinator that did not have the first
+# one yet.
+
+
+KEYS = 300
+
+
+def test_puts_of_many_keys_are_spread_over_the_members() -> None:
+    cluster = Cluster()
+    members = cluster.ring(3, partitions=64)
+    client = cluster.client("c1", *(member.machine.address for member in members))
+    cluster.run(1.0)
+    actors = {member.state.actor: member.machine.name for member in members}
+    coordinated = Counter[str]()
+    for number in range(KEYS):
+        put(cluster, client, f"k{number}", "v")
+        key, _ = members[0].state.locate(put_of(f"k{number}", "v").names[0])
+        record = next(filter(None, (member.engine.get(key) for member in members)))
+        coordinated[actors[records.dots_of(record)[0].actor]] += 1
+    assert min(coordinated.values()) > KEYS / len(members) / 2, coordinated
+    assert len(coordinated) == len(members)
+
+
+def test_a_put_replaces_the_earlier_put_of_the_same_client() -> None:
+    cluster = Cluster()
+    slow = Delay(cluster.random, 50 * MILLISECOND, 50 * MILLISECOND)
+    members = cluster.ring(3)
+    client = cluster.client("c1", *(member.machine.address for member in members))
+    cluster.run(1.0)
+    *near, far = (member.machine.address for member in members)
+    for address in near:
+        cluster.network.latencies[address, far] = slow
+    for number in range(12):
+        put(cluster, client, f"k{number}", "old")
+        put(cluster, client, f"k{number}", "new")
+        for _ in range(2):  # with three requests a key, a round of three owners would hide it
+            assert values(cluster, client, f"k{number}") == ["new"]

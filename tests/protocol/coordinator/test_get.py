@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dynamokv.limits import RETURNED_PEER_SECONDS
+from dynamokv.limits import ANSWER_LOST_SECONDS, RETURNED_PEER_SECONDS
 from dynamokv.protocol import effects as e
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -12,13 +12,13 @@ from dynamokv.wire import record as records
 from dynamokv.wire.context import open_token, token_of
 from dynamokv.wire.keys import name_of, partition_of
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.lone import (
+from tests.protocol.single_node import (
     CLIENT,
     ELSE,
     NAME,
     NOW,
     OTHER,
-    Lone,
+    SingleNode,
     beside_comparing,
     failed,
     get_request,
@@ -45,7 +45,7 @@ FAR_AHEAD = record((ELSE, NOW + (60_000 << 20), b"tomorrow"))
 
 
 def test_at_one_an_owner_answers_from_its_own_store() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     effects = lone.get(level=ONE)
     assert sent(m.Fetch, effects) == {}
@@ -54,13 +54,13 @@ def test_at_one_an_owner_answers_from_its_own_store() -> None:
 
 
 def test_what_is_not_durable_is_not_shown() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.put()
     assert reply(lone.get(level=ONE, ticket=2)).records == [b""]
 
 
 def test_at_quorum_one_other_owner_is_asked_for_less_than_the_record() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     message = only(m.Fetch, lone.get())
     assert (message.keys, message.digests) == ([lone.row], [records.digest(MINE)])
@@ -68,40 +68,40 @@ def test_at_quorum_one_other_owner_is_asked_for_less_than_the_record() -> None:
 
 
 def test_reads_spread_over_the_owners() -> None:
-    lone = Lone()
+    lone = SingleNode()
     asked = [next(iter(sent(m.Fetch, lone.get(ticket=ticket)))) for ticket in range(10)]
     assert sorted(asked) == sorted(lone.peers * 5)
 
 
 def test_an_owner_that_is_down_is_not_asked() -> None:
-    lone = Lone(up=[1])
+    lone = SingleNode(up=[1])
     for ticket in range(4):
         assert list(sent(m.Fetch, lone.get(ticket=ticket))) == [lone.peers[1]]
 
 
 def test_a_read_with_too_few_owners_up_is_unavailable_at_once() -> None:
-    lone = Lone(up=[])
+    lone = SingleNode(up=[])
     effects = lone.get()
     assert (failed(effects), of(e.Send, effects)) == (FailedCode.UNAVAILABLE, [])
     assert sorted(reply(effects).failed) == sorted(f"{p.hex()[:8]} (down)" for p in lone.peers)
 
 
 def test_a_member_without_a_copy_asks_as_many_owners_as_needed_and_has_no_digests() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     asked = sent(m.Fetch, lone.get(lone.name(mine=False)))
     assert len(asked) == 2
     assert all(message.digests == [] for message in asked.values())
 
 
 def test_a_level_above_n_is_a_mistake() -> None:
-    assert failed(Lone().get(level=7)) == FailedCode.USAGE
+    assert failed(SingleNode().get(level=7)) == FailedCode.USAGE
 
 
 # --- when it replies ------------------------------------------------------------------------------
 
 
 def test_the_same_is_an_answer() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     ((peer, message),) = sent(m.Fetch, lone.get()).items()
     effects = lone.receive(peer, m.Same(message.id))
@@ -111,13 +111,13 @@ def test_the_same_is_an_answer() -> None:
 
 
 def test_answers_are_joined() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     ((peer, message),) = sent(m.Fetch, lone.get()).items()
     assert reply(lone.receive(peer, m.Fetched(message.id, [BESIDE]))).records == [BOTH]
 
 
-def risen(lone: Lone) -> None:
+def risen(lone: SingleNode) -> None:
     """A horizon above all that is shown here."""
     lone.state.horizons.adopt(partition_of(lone.row), NOW)
 
@@ -125,7 +125,7 @@ def risen(lone: Lone) -> None:
 def test_answers_are_held_against_the_copy_under_the_horizon_of_the_moment() -> None:
     """What came to this node after the read began, and before the horizon rose, is not deleted;
     what is not there any more, is."""
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     asked = sent(m.Fetch, lone.get(level=ALL))
     first, second = asked
@@ -139,7 +139,7 @@ def test_answers_are_held_against_the_copy_under_the_horizon_of_the_moment() -> 
 
 
 def test_who_has_the_same_still_has_when_the_horizon_rises() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     asked = sent(m.Fetch, lone.get(level=ALL))
     first, second = asked
@@ -151,7 +151,7 @@ def test_who_has_the_same_still_has_when_the_horizon_rises() -> None:
 
 
 def test_an_answer_that_cannot_be_held_against_the_copy_is_none() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     ((first, asked),) = sent(m.Fetch, lone.get()).items()
     lone.store.disk.damaged.add(lone.row)
@@ -164,7 +164,7 @@ def test_an_answer_that_cannot_be_held_against_the_copy_is_none() -> None:
 
 
 def test_the_context_of_a_read_is_sealed_for_its_key_when_asked_for() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     other = name_of(b"", b"absent")
     done = reply(lone.get(NAME, other, level=ONE))
@@ -176,7 +176,7 @@ def test_the_context_of_a_read_is_sealed_for_its_key_when_asked_for() -> None:
 
 
 def test_all_waits_for_all() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     asked = sent(m.Fetch, lone.get(level=ALL))
     first, second = asked
@@ -185,7 +185,7 @@ def test_all_waits_for_all() -> None:
 
 
 def test_an_answer_counts_once_and_a_strangers_not_at_all() -> None:
-    lone = Lone()
+    lone = SingleNode()
     asked = sent(m.Fetch, lone.get(level=ALL))
     first, second = asked
     id = asked[first].id
@@ -196,7 +196,7 @@ def test_an_answer_counts_once_and_a_strangers_not_at_all() -> None:
 
 
 def test_what_a_stranger_or_a_latecomer_shows_is_not_joined() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     asked = sent(m.Fetch, lone.get(level=ALL))
     first, second = asked
@@ -208,7 +208,7 @@ def test_what_a_stranger_or_a_latecomer_shows_is_not_joined() -> None:
 
 
 def test_the_answer_for_a_client_goes_to_the_client() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     effects = lone.receive(CLIENT, get_request(id=9, level=ONE))
     assert only(m.GetDone, effects).id == 9
@@ -219,7 +219,7 @@ def test_the_answer_for_a_client_goes_to_the_client() -> None:
 
 @pytest.mark.parametrize("way", ["refused", "down", "undelivered", "wrong", "damaged", "digest"])
 def test_an_owner_that_does_not_answer_is_replaced(way: str) -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     asked = sent(m.Fetch, lone.get(lone.name(mine=False)))
     first, second = asked
     id = asked[first].id
@@ -238,7 +238,7 @@ def test_an_owner_that_does_not_answer_is_replaced(way: str) -> None:
 
 
 def test_a_read_fails_when_no_owner_is_left_to_ask() -> None:
-    lone = Lone()
+    lone = SingleNode()
     asked = sent(m.Fetch, lone.get())
     (first,) = asked
     id = asked[first].id
@@ -252,7 +252,7 @@ def test_a_read_fails_when_no_owner_is_left_to_ask() -> None:
 
 
 def test_a_damaged_record_costs_its_sender_and_is_counted() -> None:
-    lone = Lone(up=[0])
+    lone = SingleNode(up=[0])
     lone.hold(MINE)
     asked = sent(m.Fetch, lone.get())
     (peer,) = asked
@@ -263,7 +263,7 @@ def test_a_damaged_record_costs_its_sender_and_is_counted() -> None:
 
 
 def test_at_the_deadline_the_read_failed() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.get(budget_ms=1000)
     lone.after(0.5)
     effects = lone.after(0.6)
@@ -275,7 +275,7 @@ def test_at_the_deadline_the_read_failed() -> None:
 
 
 def test_a_late_answer_is_hedged_by_another_owner_once() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     (first,) = sent(m.Fetch, lone.get())
     assert of(e.Send, lone.after(0.02)) == []
@@ -289,7 +289,7 @@ def test_a_late_answer_is_hedged_by_another_owner_once() -> None:
 
 
 def test_a_hedged_read_repairs_without_the_late_one() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(NEWER)
     lone.get()
     asked = sent(m.Fetch, lone.after(0.1))
@@ -299,7 +299,7 @@ def test_a_hedged_read_repairs_without_the_late_one() -> None:
 
 
 def test_a_read_is_not_hedged_if_no_other_owner_is_up() -> None:
-    lone = Lone(up=[0])
+    lone = SingleNode(up=[0])
     lone.get()
     assert of(e.Send, lone.after(0.1)) == []
     assert lone.state.counters["hedged_reads"] == 0
@@ -308,13 +308,13 @@ def test_a_read_is_not_hedged_if_no_other_owner_is_up() -> None:
 # --- peers that came back -------------------------------------------------------------------------
 
 
-def back_again(lone: Lone, peer: int) -> None:
+def back_again(lone: SingleNode, peer: int) -> None:
     lone.step(e.PeerDown(lone.peers[peer]))
     lone.step(e.PeerUp(lone.peers[peer]))
 
 
 def test_who_came_back_is_asked_beyond_the_quorum_and_repaired() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(NEWER)
     back_again(lone, 0)
     asked = sent(m.Fetch, lone.get(level=ONE))
@@ -329,7 +329,7 @@ def test_who_came_back_is_asked_beyond_the_quorum_and_repaired() -> None:
 
 
 def test_who_came_back_is_waited_for_even_when_the_read_is_hedged() -> None:
-    lone = Lone(4, n=4)
+    lone = SingleNode(4, n=4)
     lone.hold(NEWER)
     back_again(lone, 1)
     asked = sent(m.Fetch, lone.get())
@@ -345,7 +345,7 @@ def test_who_came_back_is_waited_for_even_when_the_read_is_hedged() -> None:
 
 @pytest.mark.parametrize("way", ["silent", "down", "refresh"])
 def test_who_came_back_and_does_not_answer_costs_nothing(way: str) -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(NEWER)
     back_again(lone, 0)
     id = request_id(lone.get(level=ONE, budget_ms=1000))
@@ -360,3 +360,43 @@ def test_who_came_back_and_does_not_answer_costs_nothing(way: str) -> None:
     assert of(e.Send, effects) == []
     assert lone.receive(lone.peers[0], m.Same(id)) == []
     assert lone.state.counters["late_replies"] == 1
+
+
+# --- If a replica answers a read with a damaged record, the other replicas answer in its place. The
+# read failed, or never ended. A record that no second answer contradicted was not checked. The
+# coordinator cut the context out of it, which raised an exception in the middle of a step.
+
+
+GOOD = record((ELSE, NOW, b"value"))
+
+
+@pytest.mark.parametrize("junk", [b"j", b"junk that is longer than a head", GOOD[:-1], GOOD + b"x"])
+@pytest.mark.parametrize("level", [Consistency.ONE, Consistency.QUORUM])
+def test_other_replicas_answer_for_a_damaged_record(level: int, junk: bytes) -> None:
+    lone = SingleNode(5)
+    asked = sent(m.Fetch, lone.get(lone.name(mine=False), level=level))
+    (bad, question), *others = asked.items()
+    effects = lone.receive(bad, m.Fetched(question.id, [junk]))
+    assert no_reply(effects)
+    others += sent(m.Fetch, effects).items()
+    for peer, _ in others:
+        effects = lone.receive(peer, m.Fetched(question.id, [GOOD]))
+    assert reply(effects).records == [GOOD]
+
+
+# --- If an owner's answer was lost, the coordinator asks that owner again before it asks a slow
+# one. Reads went to a slow owner for as long as the connection stood. The coordinator asks an owner
+# last while its answer is overdue. So the owner was asked nothing more, and nothing showed that the
+# answer was lost.
+
+
+def test_an_owner_with_a_lost_answer_is_asked_before_a_slow_one() -> None:
+    lone = SingleNode(4)
+    name = lone.name(mine=False)
+    lost, *answering = sent(m.Fetch, lone.get(name, budget_ms=1000)).items()
+    for peer, message in answering:
+        lone.receive(peer, m.Fetched(message.id, [b""]))
+    (other,) = set(lone.peers) - {lost[0], answering[0][0]}
+    lone.after(1.0 + ANSWER_LOST_SECONDS)
+    lone.state.slow = {other}
+    assert set(sent(m.Fetch, lone.get(name, ticket=2))) == {lost[0], answering[0][0]}

@@ -8,11 +8,11 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.lone import (
+from tests.protocol.single_node import (
     ELSE,
     NOW,
     OTHER,
-    Lone,
+    SingleNode,
     failed,
     no_reply,
     record,
@@ -32,7 +32,7 @@ BOTH = records.join_records(MINE, BESIDE)
 
 
 def test_a_restart_asks_the_new_owners_and_forgets_the_old_answers() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     name = lone.name(mine=False)
     asked = sent(m.Fetch, lone.get(name))
     first, second = asked
@@ -54,7 +54,7 @@ def test_a_restart_asks_the_new_owners_and_forgets_the_old_answers() -> None:
 
 def test_a_refresh_of_a_topology_that_changes_nothing_here_is_followed_as_well() -> None:
     """Its sender has refused the request for good, whatever this node thinks of the change."""
-    lone = Lone()
+    lone = SingleNode()
     ((peer, asked),) = sent(m.Fetch, lone.get()).items()
     effects = lone.refresh(peer, asked.id, replace(lone.topology, epoch=2))
     assert len(sent(m.Fetch, effects)) == 1
@@ -64,7 +64,7 @@ def test_a_refresh_of_a_topology_that_changes_nothing_here_is_followed_as_well()
 
 
 def test_in_a_joint_move_old_and_new_owners_are_read() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     old, new = ids(0, 1, 2), ids(0, 3, 4)
     lone.learn(joint_with(owned_by(lone.topology, *old), *new))
     lone.hold(MINE)
@@ -81,7 +81,7 @@ def test_in_a_joint_move_old_and_new_owners_are_read() -> None:
 def test_at_one_a_next_owner_that_is_down_costs_nothing() -> None:
     """The read stopped the member: no owner was left to be asked, though an answer seemed to be
     missing."""
-    lone = Lone(2, up=[])
+    lone = SingleNode(2, up=[])
     lone.learn(joint_with(owned_by(lone.topology, lone.me), lone.me, *lone.peers))
     lone.hold(MINE)
     assert reply(lone.get(level=ONE)).records == [MINE]
@@ -89,7 +89,7 @@ def test_at_one_a_next_owner_that_is_down_costs_nothing() -> None:
 
 
 def test_a_next_owner_without_a_copy_does_not_show_what_an_earlier_one_has_left() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     lone.learn(joint_with(owned_by(lone.topology, *ids(1, 2, 3)), *ids(0, 1, 2)))
     lone.hold(MINE)
     asked = sent(m.Fetch, lone.get())
@@ -103,7 +103,7 @@ def test_a_next_owner_without_a_copy_does_not_show_what_an_earlier_one_has_left(
 
 
 def test_a_read_goes_on_through_a_whole_move() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     old, new = ids(0, 1, 2), ids(0, 1, 3)
     lone.learn(owned_by(lone.topology, *old))
     lone.hold(MINE)
@@ -123,7 +123,7 @@ def test_a_read_goes_on_through_a_whole_move() -> None:
 
 def test_names_of_different_owners_are_read_from_the_owners_of_each() -> None:
     """They had the same ones when the caller put them together."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     names = [lone.name(mine=True), lone.name(mine=False)]
     lone.hold(MINE, names[0])
     effects = lone.get(*names)
@@ -141,7 +141,7 @@ def test_names_of_different_owners_are_read_from_the_owners_of_each() -> None:
 
 def test_what_an_owner_still_has_of_a_partition_that_it_left_is_not_read() -> None:
     """A value that was deleted after that came back, if the delete was collected already."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     names = [lone.name(mine=True), lone.name(mine=False)]
     lone.hold(MINE, names[0])
     lone.hold(BESIDE, names[1])

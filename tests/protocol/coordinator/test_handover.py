@@ -11,17 +11,25 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import AtomicRequest
 from dynamokv.wire.keys import atomic_name
 from tests.protocol.atomic.requests import read
-from tests.protocol.lone import CLIENT, Lone, get_request, no_reply, only, put_request, sent
+from tests.protocol.single_node import (
+    CLIENT,
+    SingleNode,
+    get_request,
+    no_reply,
+    only,
+    put_request,
+    sent,
+)
 
 
-def looks(lone: Lone, count: int = QUIET_LOOKS) -> list[bool]:
+def looks(lone: SingleNode, count: int = QUIET_LOOKS) -> list[bool]:
     """What so many looks say."""
     return [lone.node.handover.look() for _ in range(count)]
 
 
 @pytest.mark.parametrize("fast_path", [True, False])
 def test_the_last_write_of_a_client_is_answered(fast_path: bool) -> None:
-    lone = Lone(3, fast_path=fast_path)
+    lone = SingleNode(3, fast_path=fast_path)
     handover = lone.node.handover
     assert handover.look(), "before it begins, there is nothing to wait for"
     copies = sent(m.Replicate, lone.receive(CLIENT, put_request(id=7)))
@@ -43,7 +51,7 @@ def touch(id: int) -> m.Touch:
 
 @pytest.mark.parametrize("request_of", [get_request, put_request, atomic_read, touch])
 def test_new_requests_are_refused_until_no_client_asks_any_more(request_of) -> None:
-    lone = Lone(3)
+    lone = SingleNode(3)
     lone.node.handover.begin()
     assert not any(looks(lone, QUIET_LOOKS - 1))
     refused = only(m.Refused, lone.receive(CLIENT, request_of(id=7)))
@@ -55,14 +63,14 @@ def test_new_requests_are_refused_until_no_client_asks_any_more(request_of) -> N
 def test_a_loop_that_stalls_has_not_heard_that_no_client_asks() -> None:
     """After a pause of the event loop the member closed at once, and what had arrived meanwhile was
     lost: the writes in it ended as ``Indeterminate``."""
-    lone = Lone(3)
+    lone = SingleNode(3)
     lone.node.handover.begin()
     lone.wait(10)
     assert not lone.node.handover.look()
 
 
 def test_all_that_have_asked_are_told() -> None:
-    lone = Lone(3)
+    lone = SingleNode(3)
     lone.state.load.queue_delay.stamped(CLIENT, 1, 0, 0)
     told = sent(m.Refused, lone.node.handover.begin())
     assert {peer: (notice.id, notice.detail) for peer, notice in told.items()} == {
@@ -71,7 +79,7 @@ def test_all_that_have_asked_are_told() -> None:
 
 
 def test_a_lone_member_serves_to_the_end() -> None:
-    lone = Lone(1)
+    lone = SingleNode(1)
     assert lone.node.handover.begin() == []
     assert lone.node.handover.look()
     assert no_reply(lone.receive(CLIENT, put_request(id=7)))

@@ -13,7 +13,18 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import name_of
-from tests.protocol.lone import CLIENT, ELSE, NOW, Lone, get_request, of, only, record, reply, sent
+from tests.protocol.single_node import (
+    CLIENT,
+    ELSE,
+    NOW,
+    SingleNode,
+    get_request,
+    of,
+    only,
+    record,
+    reply,
+    sent,
+)
 
 BIG = limits.ANSWER_BYTES_MAX // 2
 """Two records of this size are more than one answer carries."""
@@ -23,7 +34,7 @@ def large(size: int, time: int = NOW) -> bytes:
     return record((ELSE, time, bytes(size)))
 
 
-def names_of_one_group(lone: Lone, count: int) -> list[bytes]:
+def names_of_one_group(lone: SingleNode, count: int) -> list[bytes]:
     """Names that share their owners, and so may share a request."""
     every = [name_of(b"", b"%d" % number) for number in range(1000)]
     owners = lone.state.locate(every[0])[1]
@@ -41,7 +52,7 @@ def test_as_many_as_fit_and_at_least_one(sizes: list[int], count: int) -> None:
 
 
 def test_an_owner_shows_another_coordinator_the_first_ones() -> None:
-    lone = Lone()
+    lone = SingleNode()
     names = names_of_one_group(lone, 3)
     for name in names:
         lone.hold(large(BIG), name)
@@ -54,7 +65,7 @@ def test_an_owner_shows_another_coordinator_the_first_ones() -> None:
 
 
 def test_a_client_gets_the_first_ones() -> None:
-    lone = Lone()
+    lone = SingleNode()
     names = names_of_one_group(lone, 3)
     for name in names:
         lone.hold(large(BIG), name)
@@ -67,7 +78,7 @@ def test_a_client_gets_the_first_ones() -> None:
 
 
 def test_the_application_in_the_same_process_gets_all() -> None:
-    lone = Lone()
+    lone = SingleNode()
     names = names_of_one_group(lone, 3)
     for name in names:
         lone.hold(large(BIG), name)
@@ -75,7 +86,7 @@ def test_the_application_in_the_same_process_gets_all() -> None:
 
 
 def test_the_shortest_answer_is_how_far_the_reply_goes() -> None:
-    lone = Lone()
+    lone = SingleNode()
     names = names_of_one_group(lone, 3)
     for name in names:
         lone.hold(large(10), name)
@@ -91,7 +102,7 @@ def test_the_shortest_answer_is_how_far_the_reply_goes() -> None:
 
 @pytest.mark.parametrize("shown", [[], [b""] * 4])
 def test_nothing_and_too_much_are_no_answers(shown: list[bytes]) -> None:
-    lone = Lone()
+    lone = SingleNode()
     names = names_of_one_group(lone, 3)
     ((peer, fetch),) = sent(m.Fetch, lone.get(*names)).items()
     effects: list[Any] = lone.receive(peer, m.Fetched(fetch.id, shown))

@@ -17,11 +17,11 @@ from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import FailedCode, Message
-from tests.protocol.lone import (
+from tests.protocol.single_node import (
     CLIENT,
     ELSE,
     NOW,
-    Lone,
+    SingleNode,
     failed,
     get_request,
     no_reply,
@@ -79,7 +79,7 @@ class Slow:
 
 
 def table_with(*deadlines: float) -> tuple[PendingRequests, list[Slow]]:
-    pending = PendingRequests(Lone().state)
+    pending = PendingRequests(SingleNode().state)
     made = [Slow(pending.new_id(), Origin(e.LOCAL, at), when) for at, when in enumerate(deadlines)]
     for operation in made:
         pending.start(operation, 0.0)
@@ -127,7 +127,7 @@ def test_requests_expire_in_the_order_of_their_deadlines() -> None:
 
 
 def test_timers_of_what_is_done_do_not_pile_up() -> None:
-    lone = Lone()
+    lone = SingleNode()
     pending = lone.node.pending
     largest = 0
     for ticket in range(3000):
@@ -143,7 +143,7 @@ def test_timers_of_what_is_done_do_not_pile_up() -> None:
 
 
 def test_ids_differ_between_lives() -> None:
-    first, second = Lone(), Lone()
+    first, second = SingleNode(), SingleNode()
     second.state.rng.random()
     ids = {PendingRequests(lone.state).new_id() for lone in (first, second)}
     assert len(ids) == 2
@@ -151,7 +151,7 @@ def test_ids_differ_between_lives() -> None:
 
 
 def test_an_answer_to_nothing_is_dropped_and_counted() -> None:
-    lone = Lone()
+    lone = SingleNode()
     assert lone.receive(lone.peers[0], m.Replicated(12345)) == []
     assert lone.receive(lone.peers[0], m.Refused(12345, 1, "")) == []
     assert lone.receive(lone.peers[0], m.Refresh(12345, 1)) == []
@@ -176,7 +176,7 @@ def test_a_lost_peer_concerns_those_that_wait_for_it() -> None:
 
 
 def test_every_request_of_a_lost_peer_is_told() -> None:
-    lone = Lone(up=[0])
+    lone = SingleNode(up=[0])
     for ticket in range(3):
         assert no_reply(lone.put(ticket=ticket))
     effects = lone.step(e.PeerDown(lone.peers[0]))
@@ -187,7 +187,7 @@ def test_every_request_of_a_lost_peer_is_told() -> None:
 
 
 def test_what_is_forgotten_is_not_answered_and_still_written() -> None:
-    lone = Lone()
+    lone = SingleNode()
     before = size(lone.node.pending)
     id = request_id(lone.put())
     assert lone.step(e.Forget(1)) == []
@@ -199,7 +199,7 @@ def test_what_is_forgotten_is_not_answered_and_still_written() -> None:
 
 
 def test_forgetting_one_ticket_leaves_the_others() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.get(ticket=1)
     asked = sent(m.Fetch, lone.get(ticket=2))
     lone.step(e.Forget(1))
@@ -211,7 +211,7 @@ def test_forgetting_one_ticket_leaves_the_others() -> None:
 
 
 def test_beyond_the_limit_requests_are_shed_before_any_work() -> None:
-    lone = Lone(in_flight_max=2)
+    lone = SingleNode(in_flight_max=2)
     lone.put(ticket=1)
     lone.get(ticket=2)
     for effects in (lone.put(ticket=3), lone.get(ticket=4)):
@@ -229,7 +229,7 @@ def test_beyond_the_limit_requests_are_shed_before_any_work() -> None:
 
 
 def test_partitions_are_read_until_the_reads_end() -> None:
-    lone = Lone()
+    lone = SingleNode()
     pending, all_of_them = lone.node.pending, range(8)
     partition = partition_of(lone.row)
     lone.put(ticket=1)
@@ -246,7 +246,7 @@ def test_partitions_are_read_until_the_reads_end() -> None:
 
 def test_a_read_that_is_answered_repairs_nothing_after_a_round() -> None:
     """Its answers may show what was deleted since. An owner without a horizon would take it in."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     name = lone.name(mine=False)
     lone.step(e.PeerDown(lone.state.locate(name)[1][0]))
     lone.step(e.PeerUp(lone.state.locate(name)[1][0]))
@@ -274,7 +274,7 @@ def test_a_request_of_this_epoch_is_not_started_again() -> None:
 
 
 def test_a_request_waits_for_the_topology_under_which_it_starts_again() -> None:
-    lone = Lone()
+    lone = SingleNode()
     pending, first = lone.node.pending, request_id(lone.put())
     assert of(e.Send, lone.receive(lone.peers[0], m.Refresh(first, 3)))
     lone.learn(renewed(lone.topology))
@@ -290,7 +290,7 @@ def test_a_request_waits_for_the_topology_under_which_it_starts_again() -> None:
 
 def test_refusals_of_nothing_leave_nothing() -> None:
     """A hint or a comparison that is refused has an id as well, and never restarts here."""
-    lone = Lone()
+    lone = SingleNode()
     for id in range(5):
         lone.receive(lone.peers[0], m.Refresh(id, 99))
     assert lone.node.pending.outdated == {}
@@ -308,7 +308,7 @@ def without(topology: RingRecord, gone: NodeId) -> RingRecord:
 
 @pytest.mark.parametrize("write", [False, True])
 def test_a_request_does_not_wait_for_a_member_that_has_left(write: bool) -> None:
-    lone = Lone(4)
+    lone = SingleNode(4)
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put(level=ALL) if write else lone.get(level=ALL))
     assert lone.state.topology is not None
@@ -320,7 +320,7 @@ def test_a_request_does_not_wait_for_a_member_that_has_left(write: bool) -> None
 
 def test_a_node_that_was_removed_gives_its_reads_up() -> None:
     """It does not know the secret of the ring any more, with which it seals contexts."""
-    lone = Lone()
+    lone = SingleNode()
     lone.get()
     effects = lone.learn(without(lone.topology, lone.me))
     assert failed(effects) == FailedCode.READ_FAILED

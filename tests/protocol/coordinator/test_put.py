@@ -14,10 +14,10 @@ from dynamokv.wire import record as records
 from dynamokv.wire.context import open_token
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.lone import (
+from tests.protocol.single_node import (
     CLIENT,
     NOW,
-    Lone,
+    SingleNode,
     failed,
     no_reply,
     of,
@@ -33,7 +33,7 @@ from tests.ring.records import ids, joint_with, owned_by
 ONE, TWO, ALL = Consistency.ONE, Consistency.TWO, Consistency.ALL
 
 
-def acknowledge(lone: Lone, id: int, peer: int) -> list[e.Effect]:
+def acknowledge(lone: SingleNode, id: int, peer: int) -> list[e.Effect]:
     return lone.receive(lone.peers[peer], m.Replicated(id))
 
 
@@ -41,7 +41,7 @@ def acknowledge(lone: Lone, id: int, peer: int) -> list[e.Effect]:
 
 
 def test_the_local_write_and_all_messages_leave_in_one_step() -> None:
-    lone = Lone()
+    lone = SingleNode()
     effects = lone.put()
     (write,) = of(e.Write, effects)
     messages = sent(m.Replicate, effects)
@@ -54,7 +54,7 @@ def test_the_local_write_and_all_messages_leave_in_one_step() -> None:
 
 
 def test_owners_that_are_down_are_sent_nothing() -> None:
-    lone = Lone(up=[1])
+    lone = SingleNode(up=[1])
     assert list(sent(m.Replicate, lone.put())) == [lone.peers[1]]
 
 
@@ -62,7 +62,7 @@ def test_owners_that_are_down_are_sent_nothing() -> None:
 
 
 def test_two_remote_acknowledgements_do_not_reply_before_the_local_write_is_durable() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put())
     assert no_reply(acknowledge(lone, id, 0) + acknowledge(lone, id, 1))
     done = reply(lone.durable())
@@ -72,27 +72,27 @@ def test_two_remote_acknowledgements_do_not_reply_before_the_local_write_is_dura
 
 
 def test_the_local_write_alone_does_not_reply_at_quorum() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put())
     assert no_reply(lone.durable())
     assert reply(acknowledge(lone, id, 1)).replicas == [lone.me, lone.peers[1]]
 
 
 def test_the_local_write_alone_replies_at_one() -> None:
-    lone = Lone()
+    lone = SingleNode()
     assert no_reply(lone.put(level=ONE))
     assert reply(lone.durable()).needed == 1
 
 
 def test_a_foreign_acknowledgement_does_not_reply_at_one_either() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put(level=ONE))
     assert no_reply(acknowledge(lone, id, 0))
     assert reply(lone.durable()).replicas == [lone.peers[0], lone.me]
 
 
 def test_an_acknowledgement_counts_once() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put(level=ALL))
     lone.durable()
     assert no_reply(acknowledge(lone, id, 0) + acknowledge(lone, id, 0))
@@ -100,7 +100,7 @@ def test_an_acknowledgement_counts_once() -> None:
 
 
 def test_an_acknowledgement_of_a_stranger_counts_nothing() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put())
     lone.durable()
     assert no_reply(lone.receive(rings.node_id(77), m.Replicated(id)))
@@ -112,7 +112,7 @@ def test_an_acknowledgement_of_a_stranger_counts_nothing() -> None:
 @pytest.mark.parametrize("before", [1, 2, 3, 4])
 def test_while_an_owner_is_added_the_others_have_to_be_a_quorum_without_it(before: int) -> None:
     """It may go away again, and another one may come in its place."""
-    lone = Lone(before + 1, n=5)
+    lone = SingleNode(before + 1, n=5)
     old, newcomer = ids(*range(before)), rings.node_id(before)
     lone.learn(joint_with(owned_by(lone.topology, *old), *old, newcomer))
     id = request_id(lone.put())
@@ -129,7 +129,7 @@ def test_while_an_owner_is_added_the_others_have_to_be_a_quorum_without_it(befor
 
 
 def test_unavailable_only_before_anything_left() -> None:
-    lone = Lone(up=[])
+    lone = SingleNode(up=[])
     effects = lone.put()
     assert (failed(effects), of(e.Write, effects), lone.store.begin()) == (
         FailedCode.UNAVAILABLE,
@@ -141,21 +141,21 @@ def test_unavailable_only_before_anything_left() -> None:
 
 def test_unavailable_says_how_many_owners_there_are_left() -> None:
     """How many did answer is another number: none was asked, but for the one that is here."""
-    for effects in (Lone(up=[0]).put(level=3), Lone(up=[0]).get(level=3)):
+    for effects in (SingleNode(up=[0]).put(level=3), SingleNode(up=[0]).get(level=3)):
         assert failed(effects) == FailedCode.UNAVAILABLE
         assert reply(effects).detail == "2 of 3 owners can answer"
 
 
 def test_a_level_above_the_copies_there_are_is_unavailable() -> None:
-    assert failed(Lone(2).put(level=3)) == FailedCode.UNAVAILABLE
+    assert failed(SingleNode(2).put(level=3)) == FailedCode.UNAVAILABLE
 
 
 def test_a_level_above_n_is_a_mistake() -> None:
-    assert failed(Lone().put(level=4)) == FailedCode.USAGE
+    assert failed(SingleNode().put(level=4)) == FailedCode.USAGE
 
 
 def test_a_put_is_indeterminate_if_the_coordinators_disk_fails() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put())
     assert no_reply(acknowledge(lone, id, 0) + acknowledge(lone, id, 1))
     effects = lone.durable(failing="no space")
@@ -166,14 +166,14 @@ def test_a_put_is_indeterminate_if_the_coordinators_disk_fails() -> None:
 
 
 def test_what_an_engine_says_fits_the_answer() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.put()
     assert len(reply(lone.durable(failing="x" * 9999)).detail) < limits.TEXT_BYTES_MAX
 
 
 @pytest.mark.parametrize("way", ["refused", "down", "undelivered"])
 def test_a_lost_quorum_is_indeterminate(way: str) -> None:
-    lone = Lone()
+    lone = SingleNode()
     effects = lone.put()
     for peer, message in sent(m.Replicate, effects).items():
         assert no_reply(lone.last)
@@ -190,7 +190,7 @@ def test_a_lost_quorum_is_indeterminate(way: str) -> None:
 
 
 def test_what_was_acknowledged_stays_so_when_the_peer_goes_down() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put(level=TWO))
     acknowledge(lone, id, 0)
     lone.step(e.PeerDown(lone.peers[0]))
@@ -199,7 +199,7 @@ def test_what_was_acknowledged_stays_so_when_the_peer_goes_down() -> None:
 
 
 def test_at_the_deadline_what_is_missing_has_failed() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put(budget_ms=1000))
     acknowledge(lone, id, 0)
     assert no_reply(lone.after(0.999))
@@ -213,7 +213,7 @@ def test_at_the_deadline_what_is_missing_has_failed() -> None:
 
 
 def test_a_late_acknowledgement_is_dropped_and_counted() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put(level=ONE))
     lone.durable()
     assert acknowledge(lone, id, 0) == []
@@ -224,7 +224,7 @@ def test_a_late_acknowledgement_is_dropped_and_counted() -> None:
 
 
 def test_several_names_travel_together_and_each_gets_its_context() -> None:
-    lone = Lone()
+    lone = SingleNode()
     names = [name_of(b"", b"a"), name_of(b"b", b"b"), name_of(b"", b"c")]
     effects = lone.put(names=names, values=[b"1", b"2", b"3"])
     rows = [lone.state.locate(name)[0] for name in names]
@@ -239,27 +239,27 @@ def test_several_names_travel_together_and_each_gets_its_context() -> None:
 def test_names_of_different_owners_have_to_be_grouped_again() -> None:
     """They had the same ones when the caller put them together. It was told of a mistake that it
     had not made."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     effects = lone.put(names=[lone.name(mine=True), lone.name(mine=False)])
     assert (failed(effects), of(e.Write, effects)) == (FailedCode.REGROUP, [])
 
 
 def test_keys_of_the_same_owners_are_one_write_for_any_primary() -> None:
-    lone = Lone()
+    lone = SingleNode()
     first, *_ = lone.state.owners
     assert any(owners != first for owners in lone.state.owners), "one primary only: shows nothing"
     assert len(only_replicate(lone.put(names=names_of(40))).keys) == 40
 
 
 def test_a_client_that_asks_the_wrong_member_is_told() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     effects = lone.receive(CLIENT, put_request(id=9, names=[lone.name(mine=False)]))
     answer = only(m.Failed, effects)
     assert (answer.id, answer.code) == (9, FailedCode.USAGE)
 
 
 def test_the_answer_for_a_client_goes_to_the_client() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.receive(CLIENT, put_request(id=9)))
     acknowledge(lone, id, 0)
     ((peer, done),) = sent(m.PutDone, lone.durable()).items()
@@ -270,13 +270,13 @@ def test_the_answer_for_a_client_goes_to_the_client() -> None:
 
 
 def test_a_ring_of_one_needs_no_other_replica() -> None:
-    lone = Lone(1)
+    lone = SingleNode(1)
     assert sent(m.Replicate, lone.put()) == {}
     assert reply(lone.durable()).needed == 1
 
 
 def test_times_of_one_actor_only_grow() -> None:
-    lone = Lone()
+    lone = SingleNode()
     times = []
     for ticket in range(3):
         lone.put(ticket=ticket)
@@ -288,7 +288,7 @@ def test_times_of_one_actor_only_grow() -> None:
 def test_a_value_expires_by_the_wall_clock_whatever_its_dot_says(step_ms: int) -> None:
     """A value with ``ttl=60`` was gone at once after the clock was set forward, and lived for an
     hour longer after it was set back."""
-    lone = Lone()
+    lone = SingleNode()
     lone.put()
     clock = lone.state.clock
     assert isinstance(clock, NodeClock)
@@ -300,14 +300,14 @@ def test_a_value_expires_by_the_wall_clock_whatever_its_dot_says(step_ms: int) -
 
 
 def test_a_moment_to_expire_at_is_kept_as_it_is() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.put(expires_ms=7)
     (version,) = lone.held().versions
     assert version.expires_ms == 7
 
 
 def test_a_delete_is_a_tombstone_whatever_value_comes_along() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.put(b"old")
     effects = lone.put(b"surplus", delete=True, ticket=2)
     (version,) = lone.held().versions

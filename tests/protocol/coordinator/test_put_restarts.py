@@ -13,10 +13,10 @@ from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import HINTS, name_of, partition_of, split_hint_row
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.lone import (
+from tests.protocol.single_node import (
     ELSE,
     NOW,
-    Lone,
+    SingleNode,
     failed,
     no_reply,
     of,
@@ -33,13 +33,13 @@ ELSEWHERE = record((ELSE, NOW + time_at(2_000), b"acknowledged before"))
 NAMES = [name_of(b"", b"%d" % number) for number in range(20)]
 
 
-def rows_of(lone: Lone, effects: list[e.Effect]) -> list[bytes]:
+def rows_of(lone: SingleNode, effects: list[e.Effect]) -> list[bytes]:
     """The rows of ``NAME`` and ``NAMES`` that are written."""
     rows = {lone.row, *(lone.state.locate(name)[0] for name in NAMES)}
     return [key for write in of(e.Write, effects) for key, _ in write.rows if key in rows]
 
 
-def acknowledge(lone: Lone, peer: bytes, id: int) -> list[e.Effect]:
+def acknowledge(lone: SingleNode, peer: bytes, id: int) -> list[e.Effect]:
     return lone.receive(peer, m.Replicated(id))
 
 
@@ -47,7 +47,7 @@ def acknowledge(lone: Lone, peer: bytes, id: int) -> list[e.Effect]:
 
 
 def test_a_restart_sends_the_minted_record_again_under_a_new_id() -> None:
-    lone = Lone()
+    lone = SingleNode()
     first = sent(m.Replicate, lone.put())[lone.peers[0]]
     effects = lone.refresh(lone.peers[0], first.id, renewed(lone.topology))
     again = sent(m.Replicate, effects)
@@ -59,7 +59,7 @@ def test_a_restart_sends_the_minted_record_again_under_a_new_id() -> None:
 def test_a_record_that_is_durable_is_not_written_again() -> None:
     """One that is not has to be: its write may fail, and the answer depends on it."""
     for durable in (False, True):
-        lone = Lone()
+        lone = SingleNode()
         id = request_id(lone.put())
         if durable:
             lone.durable()
@@ -70,7 +70,7 @@ def test_a_record_that_is_durable_is_not_written_again() -> None:
 def test_a_restart_sends_the_record_though_it_knows_a_write_from_the_future() -> None:
     """The clock was set back since the store took that write. The step failed: this node's own
     record looked like one of a peer whose clock runs ahead."""
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(record((ELSE, NOW + time_at(3_600_000), b"from a clock that ran ahead")))
     first = sent(m.Replicate, lone.put())[lone.peers[0]]
     again = sent(m.Replicate, lone.refresh(lone.peers[0], first.id, renewed(lone.topology)))
@@ -79,7 +79,7 @@ def test_a_restart_sends_the_record_though_it_knows_a_write_from_the_future() ->
 
 def test_no_earlier_answer_counts_for_a_restart() -> None:
     """Its sender may have been no owner any more when it stored the record."""
-    lone = Lone()
+    lone = SingleNode()
     first = request_id(lone.put())
     lone.durable()
     again = request_id(lone.refresh(lone.peers[0], first, renewed(lone.topology)))
@@ -90,7 +90,7 @@ def test_no_earlier_answer_counts_for_a_restart() -> None:
 
 
 def test_a_restart_under_which_this_node_owns_all_alone_waits_for_its_disk() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put())
     lone.durable()
     assert no_reply(lone.refresh(lone.peers[0], id, owned_by(lone.topology, lone.me)))
@@ -100,7 +100,7 @@ def test_a_restart_under_which_this_node_owns_all_alone_waits_for_its_disk() -> 
 def test_a_restart_that_finds_too_few_owners_up_is_indeterminate_at_once() -> None:
     """The first owners may have the write."""
     for owners in (ids(0, 3, 4), ids(3, 4)):
-        lone = Lone(5, up=[0, 1])
+        lone = SingleNode(5, up=[0, 1])
         lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
         id = request_id(lone.put())
         assert lone.state.topology is not None
@@ -109,7 +109,7 @@ def test_a_restart_that_finds_too_few_owners_up_is_indeterminate_at_once() -> No
 
 
 def test_a_refresh_that_was_followed_already_starts_nothing_again() -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put())
     topology = renewed(lone.topology)
     assert sent(m.Replicate, lone.refresh(lone.peers[0], id, topology))
@@ -118,7 +118,7 @@ def test_a_refresh_that_was_followed_already_starts_nothing_again() -> None:
 
 
 def test_two_members_that_are_never_of_one_mind_do_not_play_for_ever() -> None:
-    lone = Lone()
+    lone = SingleNode()
     effects, topology, restarts = lone.put(), lone.topology, 0
     while no_reply(effects):
         topology = renewed(topology)
@@ -129,7 +129,7 @@ def test_two_members_that_are_never_of_one_mind_do_not_play_for_ever() -> None:
 
 def test_a_write_that_moved_away_from_its_coordinator_goes_on() -> None:
     """Its record is minted, so the new owners get it; this node waits for them alone."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     lone.durable()
@@ -146,7 +146,7 @@ def test_a_write_that_moved_away_from_its_coordinator_goes_on() -> None:
 @pytest.mark.parametrize("returns", [False, True], ids=["it has left", "it has no copy yet"])
 def test_a_write_that_moved_away_from_its_coordinator_is_not_made_again(returns: bool) -> None:
     """The first of two puts of a key got a dot after that of the second, and erased it."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     lone.durable()
@@ -162,7 +162,7 @@ def test_a_write_that_moved_away_from_its_coordinator_is_not_made_again(returns:
 
 def test_a_put_that_waits_for_a_topology_keeps_its_deadline() -> None:
     """A peer that names an epoch and never shows it cannot hold a request."""
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put(budget_ms=1_000))
     lone.receive(lone.peers[0], m.Refresh(id, 99))
     assert failed(lone.after(1.0)) == FailedCode.INDETERMINATE
@@ -173,7 +173,7 @@ def test_a_put_that_waits_for_a_topology_keeps_its_deadline() -> None:
 
 
 def test_in_a_joint_move_old_and_new_owners_take_the_write() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     old, new = ids(0, 1, 2), ids(0, 3, 4)
     lone.learn(joint_with(owned_by(lone.topology, *old), *new))
     effects = lone.put()
@@ -187,7 +187,7 @@ def test_in_a_joint_move_old_and_new_owners_take_the_write() -> None:
 
 def test_a_next_owner_takes_writes_and_coordinates_none() -> None:
     """It lacks the old value, which a put without a context has to replace."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     old = ids(1, 2, 3)
     copying = owned_by(lone.topology, *old).begun(dict.fromkeys(range(8), ids(0, 1, 2)))
     lone.learn(copying)
@@ -205,7 +205,7 @@ def test_a_next_owner_takes_writes_and_coordinates_none() -> None:
 
 def test_a_next_owner_without_a_copy_takes_no_write() -> None:
     """It still has to delete what an earlier copy has left, and the write would go with that."""
-    lone = Lone(5)
+    lone = SingleNode(5)
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     assert lone.state.topology is not None
@@ -233,7 +233,7 @@ class Parted:
     """
 
     def __init__(self, *, durable: bool = True) -> None:
-        self.lone = lone = Lone(5)
+        self.lone = lone = SingleNode(5)
         lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
         topology = lone.state.topology
         assert topology is not None
@@ -301,7 +301,7 @@ def test_a_node_keeps_no_rows_of_partitions_that_it_does_not_own_any_more() -> N
 
 
 def test_an_owner_that_is_down_when_names_part_has_no_stand_in() -> None:
-    lone = Lone(5, up=[0, 1, 2])
+    lone = SingleNode(5, up=[0, 1, 2])
     down = lone.peers[3]
     lone.learn(owned_by(lone.topology, *(lone.me, *lone.peers[:2])))
     topology = lone.state.topology

@@ -5,24 +5,30 @@ from __future__ import annotations
 import pytest
 
 from dynamokv import limits
-from dynamokv.causality.vector_clock import Dot, KeyState
+from dynamokv.causality.vector_clock import Dot, KeyState, join
 from dynamokv.protocol import effects as e
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
+from dynamokv.wire import record as records
+from dynamokv.wire.context import token_after, token_of
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import PutError
-from tests.protocol.lone import (
+from tests.protocol.cluster import disk_of, plain_cluster
+from tests.protocol.single_node import (
     ACTOR,
     ELSE,
     NAME,
     NOW,
     OTHER,
-    Lone,
+    SingleNode,
+    get_request,
     of,
+    put_request,
     record,
     reply,
     sent,
 )
+from tests.ring import rings
 
 ONE = Consistency.ONE
 HELD = record((ELSE, NOW - 5, b"old"))
@@ -37,7 +43,7 @@ def values(key_state: KeyState) -> list[bytes]:
 
 
 def test_without_a_context_all_that_is_here_is_replaced() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(TWO_VALUES)
     lone.put(b"new")
     key_state = lone.held()
@@ -46,7 +52,7 @@ def test_without_a_context_all_that_is_here_is_replaced() -> None:
 
 
 def test_without_a_context_what_is_not_durable_yet_is_replaced_as_well() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.put(b"first")
     first = lone.held().versions[0].dot
     lone.put(b"second", ticket=2)
@@ -55,14 +61,14 @@ def test_without_a_context_what_is_not_durable_yet_is_replaced_as_well() -> None
 
 
 def test_with_a_context_what_it_has_seen_is_replaced_and_the_rest_stays() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(TWO_VALUES)
     lone.put(b"new", contexts=[lone.token(HELD)])
     assert set(values(lone.held())) == {b"also", b"new"}
 
 
 def test_a_context_that_has_seen_more_than_is_here_is_kept() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(HELD)
     lone.put(b"new", contexts=[lone.token(record((ELSE, NOW + 7, b"later")))])
     key_state = lone.held()
@@ -70,7 +76,7 @@ def test_a_context_that_has_seen_more_than_is_here_is_kept() -> None:
 
 
 def test_the_context_of_nothing_replaces_nothing() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(HELD)
     lone.put(b"new", contexts=[lone.token(record())])
     assert set(values(lone.held())) == {b"old", b"new"}
@@ -78,12 +84,12 @@ def test_the_context_of_nothing_replaces_nothing() -> None:
 
 def test_a_dot_is_above_every_time_of_its_actor_in_store_and_context() -> None:
     ahead = NOW + (3 << 20)
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(record((ACTOR, ahead, b"old")))
     lone.put(b"new")
     blind = lone.held().context[ACTOR]
     assert blind > ahead
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(record((ACTOR, ahead, b"old")))
     lone.put(b"new", contexts=[lone.token(record((ACTOR, ahead - 1, b"older")))])
     assert lone.held().context[ACTOR] > ahead
@@ -91,7 +97,7 @@ def test_a_dot_is_above_every_time_of_its_actor_in_store_and_context() -> None:
 
 
 def test_the_context_of_a_receipt_replaces_that_write() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.put(b"mine", level=ONE)
     (token,) = reply(lone.durable()).contexts
     lone.hold(record((ELSE, NOW - 5, b"theirs"), knows=lone.held().context))
@@ -111,7 +117,7 @@ def test_the_context_of_a_receipt_replaces_that_write() -> None:
     ],
 )
 def test_a_forged_context_is_refused(damage: object) -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(HELD)
     assert callable(damage)
     effects = lone.put(contexts=[damage(lone.token(HELD))])
@@ -122,14 +128,14 @@ def test_a_forged_context_is_refused(damage: object) -> None:
 
 
 def test_a_context_of_another_key_is_refused() -> None:
-    lone = Lone()
+    lone = SingleNode()
     other = name_of(b"", b"other")
     done = reply(lone.put(contexts=[lone.token(HELD, other)]))
     assert done.errors == [PutError.CONTEXT]
 
 
 def test_a_name_that_is_refused_fails_alone() -> None:
-    lone = Lone()
+    lone = SingleNode()
     names = [name_of(b"", b"a"), name_of(b"", b"b"), name_of(b"", b"c")]
     effects = lone.put(names=names, contexts=[b"", b"forged", b""], level=ONE)
     rows = [lone.state.locate(name)[0] for name in names]
@@ -148,7 +154,7 @@ def siblings(count: int, size: int = 1) -> bytes:
 
 
 def test_a_sibling_beyond_the_cap_is_refused() -> None:
-    lone = Lone(sibling_cap=3)
+    lone = SingleNode(sibling_cap=3)
     lone.hold(siblings(2))
     stale = lone.token(record())
     lone.put(contexts=[stale], level=ONE)
@@ -159,7 +165,7 @@ def test_a_sibling_beyond_the_cap_is_refused() -> None:
 
 
 def test_a_put_that_does_not_raise_the_number_may_pass_the_cap() -> None:
-    lone = Lone(sibling_cap=2)
+    lone = SingleNode(sibling_cap=2)
     lone.hold(siblings(4))
     one = record((Actor(b"actor000"), NOW - 9, b"v"))
     lone.put(b"new", contexts=[lone.token(one)])
@@ -167,14 +173,14 @@ def test_a_put_that_does_not_raise_the_number_may_pass_the_cap() -> None:
 
 
 def test_a_put_without_a_context_always_may() -> None:
-    lone = Lone(sibling_cap=1)
+    lone = SingleNode(sibling_cap=1)
     lone.hold(siblings(4))
     lone.put()
     assert len(lone.held().versions) == 1
 
 
 def test_siblings_have_a_cap_in_bytes_as_well() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(siblings(8, limits.RECORD_BYTES_MAX // 8 - 100))
     effects = lone.put(b"v" * 900, contexts=[lone.token(record())])
     assert reply(effects).errors == [PutError.SIBLINGS]
@@ -185,7 +191,7 @@ def test_siblings_have_a_cap_in_bytes_as_well() -> None:
 
 def test_a_context_that_knows_more_of_this_node_than_its_store_proves_amnesia() -> None:
     """Under the old name the new dot would cover a forgotten write, which no other overwrote."""
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(record((ACTOR, NOW - 9, b"old")))
     effects = lone.put(b"new", contexts=[lone.token(record((ACTOR, NOW - 5, b"forgotten")))])
     key_state = lone.held()
@@ -197,7 +203,7 @@ def test_a_context_that_knows_more_of_this_node_than_its_store_proves_amnesia() 
 
 
 def test_a_context_that_knows_as_much_as_the_store_proves_nothing() -> None:
-    lone = Lone()
+    lone = SingleNode()
     held = record((ACTOR, NOW - 5, b"old"))
     lone.hold(held)
     lone.put(b"new", contexts=[lone.token(held)])
@@ -205,9 +211,70 @@ def test_a_context_that_knows_as_much_as_the_store_proves_nothing() -> None:
 
 
 def test_a_read_and_a_write_of_a_name_agree_on_its_row() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.put(level=ONE)
     lone.durable()
     found = reply(lone.get(NAME, ticket=2, level=ONE))
     assert found.records == [lone.store.rows[lone.row]]
     assert Dot(ACTOR, lone.held().context[ACTOR]) == lone.held().versions[0].dot
+
+
+# --- A coordinator whose store lacks its own write takes a new actor, so no later write erases it.
+# - The coordinator's disk refused a write that the other replicas had taken. The coordinator went
+# on under the same actor. Its next dot covered the refused one, so every join dropped that value. -
+# A receipt proved that the coordinator had forgotten a write, but only the context was looked at.
+# The next context then claimed to know everything that was forgotten.
+
+
+def test_a_write_that_only_the_coordinator_lost_becomes_a_sibling() -> None:
+    cluster = plain_cluster()
+    first, second, third = cluster.ring(3)
+    nothing = cluster.ask(first, get_request())
+    assert type(nothing) is m.GetDone
+    context = token_of(nothing.records[0], nothing.seals[0])
+
+    disk_of(first).failing = "DiskFull"
+    assert type(cluster.ask(first, put_request(values=[b"refused here"]))) is m.Failed
+    disk_of(first).failing = ""
+    cluster.run(2.0)
+    done = cluster.ask(first, put_request(values=[b"later"], contexts=[context]))
+    assert type(done) is m.PutDone
+    cluster.run(0.1)
+    for other in (second, third):
+        row = other.state.locate(put_request().names[0])[0]
+        values = {version.value for version in records.decode(disk_of(other).rows[row]).versions}
+        assert values == {b"refused here", b"later"}
+
+
+def test_another_owner_coordinates_while_the_disk_refuses_writes() -> None:
+    cluster = plain_cluster()
+    first, *_ = cluster.ring(3)
+    disk_of(first).failing = "DiskFull"
+    assert type(cluster.ask(first, put_request())) is m.Failed
+    assert type(cluster.ask(first, put_request())) is m.PutDone
+
+
+def test_a_receipt_of_a_forgotten_write_renews_the_actor() -> None:
+    lone = SingleNode()
+    read = record((ELSE, NOW - 9, b"read"))
+    lone.hold(read)
+    receipt = token_after(lone.token(read), Dot(ACTOR, NOW - 3), lone.row, rings.CONTEXT_KEY)
+    lone.put(b"after", contexts=[receipt])
+    assert lone.state.actor != ACTOR
+    assert lone.state.counters["amnesia"] == 1
+
+    elsewhere = record((ACTOR, NOW - 5, b"sibling"), (ACTOR, NOW - 3, b"before"))
+    joined = join(lone.held(), records.decode(elsewhere))
+    assert {version.value for version in joined.versions} == {b"sibling", b"before", b"after"}
+
+
+def test_a_receipt_of_a_held_write_keeps_the_actor() -> None:
+    lone = SingleNode()
+    held = record((ACTOR, NOW - 3, b"before"))
+    lone.hold(held)
+    receipt = token_after(
+        lone.token(records.ABSENT), Dot(ACTOR, NOW - 3), lone.row, rings.CONTEXT_KEY
+    )
+    lone.put(b"after", contexts=[receipt])
+    assert lone.state.actor == ACTOR
+    assert [version.value for version in lone.held().versions] == [b"after"]

@@ -7,12 +7,12 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import name_of
-from tests.protocol.lone import (
+from tests.protocol.single_node import (
     ELSE,
     NAME,
     NOW,
     OTHER,
-    Lone,
+    SingleNode,
     of,
     only,
     record,
@@ -28,7 +28,7 @@ FAR_AHEAD = record((ELSE, NOW + (60_000 << 20), b"tomorrow"))
 
 
 def test_a_stale_replica_is_repaired_after_the_reply() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     asked = sent(m.Fetch, lone.get(level=Consistency.ALL))
     first, second = asked
@@ -44,7 +44,7 @@ def test_a_stale_replica_is_repaired_after_the_reply() -> None:
 
 
 def test_only_the_keys_that_differ_are_repaired() -> None:
-    lone = Lone()
+    lone = SingleNode()
     names = [name_of(b"", b"same"), NAME]
     lone.hold(MINE, names[0])
     lone.hold(NEWER)
@@ -55,7 +55,7 @@ def test_only_the_keys_that_differ_are_repaired() -> None:
 
 
 def test_what_was_written_here_meanwhile_is_not_undone_by_the_repair() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     asked = sent(m.Fetch, lone.get())
     (peer,) = asked
@@ -68,7 +68,7 @@ def test_what_was_written_here_meanwhile_is_not_undone_by_the_repair() -> None:
 
 
 def test_a_store_that_has_it_by_now_is_not_repaired() -> None:
-    lone = Lone()
+    lone = SingleNode()
     asked = sent(m.Fetch, lone.get())
     (peer,) = asked
     lone.receive(peer, m.Replicate(0, 1, 0, [lone.row], [NEWER]))
@@ -76,7 +76,7 @@ def test_a_store_that_has_it_by_now_is_not_repaired() -> None:
 
 
 def test_a_record_from_tomorrow_is_shown_and_not_taken_over() -> None:
-    lone = Lone()
+    lone = SingleNode()
     asked = sent(m.Fetch, lone.get())
     (peer,) = asked
     effects = lone.receive(peer, m.Fetched(asked[peer].id, [FAR_AHEAD]))
@@ -86,7 +86,7 @@ def test_a_record_from_tomorrow_is_shown_and_not_taken_over() -> None:
 
 
 def test_a_member_without_a_copy_repairs_the_owners() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     name = lone.name(mine=False)
     asked = sent(m.Fetch, lone.get(name))
     first, second = asked

@@ -8,18 +8,18 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.coordinator.scan import AGAIN_SECONDS, PATIENCE_SECONDS
+from dynamokv.protocol.coordinator.scan import AGAIN_SECONDS, ATTEMPT_SECONDS
 from dynamokv.protocol.effects import Effect
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import name_of, partition_of, partition_range, row_key
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.lone import (
+from tests.protocol.single_node import (
     CLIENT,
     ELSE,
     NOW,
     OTHER,
-    Lone,
+    SingleNode,
     failed,
     no_reply,
     of,
@@ -43,11 +43,11 @@ def request(
     return m.Scan(*given.values(), own, start, until, prefix)
 
 
-def ask(lone: Lone, *arguments: Any, ticket: int = 1, **fields: Any) -> list[Effect]:
+def ask(lone: SingleNode, *arguments: Any, ticket: int = 1, **fields: Any) -> list[Effect]:
     return lone.step(e.Request(ticket, request(*arguments, **fields)))
 
 
-def rows_of(lone: Lone, names: list[bytes]) -> list[bytes]:
+def rows_of(lone: SingleNode, names: list[bytes]) -> list[bytes]:
     return sorted(lone.state.locate(name)[0] for name in names)
 
 
@@ -63,7 +63,9 @@ def scanned(
     return m.Scanned(question.id, end, keys, bare(*found))
 
 
-def answered(lone: Lone, effects: list[Effect], *arguments: Any, **options: Any) -> list[Effect]:
+def answered(
+    lone: SingleNode, effects: list[Effect], *arguments: Any, **options: Any
+) -> list[Effect]:
     """The one owner that is asked answers."""
     ((peer, question),) = sent(m.Scan, effects).items()
     return lone.receive(peer, scanned(question, *arguments, **options))
@@ -73,7 +75,7 @@ def answered(lone: Lone, effects: list[Effect], *arguments: Any, **options: Any)
 
 
 def test_a_page_is_merged_from_a_quorum() -> None:
-    lone = Lone()
+    lone = SingleNode()
     here, there, both = rows_of(lone, NAMES[:3])
     lone.store.rows |= {here: OLD, both: OLD}
     effects = ask(lone)
@@ -88,14 +90,14 @@ def test_a_page_is_merged_from_a_quorum() -> None:
 
 
 def test_a_lone_member_answers_at_once() -> None:
-    lone = Lone(1, n=1)
+    lone = SingleNode(1, n=1)
     for name in NAMES:
         lone.hold(OLD, name)
     assert reply(ask(lone)).keys == rows_of(lone, NAMES)
 
 
 def test_a_page_ends_where_the_shortest_answer_does() -> None:
-    lone = Lone()
+    lone = SingleNode()
     keys = rows_of(lone, NAMES)
     for name in NAMES:
         lone.hold(OLD, name)
@@ -107,7 +109,7 @@ def test_a_page_ends_where_the_shortest_answer_does() -> None:
 
 
 def test_only_names_with_the_prefix_are_shown() -> None:
-    lone = Lone(1, n=1)
+    lone = SingleNode(1, n=1)
     others = [name_of(b"b", b"k1"), name_of(b"", b"other")]
     for name in NAMES + others:
         lone.hold(OLD, name)
@@ -116,13 +118,13 @@ def test_only_names_with_the_prefix_are_shown() -> None:
 
 
 def test_beyond_the_last_partition_there_is_nothing() -> None:
-    lone = Lone()
+    lone = SingleNode()
     effects = ask(lone, partition_range(8)[0], 9)
     assert effects == [e.Reply(1, m.Scanned(1, partition_range(8)[0], [], []))]
 
 
 def test_a_client_is_answered_by_its_route() -> None:
-    lone = Lone()
+    lone = SingleNode()
     ((peer, question),) = sent(m.Scan, lone.receive(CLIENT, request(id=9))).items()
     (answer,) = lone.receive(peer, scanned(question, []))
     assert answer == e.Send(CLIENT, m.Scanned(9, partition_range(8)[0], [], []))
@@ -130,7 +132,7 @@ def test_a_client_is_answered_by_its_route() -> None:
 
 def test_what_was_collected_here_stays_away() -> None:
     """Another owner was away while the value was deleted, and the tombstone is gone already."""
-    lone = Lone()
+    lone = SingleNode()
     stale, fresh = rows_of(lone, NAMES[:2])
     for partition in range(8):
         lone.state.horizons.adopt(partition, NOW - 7)
@@ -142,13 +144,15 @@ def test_what_was_collected_here_stays_away() -> None:
 
 def test_a_move_needs_both_groups() -> None:
     settled = owned_by(with_all_voters(ring_record(5, partitions=8)), *ids(0, 1))
-    lone = Lone(5, topology=joint_with(settled, *ids(2, 3)))
+    lone = SingleNode(5, topology=joint_with(settled, *ids(2, 3)))
     effects = ask(lone)
     assert set(sent(m.Scan, effects)) == set(ids(1, 2, 3))
 
 
 def test_a_member_that_owns_none_of_it_asks_a_quorum() -> None:
-    lone = Lone(5, topology=owned_by(with_all_voters(ring_record(5, partitions=8)), *ids(1, 2, 3)))
+    lone = SingleNode(
+        5, topology=owned_by(with_all_voters(ring_record(5, partitions=8)), *ids(1, 2, 3))
+    )
     lone.state.horizons.adopt(0, NOW)
     asked = sent(m.Scan, ask(lone))
     assert len(asked) == 2
@@ -159,11 +163,11 @@ def test_a_member_that_owns_none_of_it_asks_a_quorum() -> None:
 
 
 def test_without_a_quorum_it_fails_at_once() -> None:
-    assert failed(ask(Lone(up=()))) is FailedCode.UNAVAILABLE
+    assert failed(ask(SingleNode(up=()))) is FailedCode.UNAVAILABLE
 
 
 def test_an_owner_with_a_damaged_partition_asks_the_others() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(OLD, NAMES[0])
     key = lone.state.locate(NAMES[0])[0]
     lone.store.disk.damaged.add(key)
@@ -180,7 +184,7 @@ def test_an_owner_with_a_damaged_partition_asks_the_others() -> None:
 
 
 def test_after_a_refusal_it_asks_another_owner() -> None:
-    lone = Lone()
+    lone = SingleNode()
     ((peer, question),) = sent(m.Scan, ask(lone)).items()
     refused = m.Refused(question.id, m.RefusedReason.STORAGE, "damaged")
     assert lone.receive(peer, refused) == []
@@ -191,9 +195,9 @@ def test_after_a_refusal_it_asks_another_owner() -> None:
 
 
 def test_a_late_owner_is_replaced() -> None:
-    lone = Lone()
+    lone = SingleNode()
     ((peer, question),) = sent(m.Scan, ask(lone)).items()
-    effects = lone.after(PATIENCE_SECONDS)
+    effects = lone.after(ATTEMPT_SECONDS)
     ((other, _),) = sent(m.Scan, effects).items()
     assert other != peer
     assert no_reply(lone.receive(peer, scanned(question, [])))
@@ -201,9 +205,9 @@ def test_a_late_owner_is_replaced() -> None:
 
 
 def test_at_its_deadline_a_page_fails() -> None:
-    lone = Lone()
+    lone = SingleNode()
     ask(lone, budget_ms=700)
-    assert no_reply(lone.after(PATIENCE_SECONDS))
+    assert no_reply(lone.after(ATTEMPT_SECONDS))
     assert failed(lone.after(0.2)) is FailedCode.READ_FAILED
     assert lone.node.scans.due > lone.state.clock.monotonic() + 1000
 
@@ -217,14 +221,14 @@ def test_at_its_deadline_a_page_fails() -> None:
     ],
 )
 def test_a_useless_answer_counts_as_none(wrong: Any) -> None:
-    lone = Lone()
+    lone = SingleNode()
     ((peer, question),) = sent(m.Scan, ask(lone)).items()
     assert no_reply(lone.receive(peer, wrong(question.id)))
     assert set(sent(m.Scan, lone.after(AGAIN_SECONDS))) == set(lone.peers) - {peer}
 
 
 def test_it_begins_anew_when_an_owner_knows_later_ones() -> None:
-    lone = Lone()
+    lone = SingleNode()
     ((peer, question),) = sent(m.Scan, ask(lone)).items()
     later = owned_by(lone.topology, *ids(0, 1, 2))
     lone.refresh(peer, question.id + 1, later)
@@ -235,7 +239,9 @@ def test_it_begins_anew_when_an_owner_knows_later_ones() -> None:
 
 def test_it_begins_anew_when_the_owners_have_changed() -> None:
     """This node chose the other owner because it had a copy itself, and has none any more."""
-    lone = Lone(5, topology=owned_by(with_all_voters(ring_record(5, partitions=8)), *ids(0, 1, 2)))
+    lone = SingleNode(
+        5, topology=owned_by(with_all_voters(ring_record(5, partitions=8)), *ids(0, 1, 2))
+    )
     effects = ask(lone)
     lone.learn(owned_by(lone.topology, *ids(1, 2, 3)))
     assert no_reply(answered(lone, effects, []))
@@ -246,27 +252,27 @@ def test_it_begins_anew_when_the_owners_have_changed() -> None:
 
 
 def test_a_page_waits_for_the_background_rate() -> None:
-    lone = Lone(1, n=1)
+    lone = SingleNode(1, n=1)
     lone.state.load.background_rate.spend(lone.state.clock.monotonic(), limits.MiB * 4)
     assert ask(lone) == []
     assert reply(lone.after(1)).keys == []
 
 
 def test_a_page_with_few_rows_costs_little() -> None:
-    lone = Lone(1, n=1)
+    lone = SingleNode(1, n=1)
     for ticket in range(200):
         assert reply(ask(lone, ticket=ticket)).keys == []
 
 
 def test_a_page_that_never_had_its_turn_fails() -> None:
-    lone = Lone(1, n=1)
+    lone = SingleNode(1, n=1)
     lone.state.load.background_rate.spend(lone.state.clock.monotonic(), limits.MiB * 1000)
     assert ask(lone) == []
     assert failed(lone.after(5)) is FailedCode.READ_FAILED
 
 
 def test_there_is_a_limit_to_pages() -> None:
-    lone = Lone()
+    lone = SingleNode()
     for ticket in range(limits.EXCHANGE_LISTINGS_MAX):
         assert no_reply(ask(lone, ticket=ticket))
     assert failed(ask(lone, ticket=99)) is FailedCode.OVERLOADED
@@ -279,7 +285,7 @@ def test_there_is_a_limit_to_pages() -> None:
 # --- an owner's own rows --------------------------------------------------------------------------
 
 
-def serve(lone: Lone, *arguments: Any, **fields: Any) -> Any:
+def serve(lone: SingleNode, *arguments: Any, **fields: Any) -> Any:
     """What this member answers another coordinator."""
     (effect,) = of(
         e.Send, lone.receive(lone.peers[0], request(*arguments, id=7, own=True, **fields))
@@ -288,14 +294,14 @@ def serve(lone: Lone, *arguments: Any, **fields: Any) -> Any:
 
 
 def test_an_owner_shows_its_rows_without_values() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(NEW, NAMES[0])
     keys = rows_of(lone, NAMES[:1])
     assert serve(lone) == m.Scanned(7, partition_range(8)[0], keys, bare(NEW))
 
 
 def test_a_page_has_a_limited_number_of_rows() -> None:
-    lone = Lone()
+    lone = SingleNode()
     names = [name_of(b"", b"%d" % number) for number in range(2000)]
     for name in names:
         lone.hold(OLD, name)
@@ -310,7 +316,7 @@ def test_a_page_has_a_limited_number_of_rows() -> None:
 
 
 def test_a_page_has_a_limited_number_of_bytes() -> None:
-    lone = Lone()
+    lone = SingleNode()
     for name in NAMES:
         lone.hold(record((ELSE, NOW, bytes(limits.SCAN_PAGE_BYTES))), name)
     keys = rows_of(lone, NAMES)
@@ -318,19 +324,21 @@ def test_a_page_has_a_limited_number_of_bytes() -> None:
 
 
 def test_partitions_share_a_page_while_there_is_room() -> None:
-    lone = Lone(topology=with_all_voters(ring_record(3, partitions=64)))
+    lone = SingleNode(topology=with_all_voters(ring_record(3, partitions=64)))
     page = serve(lone, until=64)
     assert page.following == partition_range(limits.TREE_STEP_ROWS // limits.TREE_BEGIN_ROWS)[0]
 
 
 def test_rows_of_partitions_that_it_has_left_are_not_shown() -> None:
-    lone = Lone(5, topology=owned_by(with_all_voters(ring_record(5, partitions=8)), *ids(1, 2, 3)))
+    lone = SingleNode(
+        5, topology=owned_by(with_all_voters(ring_record(5, partitions=8)), *ids(1, 2, 3))
+    )
     lone.hold(OLD, NAMES[0])
     assert serve(lone, epoch=lone.topology.epoch).keys == []
 
 
 def test_a_damaged_partition_is_refused_and_repaired() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(OLD, NAMES[0])
     (key,) = rows_of(lone, NAMES[:1])
     lone.store.disk.damaged.add(key)

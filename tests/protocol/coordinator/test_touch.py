@@ -15,7 +15,18 @@ from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.lone import CLIENT, ELSE, NAME, NOW, OTHER, Lone, failed, of, reply, sent
+from tests.protocol.single_node import (
+    CLIENT,
+    ELSE,
+    NAME,
+    NOW,
+    OTHER,
+    SingleNode,
+    failed,
+    of,
+    reply,
+    sent,
+)
 from tests.ring.records import ids, owned_by, ring_record, with_all_voters
 
 SOON, LATER = START_MS + 1_000, START_MS + 60_000
@@ -28,12 +39,12 @@ def expiring(
     return records.encode(KeyState((version,), {**(knows or {}), actor: time}))
 
 
-def touch(lone: Lone, ttl_ms: int = 60_000, **fields: Any) -> list[Effect]:
+def touch(lone: SingleNode, ttl_ms: int = 60_000, **fields: Any) -> list[Effect]:
     given = {"id": 0, "epoch": 1, "budget_ms": 5000, "level": 0, **fields}
     return lone.step(e.Request(1, m.Touch(*given.values(), ttl_ms, NAME)))
 
 
-def the_same(lone: Lone, effects: list[Effect]) -> list[Effect]:
+def the_same(lone: SingleNode, effects: list[Effect]) -> list[Effect]:
     """The owner that is asked has the same record."""
     ((peer, fetch),) = sent(m.Fetch, effects).items()
     return lone.receive(peer, m.Same(fetch.id))
@@ -47,7 +58,7 @@ def expiry(record: bytes) -> list[int]:
 
 
 def test_a_later_expiry_is_written_to_a_quorum() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(expiring(SOON))
     effects = the_same(lone, touch(lone))
     written = sent(m.Replicate, effects)
@@ -62,7 +73,7 @@ def test_a_later_expiry_is_written_to_a_quorum() -> None:
 
 
 def test_a_lone_member_does_it_alone() -> None:
-    lone = Lone(1, n=1)
+    lone = SingleNode(1, n=1)
     lone.hold(expiring(SOON))
     assert of(e.Reply, touch(lone)) == []
     assert expiry(reply(lone.durable()).records[0]) == [LATER]
@@ -70,7 +81,7 @@ def test_a_lone_member_does_it_alone() -> None:
 
 def test_what_lives_long_enough_is_not_written() -> None:
     for held in (expiring(LATER), expiring(0), b""):
-        lone = Lone()
+        lone = SingleNode()
         if held:
             lone.hold(held)
         effects = the_same(lone, touch(lone, 1000))
@@ -79,7 +90,7 @@ def test_what_lives_long_enough_is_not_written() -> None:
 
 
 def test_what_has_expired_stays_so() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(expiring(START_MS))
     effects = the_same(lone, touch(lone))
     assert expiry(reply(effects).records[0]) == [START_MS]
@@ -87,7 +98,7 @@ def test_what_has_expired_stays_so() -> None:
 
 
 def test_without_its_quorum_the_outcome_is_unknown() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(expiring(SOON))
     effects = the_same(lone, touch(lone))
     lone.durable()
@@ -97,7 +108,7 @@ def test_without_its_quorum_the_outcome_is_unknown() -> None:
 
 
 def test_a_link_that_breaks_is_noticed() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(expiring(SOON))
     (peer,) = sent(m.Fetch, touch(lone))
     effects = lone.step(e.PeerDown(peer))
@@ -111,7 +122,7 @@ def only_written(effects: list[Effect]) -> bytes:
 
 
 def test_at_its_deadline_it_fails() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(expiring(SOON))
     touch(lone)
     assert failed(lone.after(5)) is FailedCode.READ_FAILED
@@ -119,7 +130,7 @@ def test_at_its_deadline_it_fails() -> None:
 
 def test_the_write_ends_at_the_deadline_of_the_request() -> None:
     """Its own was up to a millisecond later, so the last timer of the request came for ever."""
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(expiring(SOON))
     effects = touch(lone, budget_ms=10)
     lone.wait(0.0044)
@@ -128,7 +139,7 @@ def test_the_write_ends_at_the_deadline_of_the_request() -> None:
 
 
 def test_siblings_that_an_owner_shows_are_not_replaced() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(expiring(SOON))
     effects = the_same(lone, touch(lone))
     lone.durable()
@@ -140,7 +151,9 @@ def test_siblings_that_an_owner_shows_are_not_replaced() -> None:
 
 
 def test_a_member_without_a_copy_coordinates_as_well() -> None:
-    lone = Lone(5, topology=owned_by(with_all_voters(ring_record(5, partitions=8)), *ids(1, 2, 3)))
+    lone = SingleNode(
+        5, topology=owned_by(with_all_voters(ring_record(5, partitions=8)), *ids(1, 2, 3))
+    )
     (one, fetch), (other, _) = sent(m.Fetch, touch(lone)).items()
     lone.receive(one, m.Fetched(fetch.id, [expiring(SOON)]))
     effects = lone.receive(other, m.Fetched(fetch.id, [b""]))
@@ -157,7 +170,7 @@ def sent_for(effects: list[Effect]) -> dict[bytes, Any]:
 
 
 def test_a_client_is_answered_by_its_route() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(expiring(0))
     effects = lone.receive(CLIENT, m.Touch(7, 1, 5000, 0, 60_000, NAME))
     (done,) = of(e.Send, the_same(lone, effects))
@@ -167,12 +180,12 @@ def test_a_client_is_answered_by_its_route() -> None:
 # --- where equal versions meet --------------------------------------------------------------------
 
 
-def take(lone: Lone, incoming: bytes) -> Any:
+def take(lone: SingleNode, incoming: bytes) -> Any:
     return lone.state.take_in(lone.row, incoming)
 
 
 def test_the_later_expiry_wins() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(expiring(SOON))
     assert take(lone, expiring(LATER)) == expiring(LATER)
     lone.hold(expiring(LATER))
@@ -182,7 +195,7 @@ def test_the_later_expiry_wins() -> None:
 def test_what_other_owners_may_have_collected_does_not_live_on() -> None:
     """It was dead when all owners agreed on the horizon. One of them has deleted it by now, and
     would have to refuse it for ever."""
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(expiring(SOON))
     partition = partition_of(lone.row)
     lone.state.horizons.fence(partition, time_at(SOON) - 1, b"driver")
@@ -196,6 +209,6 @@ def test_what_other_owners_may_have_collected_does_not_live_on() -> None:
 
 
 def test_a_value_that_lasts_has_not_ended() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lasting = expiring(0)
     assert has_ended(lone.state.horizons, lone.row, lasting) is None

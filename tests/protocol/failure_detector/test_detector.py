@@ -16,7 +16,7 @@ from dynamokv.wire.probes import (
     ProbeFor,
     State,
 )
-from tests.protocol.failure_detector.net import BOOT, Net
+from tests.protocol.failure_detector.detector_network import BOOT, Net
 
 pytestmark = pytest.mark.unmeasured
 

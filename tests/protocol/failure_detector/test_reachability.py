@@ -18,7 +18,7 @@ from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.probes import BOOT_MS_MAX, Probe, ProbeAck, ProbeFor, State
-from tests.protocol.lone import Bench, Lone, of, sent
+from tests.protocol.single_node import Bench, SingleNode, of, sent
 from tests.ring import rings
 from tests.ring.records import ids, joint_with, newcomer, owned_by, ring_record
 
@@ -31,15 +31,15 @@ def word(
     return Update(of, START_MS, 0, reported, lag, by or of)
 
 
-def ack(lone: Lone, peer: NodeId, *more: Update) -> list[Effect]:
+def ack(lone: SingleNode, peer: NodeId, *more: Update) -> list[Effect]:
     """This peer answers the last probe that it got."""
     probe = [s.message for s in lone.probes if s.peer == peer and type(s.message) is Probe][-1]
     return lone.receive(peer, ProbeAck(probe.id, *columns([word(peer), *more])))
 
 
-def answering(count: int = 3) -> Lone:
+def answering(count: int = 3) -> SingleNode:
     """A member whose peers all have answered."""
-    lone = Lone(count)
+    lone = SingleNode(count)
     for peer in lone.peers:
         ack(lone, peer)
     assert lone.state.slow == set()
@@ -54,7 +54,7 @@ def reports(effects: list[Effect]) -> list[str]:
 
 
 def test_a_link_is_probed_and_an_answer_makes_its_member_up() -> None:
-    lone = Lone()
+    lone = SingleNode()
     first, second = lone.peers
     assert lone.state.linked == lone.state.up == {lone.me, first, second}
     assert lone.state.slow == {first, second}, "no member has answered yet"
@@ -90,7 +90,7 @@ def test_who_does_not_answer_over_a_link_that_works_is_slow_and_up() -> None:
 
 
 def test_only_serving_members_probe_and_all_answer() -> None:
-    newcomer = Lone(up=[], address="the ring does not know it yet:1")
+    newcomer = SingleNode(up=[], address="the ring does not know it yet:1")
     assert not newcomer.node.ready
     peer = newcomer.peers[0]
     newcomer.step(e.PeerUp(peer))
@@ -122,7 +122,7 @@ def test_a_life_says_nothing_before_it_is_written_down() -> None:
 
 
 def test_who_has_another_address_is_not_ready_and_heard_without_a_link_is_not_up() -> None:
-    lone = Lone(up=[0])
+    lone = SingleNode(up=[0])
     ack(lone, lone.peers[0])
     silent = lone.peers[1]
     lone.receive(silent, Probe(7, False, *columns([word(silent, lag=40)])))
@@ -133,7 +133,7 @@ def test_who_has_another_address_is_not_ready_and_heard_without_a_link_is_not_up
 
 
 def test_a_probe_that_never_left_is_as_good_as_a_link_that_broke() -> None:
-    lone = Lone(up=[0])
+    lone = SingleNode(up=[0])
     ack(lone, lone.peers[0])
     silent = lone.peers[1]
     lone.after(1.0)
@@ -151,7 +151,7 @@ def test_a_probe_that_never_left_is_as_good_as_a_link_that_broke() -> None:
 
 
 def test_a_topology_brings_and_takes_members() -> None:
-    lone = Lone(n=4)
+    lone = SingleNode(n=4)
     new = rings.node_id(7)
     lone.learn(lone.topology.with_member(newcomer(7)))
     lone.step(e.PeerUp(new))
@@ -221,7 +221,7 @@ def test_who_was_declared_down_and_answers_after_all_has_returned() -> None:
 # --- requests -------------------------------------------------------------------------------------
 
 
-def slow(lone: Lone, *peers: NodeId) -> None:
+def slow(lone: SingleNode, *peers: NodeId) -> None:
     for peer in peers:
         lone.receive(
             peer,
@@ -278,7 +278,7 @@ def test_a_forward_prefers_owners_that_are_not_slow() -> None:
 
 def test_a_life_starts_after_everything_that_the_one_before_can_have_used() -> None:
     """Row 43 of the failure catalogue."""
-    lone = Lone()
+    lone = SingleNode()
     boot_ms = lone.node.reach.detector.member_table.own.boot_ms
     assert boot_ms == START_MS
     # Also after a clean stop, and although the clock was set back: its ceiling is the last time.
@@ -287,7 +287,7 @@ def test_a_life_starts_after_everything_that_the_one_before_can_have_used() -> N
 
 
 def test_a_clock_that_was_set_back_or_ends() -> None:
-    state = Lone().state
+    state = SingleNode().state
     state.hybrid = HybridClock(last=time_at(START_MS + 5000), drift_max_ms=1)
     assert next_boot(state).boot_ms == START_MS + 5002
     assert next_boot(state).boot_ms == START_MS + 5003
@@ -301,7 +301,7 @@ QUORUM, ONE, TWO, THREE, ALL = int(Consistency.QUORUM), 1, 2, 3, int(Consistency
 
 
 def test_a_lone_member_reaches_its_own_quorum() -> None:
-    assert levels_in_reach(Lone(1).state) == [QUORUM, ONE, ALL]
+    assert levels_in_reach(SingleNode(1).state) == [QUORUM, ONE, ALL]
     assert levels_in_reach(Bench(rings.node_id(0), None, address="a:1", seeds=("b:1",)).state) == []
 
 
@@ -322,7 +322,7 @@ def test_in_a_larger_ring_every_partition_counts() -> None:
 
 
 def test_a_member_that_stays_slow_does_not_answer() -> None:
-    lone = Lone(2)
+    lone = SingleNode(2)
     assert lone.state.slow == set(lone.peers)
     assert QUORUM in levels_in_reach(lone.state), "it has not been asked for long"
     lone.wait(SLOW_MISSES_SECONDS)
@@ -332,7 +332,7 @@ def test_a_member_that_stays_slow_does_not_answer() -> None:
 def test_in_a_joint_move_a_level_has_to_be_in_reach_of_both_groups() -> None:
     """With the next owners alone, two of three would do."""
     ring = owned_by(ring_record(3, partitions=8), *ids(0, 1))
-    lone = Lone(topology=joint_with(ring, *ids(0, 1, 2)))
+    lone = SingleNode(topology=joint_with(ring, *ids(0, 1, 2)))
     assert levels_in_reach(lone.state) == [QUORUM, ONE, TWO, ALL]
     lone.step(e.PeerDown(rings.node_id(1)))
     assert levels_in_reach(lone.state) == [ONE]

@@ -14,8 +14,8 @@ from __future__ import annotations
 
 from dynamokv.protocol.hinted_handoff.delivery import LOOK_AGAIN_SECONDS
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import name_of, row_key
-from tests.protocol.anti_entropy.holding import LATER, OLD, Holder
+from dynamokv.wire.keys import name_of, partition_of, row_key
+from tests.protocol.hinted_handoff.hint_holder import LATER, OLD, Holder
 
 
 def holder_with(count: int, damaged: int) -> Holder:
@@ -118,3 +118,26 @@ def test_sums_of_hints_do_not_fall_below_zero() -> None:
     holder.acknowledge(holder.comes_up())
     (status,) = holder.state.hints.status().values()
     assert (status["keys"], status["bytes"]) == (0, 0)
+
+
+# --- A hint that cannot be read does not block the other hints for the same member. One unreadable
+# hint held up all of them, also those before it. The member that came back missed these writes
+# until anti-entropy compared its partitions.
+
+
+def test_hints_around_an_unreadable_one_are_delivered() -> None:
+    holder = Holder()
+    holder.keep(5)
+    other = next(
+        partition
+        for partition, row in enumerate(holder.state.owners)
+        if partition > holder.partition and holder.target in row and holder.me not in row
+    )
+    mine = [holder.row_of(number) for number in range(5)]
+    holder.partition = other
+    holder.keep(2)
+    holder.store.disk.damaged.add(holder.kept()[2])
+    holder.store.disk.quarantines = False
+    delivered = holder.delivered()
+    assert delivered == {*mine[:2], holder.row_of(0), holder.row_of(1)}
+    assert holder.state.hints.holds(partition_of(mine[0]))

@@ -5,17 +5,26 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
+import pytest
+
 from dynamokv import limits
 from dynamokv.errors import CorruptionError
+from dynamokv.limits import HINT_COUNT_ITEMS
 from dynamokv.ports import Range, Row
-from dynamokv.protocol.hinted_handoff.hint_store import Hint, HintStore, Kind
+from dynamokv.protocol.hinted_handoff.hint_store import (
+    STRAY_ITEMS,
+    WINDOW_PARTITIONS,
+    Hint,
+    HintStore,
+    Kind,
+)
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import SECOND, Schedule
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import hint_row, name_of, row_key
-from tests.protocol.lone import ELSE, NOW, OTHER, record
+from tests.protocol.single_node import ELSE, NOW, OTHER, record
 from tests.ring.rings import node_id
 
 ONE, TWO, THREE = sorted(node_id(number) for number in range(3))
@@ -349,3 +358,152 @@ def test_a_hint_that_cannot_be_read_is_written_anew() -> None:
     shelf.keep(ONE, A, NEW)
     assert shelf.hint(ONE, A).content == NEW
     assert shelf.counters["damaged_reads"] == 1
+
+
+# --- After each change of the ring, counting the hints held up requests for a tenth of a second.
+
+
+PARTITIONS = 512
+
+
+def shelf_with_hints() -> Shelf:
+    """One in each partition, for each of two targets."""
+    shelf = Shelf(target_bytes=10**6, all_bytes=10**6)
+    for partition in range(PARTITIONS):
+        for target in (ONE, TWO):
+            shelf.owe(target, row_key(partition, name_of(b"", b"key")), NEW)
+    return shelf
+
+
+def test_many_hints_are_counted_in_narrow_scans() -> None:
+    shelf, ranges = shelf_with_hints(), []
+    hints, scan = shelf.restart(), shelf.store.scan
+
+    def noted(start, end):
+        ranges.append(len(list(scan(start, end))))
+        return scan(start, end)
+
+    shelf.store.scan = noted
+    while not hints.counted:
+        assert hints.count([(ONE, TWO)] * PARTITIONS) == []
+    assert [stats.keys for stats in hints.by_target.values()] == [PARTITIONS] * 2
+    assert sum(rows > WINDOW_PARTITIONS + 1 for rows in ranges) == 2, "one finds each target"
+
+
+def test_a_step_finds_few_hints_to_reassign() -> None:
+    hints, steps = shelf_with_hints().restart(), []
+    while not hints.counted:
+        steps.append(len(hints.count([(THREE,)] * PARTITIONS)))
+    assert sum(steps) == 2 * PARTITIONS
+    assert max(steps) <= HINT_COUNT_ITEMS / STRAY_ITEMS
+
+
+# --- Hints that cannot be read: when they are counted, and when their target is up.
+
+
+def test_what_cannot_be_read_holds_up_no_other_target() -> None:
+    shelf = Shelf()
+    for target in (ONE, TWO, THREE):
+        for key in (A, B):
+            shelf.keep(target, key, OLD)
+    shelf.store.damaged |= {hint_row(ONE, B), hint_row(THREE, A)}
+    hints = shelf.restart()
+    while not hints.counted:
+        hints.count(ALL_OWNERS)
+    assert shelf.keys() == {ONE: 1, TWO: 2, THREE: 1}
+    assert hints.unhinted == hints.doubtful == {0, 1}
+    shelf.store.apply(hints.forget(hints.page(TWO, b"", 9).rows))
+    assert [hints.holds(partition) for partition in range(3)] == [True, True, False]
+    hints.recount()
+    shelf.store.damaged.clear()
+    hints.count(ALL_OWNERS)
+    assert shelf.keys() == {ONE: 2, THREE: 2}
+    assert not hints.doubtful
+
+
+def test_those_behind_it_in_its_partition_are_counted_and_delivered() -> None:
+    shelf = Shelf()
+    rows = [row_key(1, name_of(b"", b"%d" % number)) for number in range(9)]
+    for row in rows:
+        shelf.keep(ONE, row, OLD)
+    shelf.store.damaged.add(hint_row(ONE, rows[4]))
+    hints = shelf.restart()
+    while not hints.counted:
+        hints.count(ALL_OWNERS)
+    assert shelf.keys() == {ONE: 8}
+    assert hints.doubtful == {1}
+    delivered: list[bytes] = []
+    at = b""
+    for _ in range(4):
+        page = hints.page(ONE, at, 3)
+        delivered += page.keys
+        at = page.next
+        shelf.store.apply(hints.forget(page.rows))
+    assert delivered == rows[:4] + rows[5:]
+    assert hints.holds(1), "one is left, whatever it says"
+
+
+def test_what_is_not_quarantined_and_cannot_be_read_is_stepped_over() -> None:
+    shelf = Shelf()
+    for key in (A, B, C):
+        shelf.keep(ONE, key, OLD)
+    shelf.store.damaged.add(hint_row(ONE, B))
+    shelf.store.unreadable = True
+    hints = shelf.restart()
+    while not hints.counted:
+        hints.count(ALL_OWNERS)
+    assert shelf.keys() == {ONE: 2}
+    first = hints.page(ONE, b"", 9)
+    assert first.keys == [A]
+    assert hints.page(ONE, first.next, 9).keys == [C]
+
+
+def test_nor_the_strays_before_and_after_it() -> None:
+    shelf = Shelf()
+    for key in (A, B, C):
+        shelf.keep(ONE, key, OLD)
+    shelf.store.damaged.add(hint_row(ONE, B))
+    hints = shelf.restart()
+    strays: list[tuple[bytes, bytes]] = []
+    while not hints.counted:
+        strays += hints.count([(TWO, THREE)] * 3)
+    assert [at for at, _ in strays] == [hint_row(ONE, key) for key in (A, C)]
+
+
+def test_when_one_of_a_stranger_cannot_be_read_everything_is_compared() -> None:
+    """Its partition here cannot be told from it."""
+    shelf = Shelf()
+    for key in (A, B):
+        shelf.keep(ONE, key, OLD)
+        shelf.keep(TWO, key, OLD)
+    shelf.store.damaged.add(hint_row(ONE, A))
+    hints = shelf.restart()
+    while not hints.counted:
+        hints.count([(TWO, THREE)] * 3)
+    assert hints.unhinted == {0, 1, 2}
+    assert shelf.keys() == {ONE: 1, TWO: 2}
+
+
+def test_a_hint_that_cannot_be_read_holds_up_no_other_partition() -> None:
+    shelf = Shelf()
+    for key in (A, B, C):
+        shelf.keep(ONE, key, OLD)
+    shelf.store.damaged.add(hint_row(ONE, B))
+    first = shelf.hints.page(ONE, b"", 9)
+    second = shelf.hints.page(ONE, first.next, 9)
+    third = shelf.hints.page(ONE, second.next, 9)
+    assert (first.keys, second.keys, third.keys) == ([A], [C], [A])
+    assert shelf.hints.unhinted >= {1}
+    shelf.store.apply(shelf.hints.forget(first.rows + second.rows))
+    for start in (b"", second.next):
+        with pytest.raises(CorruptionError):
+            shelf.hints.page(ONE, start, 9)
+    assert [shelf.hints.holds(partition) for partition in range(3)] == [False, True, False]
+
+
+def test_where_no_hint_can_be_read_that_is_said() -> None:
+    shelf = Shelf()
+    shelf.keep(ONE, C, OLD)
+    shelf.store.damaged.add(hint_row(ONE, C))
+    with pytest.raises(CorruptionError):
+        shelf.hints.page(ONE, b"", 9)

@@ -7,12 +7,12 @@ import pytest
 from dynamokv.protocol import effects as e
 from dynamokv.ring.record import MemberState
 from dynamokv.wire import messages as m
-from tests.protocol.lone import Lone, reply, sent
+from tests.protocol.single_node import SingleNode, reply, sent
 
 
 def hints_of_a_put(*, n: int, lost: bool) -> tuple[int, int]:
     """Those by reference and those with data, while one owner is away."""
-    lone = Lone(5, n=n)
+    lone = SingleNode(5, n=n)
     name = lone.name(mine=True)
     away = next(owner for owner in lone.state.locate(name)[1] if owner != lone.me)
     lone.step(e.PeerDown(away))
@@ -31,9 +31,9 @@ def test_a_lost_owner_has_a_fallback_replica_if_the_level_needs_it() -> None:
     assert hints_of_a_put(n=2, lost=True) == (0, 1)
 
 
-def beside_a_lost_owner() -> tuple[Lone, bytes, bytes]:
+def beside_a_lost_owner() -> tuple[SingleNode, bytes, bytes]:
     """A coordinator with one fallback replica, a name, and the other owner of it that is left."""
-    lone = Lone(4)
+    lone = SingleNode(4)
     name = lone.name(mine=True)
     lost, other = [owner for owner in lone.state.locate(name)[1] if owner != lone.me]
     lone.step(e.PeerDown(lost))

@@ -10,6 +10,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.node import Node
 from dynamokv.ring.record import MovePhase, RingRecord
 from dynamokv.testing.simulation.cluster import Cluster
+from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
@@ -160,3 +161,16 @@ class ChangingRing:
         """Whether the running members agree on a topology in which nothing moves."""
         records = {record_of(member) for member in members or self.members}
         return len(records) == 1 and not any(records.pop().moves)
+
+
+def in_order(ring: ChangingRing) -> list[Process]:
+    """The voters in the order in which they lead, then the other members."""
+    voters = record_of(ring.members[0]).voters
+    return sorted(ring.members, key=lambda m: (m.state.node_id not in voters, m.state.node_id))
+
+
+def fill(ring: ChangingRing, member: Process, error: str = "no space left") -> None:
+    """The application goes on through the other members."""
+    assert isinstance(member.machine.disk, MemoryDisk)
+    member.machine.disk.failing = error
+    ring.members = [other for other in ring.members if other is not member]

@@ -14,7 +14,7 @@ from dynamokv.protocol.effects import Effect
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from tests.protocol.joining import TICK, decided, request
-from tests.protocol.lone import Bench, of, sent
+from tests.protocol.single_node import Bench, of, sent
 from tests.ring import rings
 from tests.ring.records import ring_record, with_all_voters
 

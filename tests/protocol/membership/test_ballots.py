@@ -19,12 +19,13 @@ from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.votes import Accept, Accepted, Outvoted, Prepare, Promise, Superseded
-from tests.protocol.lone import Lone, of, sent
+from tests.protocol.membership.changing_ring import ChangingRing, phases, record_of
+from tests.protocol.single_node import SingleNode, of, sent
 
 HIGH = b"\xff" * 8 + bytes(16)
 
 
-class Voting(Lone):
+class Voting(SingleNode):
     """A member of three voters, whose background work is quiet."""
 
     def __init__(self) -> None:
@@ -157,3 +158,29 @@ def test_damaged_votes_are_refused(row: bytes) -> None:
 
 def test_no_votes_are_no_damage() -> None:
     assert read_votes(None) is None
+
+
+# --- A proposer that ends after its first question leaves a ballot behind, which refuses the next
+# proposer once.
+
+
+def test_moves_are_proposed_again_after_a_lost_ballot() -> None:
+    """They were planned once for each topology. Without another change, a member that had returned
+    waited for its partitions for ever."""
+    ring = ChangingRing(5)
+    ring.until(ring.settled)
+    leader = ring.leader()
+    newcomer = ring.start("n6")
+    ring.cluster.run_until(lambda: bool(phases(leader)))
+    ring.cluster.kill(newcomer)
+    ring.cluster.run_until(lambda: not phases(leader))
+
+    record = record_of(leader)
+    rival = next(voter for voter in record.voters if voter != leader.state.node_id)
+    question = Prepare(record.epoch, (99).to_bytes(8) + rival)
+    for member in ring.members:
+        if member is not leader:
+            member.feed(e.Received(rival, question))
+    again = ring.back(newcomer)
+    ring.until(lambda: again.ready)
+    ring.check()

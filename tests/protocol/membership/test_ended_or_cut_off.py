@@ -7,6 +7,8 @@ import pytest
 from dynamokv.limits import REMOVE_SECONDS
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.membership.alerts import losses, why_undecidable
+from dynamokv.protocol.membership.lost_owners import expendable
+from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
@@ -14,6 +16,7 @@ from dynamokv.wire.atomic import Action
 from dynamokv.wire.keys import atomic_name
 from dynamokv.wire.messages import Management
 from tests.protocol.membership.changing_ring import KEYS, ChangingRing, core_of, record_of
+from tests.ring.records import ids, settled_record
 from tests.testing.simulation.clusters import put_of
 
 LONG = 2.5 * REMOVE_SECONDS
@@ -213,3 +216,39 @@ def test_members_of_a_newer_topology_at_the_addresses_are_no_reason_to_recover()
     assert (departures.ended(), departures.confirmed()) == ({peer}, set())
     departures.on_identified(peer, m.Identified(0, bytes(16), lonely.state.epoch + 1))
     assert not departures.ended()
+
+
+# --- Members in memory behind a network cut: they may hold the only copies of a write.
+
+
+@pytest.mark.unmeasured
+@pytest.mark.parametrize("side", [slice(0, 2), slice(3, 5)])
+def test_two_members_that_were_cut_off_take_no_data_with_them(side: slice) -> None:
+    """Both were given up. A fifth of all keys had one owner left, and could not be used any more,
+    though nothing had crashed."""
+    ring = ChangingRing(5, durable=False)
+    away = ring.members[side]
+    ring.members = [member for member in ring.members if member not in away]
+    sides = [[member.address for member in members] for members in (away, ring.members)]
+    ring.cluster.network.partition(*sides)
+    ring.cluster.run(REMOVE_SECONDS * 2)
+    lost = [m for m in record_of(ring.members[0]).members if m.state is MemberState.LOST]
+    assert len(lost) < 2
+    ring.cluster.network.heal()
+    ring.cluster.run_until(ring.settled)
+    ring.check()
+
+
+def test_the_first_members_are_given_up_before_the_others() -> None:
+    """Partition p belongs to members p, p + 1 and p + 2, and needs two of them."""
+    record = settled_record(8)
+    assert expendable(record, ids(0, 1, 2, 3, 4)) == [*ids(0, 3)]
+    assert expendable(record, ids(4, 3, 0)) == [*ids(4, 0)]
+    assert expendable(record.marked(ids(7)[0], MemberState.LOST), ids(0, 3)) == [*ids(3)]
+
+
+def test_the_last_owner_of_a_partition_is_kept() -> None:
+    record = settled_record(3)
+    for node_id in ids(1, 2):
+        record = record.marked(node_id, MemberState.LOST)
+    assert expendable(record, ids(0)) == []

@@ -7,23 +7,15 @@ import pytest
 from dynamokv.limits import SOURCE_SILENT_SECONDS
 from dynamokv.protocol.failure_detector.reachability import member_status
 from dynamokv.protocol.membership.progress import changes
-from dynamokv.testing.simulation.memory import MemoryDisk
-from dynamokv.testing.simulation.process import Process
 from dynamokv.wire.messages import Management
-from tests.protocol.membership.changing_ring import ChangingRing, core_of, phases, record_of
-
-
-def in_order(ring: ChangingRing) -> list[Process]:
-    """The voters in the order in which they lead, then the other members."""
-    voters = record_of(ring.members[0]).voters
-    return sorted(ring.members, key=lambda m: (m.state.node_id not in voters, m.state.node_id))
-
-
-def fill(ring: ChangingRing, member: Process, error: str = "no space left") -> None:
-    """The application goes on through the other members."""
-    assert isinstance(member.machine.disk, MemoryDisk)
-    member.machine.disk.failing = error
-    ring.members = [other for other in ring.members if other is not member]
+from tests.protocol.membership.changing_ring import (
+    ChangingRing,
+    core_of,
+    fill,
+    in_order,
+    phases,
+    record_of,
+)
 
 
 @pytest.mark.parametrize("number", range(3))

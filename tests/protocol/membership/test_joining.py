@@ -25,7 +25,7 @@ from tests.protocol.joining import (
     request,
     seeking,
 )
-from tests.protocol.lone import Bench, of, only, sent
+from tests.protocol.single_node import Bench, of, only, sent
 from tests.ring import rings
 from tests.ring.records import newcomer, ring_record
 

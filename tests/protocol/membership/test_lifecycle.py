@@ -17,10 +17,23 @@ from dynamokv.ring.record_codec import encode
 from dynamokv.types import ClusterId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
+from tests.protocol.cluster import disk_of
 from tests.protocol.joining import TICK, request, seeking
-from tests.protocol.lone import ACTOR, CLIENT, NOW, Bench, Lone, of, only, reply, request_id, sent
+from tests.protocol.membership.changing_ring import ChangingRing, record_of
+from tests.protocol.single_node import (
+    ACTOR,
+    CLIENT,
+    NOW,
+    Bench,
+    SingleNode,
+    of,
+    only,
+    reply,
+    request_id,
+    sent,
+)
 from tests.ring import rings
-from tests.ring.records import newcomer, ring_record, with_all_voters
+from tests.ring.records import newcomer, renewed, ring_record, with_all_voters
 
 RING = with_all_voters(ring_record(3, partitions=8))
 
@@ -113,7 +126,7 @@ def test_a_member_that_takes_further_partitions_is_ready() -> None:
 
 
 def test_ready_once() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.after(UPKEEP_SECONDS * 5)
     assert of(e.Ready, [*lone.durable(), *announce(lone, moved())]) == []
 
@@ -122,7 +135,7 @@ def test_ready_once() -> None:
 
 
 def test_the_ceiling_is_raised_when_half_of_it_is_used() -> None:
-    lone = Lone()
+    lone = SingleNode()
     half = CLOCK_CEILING_STEP_MS / 2000
     assert identities(lone.after(half - 0.1)) == []
     (identity,) = identities(lone.after(1.0))
@@ -131,7 +144,7 @@ def test_the_ceiling_is_raised_when_half_of_it_is_used() -> None:
 
 
 def test_no_time_above_the_durable_ceiling_comes_from_the_wall() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.wait(60.0)
     lone.put()
     assert lone.held().context[ACTOR] == NOW + (CLOCK_CEILING_STEP_MS << 20) + 1 or (
@@ -140,7 +153,7 @@ def test_no_time_above_the_durable_ceiling_comes_from_the_wall() -> None:
 
 
 def test_a_clean_stop_is_the_last_word() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.put()
     used = lone.held().context[ACTOR]
     lone.durable()
@@ -150,7 +163,7 @@ def test_a_clean_stop_is_the_last_word() -> None:
 
 
 def test_a_disk_that_refused_a_write_takes_puts_again_once_it_took_the_identity() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.put()
     lone.durable(failing="DiskFull")
     refused = only(m.Refused, lone.receive(CLIENT, put_of_client()))
@@ -170,7 +183,7 @@ def put_of_client() -> m.PutRequest:
 
 
 def test_a_newer_topology_is_stored_and_followed() -> None:
-    lone = Lone()
+    lone = SingleNode()
     effects = announce(lone, moved())
     (write,) = of(e.Write, effects)
     assert (write.rows[0][0], write.synced) == (row_keys.TOPOLOGY_ROW, True)
@@ -179,7 +192,7 @@ def test_a_newer_topology_is_stored_and_followed() -> None:
 
 
 def test_the_same_is_not_taken_twice() -> None:
-    lone = Lone()
+    lone = SingleNode()
     assert announce(lone, RING) == []
     announce(lone, moved())
     assert announce(lone, moved()) == []
@@ -188,7 +201,7 @@ def test_the_same_is_not_taken_twice() -> None:
 
 
 def test_a_topology_that_the_disk_refused_is_written_again() -> None:
-    lone = Lone()
+    lone = SingleNode()
     announce(lone, moved())
     lone.durable(failing="DiskFull")
     assert [report.level for report in of(e.Report, lone.last)] == ["ERROR", "WARNING"]
@@ -200,7 +213,7 @@ def test_a_topology_that_the_disk_refused_is_written_again() -> None:
 
 def test_a_peer_with_an_older_epoch_is_sent_the_newer_topology() -> None:
     """It may have no other member to learn it from."""
-    lone = Lone()
+    lone = SingleNode()
     newer = moved()
     announce(lone, newer)
     peer = rings.node_id(2)
@@ -218,13 +231,13 @@ def test_a_peer_with_an_older_epoch_is_sent_the_newer_topology() -> None:
     ],
 )
 def test_what_is_another_rings_or_without_secrets_is_not_taken(other: RingRecord) -> None:
-    lone = Lone()
+    lone = SingleNode()
     assert announce(lone, other) == []
     assert lone.state.epoch == 1
 
 
 def test_a_damaged_topology_is_reported() -> None:
-    lone = Lone()
+    lone = SingleNode()
     effects = lone.receive(lone.peers[0], m.Announce([b"junk"]))
     assert [report.level for report in of(e.Report, effects)] == ["ERROR"]
     assert lone.state.counters["poison_records"] == 1
@@ -242,7 +255,7 @@ def without(number: int, ring: RingRecord = RING) -> RingRecord:
 
 def test_links_to_members_that_are_gone_end_after_some_time() -> None:
     """They may still answer requests that they coordinate."""
-    lone = Lone()
+    lone = SingleNode()
     assert of(e.Disconnect, announce(lone, without(2))) == []
     assert of(e.Disconnect, lone.after(LINGER_SECONDS - 0.1)) == []
     assert of(e.Disconnect, lone.after(UPKEEP_SECONDS)) == [e.Disconnect(rings.node_id(2))]
@@ -254,7 +267,7 @@ REPLACED = without(0)
 
 
 def test_a_replaced_member_refuses_requests_and_says_why() -> None:
-    lone = Lone()
+    lone = SingleNode()
     effects = announce(lone, REPLACED)
     (failed,) = of(e.JoinFailed, effects)
     assert failed.reason == m.JoinReason.REPLACED
@@ -266,7 +279,7 @@ def test_a_replaced_member_refuses_requests_and_says_why() -> None:
 
 def test_who_was_replaced_counts_in_no_quorum() -> None:
     """Its peers may still take it for the member that has its address now."""
-    lone = Lone()
+    lone = SingleNode()
     announce(lone, REPLACED)
     key = lone.row
     for message in (
@@ -282,14 +295,14 @@ def test_who_was_replaced_counts_in_no_quorum() -> None:
 
 
 def test_the_application_of_who_was_replaced_is_told() -> None:
-    lone = Lone()
+    lone = SingleNode()
     announce(lone, REPLACED)
     answer = reply(lone.get())
     assert (answer.code, answer.detail) == (m.FailedCode.UNAVAILABLE, lone.node.life.replaced)
 
 
 def test_a_write_under_way_when_its_coordinator_was_replaced_is_made_by_the_others() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.put()
     lone.durable()
     first, second = lone.peers
@@ -308,7 +321,7 @@ def test_a_write_under_way_when_its_coordinator_was_replaced_is_made_by_the_othe
 
 def test_a_read_under_way_when_its_coordinator_was_replaced_ends() -> None:
     """It has not got the secrets of that ring: the context of an answer would be refused by all."""
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.get())
     effects = lone.refresh(lone.peers[0], id, REPLACED)
     assert reply(effects).code == m.FailedCode.READ_FAILED
@@ -346,7 +359,7 @@ def test_a_newcomer_that_lost_its_place_looks_for_one_again() -> None:
 
 
 def test_secrets_are_for_members() -> None:
-    lone = Lone()
+    lone = SingleNode()
     question = m.TopologyRequest(4, "test")
     told = only(m.TopologyReply, lone.receive(rings.node_id(1), question))
     assert told == m.TopologyReply(4, encode(RING))
@@ -355,7 +368,7 @@ def test_secrets_are_for_members() -> None:
 
 
 def test_who_looks_for_another_ring_is_told_so() -> None:
-    answer = only(m.JoinAnswer, Lone().receive(CLIENT, m.TopologyRequest(4, "other")))
+    answer = only(m.JoinAnswer, SingleNode().receive(CLIENT, m.TopologyRequest(4, "other")))
     assert (answer.id, answer.reason) == (4, m.JoinReason.MISMATCH)
 
 
@@ -368,18 +381,18 @@ def test_without_a_ring_there_is_none_to_tell() -> None:
     "reason", [m.JoinReason.DUPLICATE, m.JoinReason.MISMATCH, m.JoinReason.REPLACED]
 )
 def test_a_member_that_is_refused_its_place_stops(reason: m.JoinReason) -> None:
-    effects = Lone().receive(rings.node_id(1), m.JoinAnswer(0, reason, "why"))
+    effects = SingleNode().receive(rings.node_id(1), m.JoinAnswer(0, reason, "why"))
     assert effects == [e.JoinFailed(reason, "why")]
 
 
 def test_a_member_that_shall_wait_for_its_place_waits() -> None:
     answer = m.JoinAnswer(0, m.JoinReason.BUSY, "another change is being decided")
-    assert Lone().receive(rings.node_id(1), answer) == []
+    assert SingleNode().receive(rings.node_id(1), answer) == []
 
 
 def test_a_member_names_its_epoch_now_and_then() -> None:
     """A member that no other has a link to hears of a newer topology so."""
-    lone = Lone()
+    lone = SingleNode()
     told = [
         (peer, message)
         for _ in range(60)
@@ -392,6 +405,31 @@ def test_a_member_names_its_epoch_now_and_then() -> None:
 
 def test_a_member_that_was_replaced_has_nothing_to_do() -> None:
     """Its event loop never slept again."""
-    lone = Lone()
+    lone = SingleNode()
     announce(lone, REPLACED)
     assert lone.node.life.due == math.inf
+
+
+# --- Records come by several peers, and so in any order.
+
+
+def test_an_earlier_record_is_ignored() -> None:
+    lone = SingleNode()
+    later = renewed(lone.topology)
+    lone.learn(later)
+    assert lone.learn(lone.topology) == []
+    assert lone.state.epoch == later.epoch > lone.topology.epoch
+
+
+# --- A process asks for a place only after its identity is durable. After a crash it came back
+# under another id, and the ring had a member that could never return.
+
+
+def test_a_process_joins_only_after_its_identity_is_durable() -> None:
+    ring = ChangingRing(1)
+    second = ring.start("n2")
+    disk_of(second).failing = "DiskFull"
+    ring.cluster.run(2.0)
+    assert len(record_of(ring.members[0]).members) == 1
+    disk_of(second).failing = ""
+    ring.until(lambda: second.ready)

@@ -17,8 +17,9 @@ from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason, Management
 from tests.protocol.joining import seeking
-from tests.protocol.lone import Bench, Lone, failed, no_reply, only, reply, sent
+from tests.protocol.membership.changing_ring import ChangingRing, record_of
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
+from tests.protocol.single_node import Bench, SingleNode, failed, no_reply, only, reply, sent
 from tests.ring import rings
 from tests.ring.records import ring_record, with_all_voters
 
@@ -33,10 +34,10 @@ def manage(
     return bench.step(e.Manage(ticket, request))
 
 
-def follower() -> Lone:
+def follower() -> SingleNode:
     """A member that does not decide itself."""
     number = next(n for n in range(3) if rings.node_id(n) != RING.voters[0])
-    lone = Lone(number=number, topology=RING)
+    lone = SingleNode(number=number, topology=RING)
     for peer in lone.peers:
         lone.state.slow.discard(peer)
     return lone
@@ -189,7 +190,7 @@ def test_members_that_leave(state: MemberState, text: str) -> None:
     gone, *others = RING.members
     ring: RingRecord = RING.with_voters([member.node_id for member in others])
     ring = ring.marked(gone.node_id, state)
-    lone = Lone(number=1, topology=ring)
+    lone = SingleNode(number=1, topology=ring)
     found = changes(lone)[gone.node_id.hex()]
     assert (found["change"], found["partitions"]) == (text, 8)
 
@@ -225,3 +226,32 @@ def test_the_progress_of_a_copy() -> None:
     assert found["sources"] == {owner.hex(): owner == copying.owners[0] for owner in copying.owners}
     assert encode(moving_ring()) == encode(moving_ring())
     assert PARTITION in copying.copies.moving
+
+
+# --- Two members are removed at the same moment, by calls to different members.
+
+
+def test_only_one_of_two_that_share_partitions_is_removed() -> None:
+    """Each call looked at the ring without the other one. Both members were given up, with the only
+    copies of some writes, and both calls waited for ever."""
+    ring = ChangingRing(5)
+    leader = ring.leader()
+    down = [member for member in ring.members if member is not leader][:2]
+    ring.kill(*down)
+    ring.cluster.run(2.0)
+    calls = {
+        gone.name: (caller, ring.call(caller, Management.REMOVE, gone.address))
+        for caller, gone in zip(ring.members, down, strict=False)
+    }
+    ring.cluster.run(2.0)
+    (kept,) = [gone for gone in down if calls[gone.name][1] in calls[gone.name][0].replies]
+    refused = ring.result(*calls.pop(kept.name))
+    assert "too few owners left to copy from" in refused
+
+    again = ring.back(kept)
+    ring.until(lambda: again.ready)
+    (other,) = calls.values()
+    assert ring.result(*other) == {}
+    ring.until(ring.settled)
+    assert len(record_of(again).members) == 4
+    ring.check()

@@ -17,7 +17,7 @@ from tests.protocol.joining import (
     request,
     seeking,
 )
-from tests.protocol.lone import Bench, of, only, sent
+from tests.protocol.single_node import Bench, of, only, sent
 from tests.ring import rings
 
 NAME = "0-name:1"

@@ -12,8 +12,8 @@ from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
 from tests.protocol.joining import HERE, LINK, ROUTE, THERE, answered, request, seeking
-from tests.protocol.lone import Bench, Lone
-from tests.protocol.test_client import SEED, Asking
+from tests.protocol.single_client import SEED, Asking
+from tests.protocol.single_node import Bench, SingleNode
 from tests.ring import rings
 from tests.ring.records import newcomer, ring_record
 
@@ -79,7 +79,7 @@ def test_one_that_copies() -> None:
 
 
 def test_one_that_has_moved() -> None:
-    lone = Lone(address="10.0.0.9:1", number=1)
+    lone = SingleNode(address="10.0.0.9:1", number=1)
     said = lone.node.why_not_ready()
     assert f"at {rings.member(1).address}, and it is at 10.0.0.9:1 now" in said
     assert "most of the members that decide have to be up" in said
@@ -87,7 +87,7 @@ def test_one_that_has_moved() -> None:
 
 
 def test_one_with_another_zone() -> None:
-    said = Lone(zone="b", number=1).node.why_not_ready()
+    said = SingleNode(zone="b", number=1).node.why_not_ready()
     assert said.startswith("the ring has to take in its new zone or weight; ")
 
 

@@ -2,11 +2,24 @@
 
 from __future__ import annotations
 
-from dynamokv.limits import FOUND_GRACE_SECONDS
-from dynamokv.ring.record import RECOVERY_STEP
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from dynamokv.limits import FOUND_GRACE_SECONDS, REMOVE_SECONDS, UPKEEP_SECONDS
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.membership.recovery import CHOICE_SECONDS
+from dynamokv.ring.record import RECOVERY_STEP, MemberState, RingRecord
+from dynamokv.ring.record_codec import encode
+from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
+from tests.protocol.joining import seeking
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, record_of
+from tests.protocol.single_node import CLIENT, SingleNode, no_reply, only, reply, sent
+from tests.ring import rings
+from tests.ring.records import newcomer, ring_record, with_all_voters
 from tests.testing.simulation.clusters import get_of, put, values
 
 RECOVER = Management.RECOVER
@@ -154,3 +167,137 @@ def test_owners_that_were_lost_earlier_count_as_lost() -> None:
     refused = ring.result(caller, ring.call(caller, RECOVER, second.address))
     assert "have too few owners left" in refused
     assert ticket not in caller.replies
+
+
+# --- Recovery while most voters are left: what ends a call.
+
+
+RING = with_all_voters(ring_record(4, partitions=8))
+
+
+def recovering() -> SingleNode:
+    """A member that does not decide, and was asked to give up one that is down."""
+    number = next(n for n in range(4) if rings.node_id(n) != RING.voters[0])
+    lone = SingleNode(number=number, topology=RING)
+    lone.state.slow.clear()
+    lost = next(peer for peer in lone.peers if peer != RING.voters[0])
+    lone.step(e.PeerDown(lost))
+    assert sent(m.ManageRequest, ask(lone, 5)).keys() == {RING.voters[0]}
+    return lone
+
+
+def ask(lone: SingleNode, ticket: int) -> list[e.Effect]:
+    (lost,) = set(lone.peers) - lone.state.up
+    request = m.ManageRequest(0, 0, 0, Management.RECOVER, [lost.hex()], 0, True)
+    return lone.step(e.Manage(ticket, request))
+
+
+def test_the_topology_shows_that_it_is_done() -> None:
+    """The answer was lost."""
+    lone = recovering()
+    (lost,) = set(lone.peers) - lone.state.up
+    left = [peer for peer in RING.voters if peer != lost]
+    lone.learn(replace(RING.with_voters(left).marked(lost, MemberState.LOST), epoch=9))
+    assert type(reply(lone.after(UPKEEP_SECONDS))) is m.StatusReply
+
+
+def test_a_second_call_ends_the_first() -> None:
+    lone = recovering()
+    assert reply(ask(lone, 6)).detail == "another recovery has begun"
+
+
+def test_it_ends_if_no_record_is_chosen() -> None:
+    lone = recovering()
+    for peer in lone.peers:
+        lone.step(e.PeerDown(peer))
+    lone.state.up.discard(lone.me)
+    assert no_reply(lone.after(UPKEEP_SECONDS)), "a voter may return"
+    assert "have not chosen the record" in reply(lone.after(CHOICE_SECONDS)).detail
+
+
+def test_the_member_that_decides_refuses() -> None:
+    lone = recovering()
+    asked = only(m.ManageRequest, lone.after(UPKEEP_SECONDS))
+    refusal = m.Refused(asked.id, m.RefusedReason.NOT_READY, "closing")
+    assert reply(lone.receive(RING.voters[0], refusal)).detail == "closing"
+    assert encode(RING) == encode(lone.state.topology)
+
+
+# --- A forced recovery, by hand: which answers count, and which record goes on.
+
+
+ONE_VOTER = ring_record(3, partitions=8)
+"""Its first member is the only voter."""
+
+
+def forcing_recovery() -> tuple[SingleNode, bytes, int]:
+    """The only voter of three members is given up. Returns the other one, and the id of the
+    question to it."""
+    lone = SingleNode(topology=ONE_VOTER, number=1, up=[1])
+    lost, peer = lone.peers
+    request = m.ManageRequest(0, 0, 0, Management.RECOVER, [lost.hex()])
+    asked = sent(m.RecoverRequest, lone.step(e.Manage(5, request)))
+    assert set(asked) == {peer}
+    return lone, peer, asked[peer].id
+
+
+def topology(lone: SingleNode) -> RingRecord:
+    assert lone.state.topology is not None
+    return lone.state.topology
+
+
+def test_a_record_that_was_accepted_only_may_have_been_chosen() -> None:
+    lone, peer, id = forcing_recovery()
+    accepted = codec.encode(encode(ONE_VOTER.with_member(newcomer(7))))
+    effects = lone.receive(peer, m.RecoverState(id, encode(ONE_VOTER), accepted))
+    assert type(reply(effects)) is m.StatusReply
+    assert newcomer(7) in topology(lone).members
+
+
+def test_all_others_have_to_answer() -> None:
+    lone = SingleNode(topology=ring_record(4, partitions=8), number=1, up=[1, 2])
+    lost, first, second = lone.peers
+    request = m.ManageRequest(0, 0, 0, Management.RECOVER, [lost.hex()])
+    asked = sent(m.RecoverRequest, lone.step(e.Manage(5, request)))
+    assert set(asked) == {first, second}
+    state = m.RecoverState(asked[first].id, encode(lone.topology), b"")
+    assert no_reply(lone.receive(first, state))
+    assert no_reply(lone.receive(first, state)), "twice is once"
+    assert type(reply(lone.receive(second, state))) is m.StatusReply
+
+
+def test_an_older_vote_says_nothing() -> None:
+    lone, peer, id = forcing_recovery()
+    newer = ONE_VOTER.with_member(newcomer(7))
+    lone.receive(peer, m.RecoverState(id, encode(newer), codec.encode(encode(ONE_VOTER))))
+    assert newcomer(7) in topology(lone).members
+
+
+@pytest.mark.parametrize("record", [[b"junk"], []])
+def test_damaged_and_late_answers_do_not_count(record: list[Any]) -> None:
+    lone, peer, id = forcing_recovery()
+    assert no_reply(lone.receive(peer, m.RecoverState(id, record, b"")))
+    assert lone.state.counters["poison_records"] == 1
+    assert no_reply(lone.receive(peer, m.RecoverState(id + 1, encode(ONE_VOTER), b"")))
+    lone.wait(FOUND_GRACE_SECONDS)
+    effects = lone.after(1.0)
+    assert reply(effects).detail.startswith("no answer from")
+    assert no_reply(lone.receive(peer, m.RecoverState(id, encode(ONE_VOTER), b"")))
+    assert topology(lone).epoch == 1
+
+
+def test_only_members_are_told_what_this_one_knows() -> None:
+    lone = SingleNode(topology=ONE_VOTER)
+    assert lone.receive(CLIENT, m.RecoverRequest(3)) == []
+    assert seeking().receive(CLIENT, m.RecoverRequest(3)) == []
+    told = only(m.RecoverState, lone.receive(lone.peers[0], m.RecoverRequest(3)))
+    assert told == m.RecoverState(3, encode(ONE_VOTER), b"")
+
+
+def test_voters_with_data_directories_are_waited_for() -> None:
+    """They may return with their votes."""
+    lone = SingleNode(topology=ring_record(2, partitions=8), number=1, up=[])
+    lone.after(1.0)
+    for _ in range(5):
+        lone.after(REMOVE_SECONDS)
+    assert topology(lone).epoch == 1

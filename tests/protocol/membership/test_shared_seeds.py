@@ -17,7 +17,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.joining import HERE, LINK, THERE, decided, seeking
-from tests.protocol.lone import get_request, of, put_request
+from tests.protocol.single_node import get_request, of, put_request
 from tests.ring import rings
 from tests.support.data_loss import kill_and_wipe
 

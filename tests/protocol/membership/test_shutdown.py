@@ -9,27 +9,27 @@ from dynamokv.protocol import effects as e
 from dynamokv.ring.record import MemberState
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from tests.protocol.lone import (
+from tests.protocol.single_node import (
     CLIENT,
     ELSE,
     NOW,
-    Lone,
+    SingleNode,
     get_request,
     only,
     put_request,
     record,
     sent,
 )
-from tests.protocol.lone import reply as reply_of
+from tests.protocol.single_node import reply as reply_of
 from tests.ring import rings
 from tests.ring.records import ring_record, with_all_voters
 
 LATE = record((ELSE, NOW - 9, b"late"))
 
 
-def stopping() -> Lone:
+def stopping() -> SingleNode:
     """Its trees are built, and its end has begun."""
-    lone = Lone()
+    lone = SingleNode()
     for _ in range(50):
         lone.after(0.1)
         lone.durable()
@@ -77,7 +77,7 @@ def test_nothing_is_due_any_more() -> None:
     assert lone.after(60.0) == []
 
 
-def kept(lone: Lone) -> list[bytes]:
+def kept(lone: SingleNode) -> list[bytes]:
     return [key for key in lone.store.rows if key.startswith(row_keys.TREE_ROWS)]
 
 
@@ -92,5 +92,5 @@ def test_the_only_voter_cannot_hand_over_to_a_member_that_was_given_up() -> None
     ring = with_all_voters(ring_record(2, partitions=8))
     number = next(n for n in range(2) if rings.node_id(n) in ring.voters)
     lost = ring.marked(rings.node_id(1 - number), MemberState.LOST)
-    lone = Lone(number=number, topology=replace(lost, durable=False), durable=False)
+    lone = SingleNode(number=number, topology=replace(lost, durable=False), durable=False)
     assert sent(m.Announce, lone.step(e.Stop())) == {}

@@ -9,11 +9,11 @@ from dynamokv.protocol.overload.admission import Admission
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.lone import (
+from tests.protocol.single_node import (
     CLIENT,
     ELSE,
     NOW,
-    Lone,
+    SingleNode,
     failed,
     no_reply,
     of,
@@ -30,7 +30,7 @@ MINE = record((ELSE, NOW - 9, b"mine"))
 
 
 def test_values_under_way_are_bounded_in_bytes_before_any_work() -> None:
-    lone = Lone(in_flight_bytes_max=1 * MiB)
+    lone = SingleNode(in_flight_bytes_max=1 * MiB)
     assert no_reply(lone.put(LARGE, ticket=1))
     effects = lone.put(LARGE, ticket=2)
     assert (failed(effects), len(effects)) == (FailedCode.OVERLOADED, 1)
@@ -44,20 +44,20 @@ def test_values_under_way_are_bounded_in_bytes_before_any_work() -> None:
 
 
 def test_what_is_passed_on_counts_as_well() -> None:
-    lone = Lone(5, in_flight_bytes_max=1 * MiB)
+    lone = SingleNode(5, in_flight_bytes_max=1 * MiB)
     name = lone.name(mine=False)
     assert no_reply(lone.put(LARGE, names=[name]))
     assert failed(lone.put(LARGE, names=[name], ticket=2)) == FailedCode.OVERLOADED
 
 
 def test_alone_a_request_may_be_larger_than_the_bound() -> None:
-    lone = Lone(in_flight_bytes_max=1 * MiB)
+    lone = SingleNode(in_flight_bytes_max=1 * MiB)
     assert no_reply(lone.put(bytes(2 * MiB)))
     assert failed(lone.put(ticket=2)) == FailedCode.OVERLOADED
 
 
 def test_nothing_is_left_of_what_is_over() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     lone.put(LARGE, ticket=1, level=Consistency.ONE)
     lone.durable()
@@ -92,7 +92,7 @@ def test_answers_count_and_the_next_read_reserves_as_much() -> None:
 # --- what is only trailing ------------------------------------------------------------------------
 
 
-def trailing(lone: Lone, count: int) -> list[int]:
+def trailing(lone: SingleNode, count: int) -> list[int]:
     """Reads that are answered, and wait for a peer that came back: their ids."""
     lone.hold(MINE)
     lone.step(e.PeerDown(lone.peers[0]))
@@ -112,7 +112,7 @@ def trailing(lone: Lone, count: int) -> list[int]:
 
 
 def test_a_read_that_was_answered_takes_no_place_of_a_request() -> None:
-    lone = Lone(in_flight_max=2)
+    lone = SingleNode(in_flight_max=2)
     asked = trailing(lone, 5)
     assert len(lone.state.load.admission.trailing) == 5
     assert no_reply(lone.put(ticket=1))
@@ -123,7 +123,7 @@ def test_a_read_that_was_answered_takes_no_place_of_a_request() -> None:
 
 
 def test_it_gives_way_when_bytes_are_short() -> None:
-    lone = Lone(in_flight_bytes_max=1 * MiB)
+    lone = SingleNode(in_flight_bytes_max=1 * MiB)
     trailing(lone, 2)
     assert no_reply(lone.put(bytes(300_000)))
     assert len(lone.state.load.admission.trailing) == 2
@@ -133,7 +133,7 @@ def test_it_gives_way_when_bytes_are_short() -> None:
 
 
 def test_there_are_only_so_many_of_it() -> None:
-    lone = Lone()
+    lone = SingleNode()
     first, *_ = trailing(lone, limits.TRAILING_MAX + 1)
     assert len(lone.state.load.admission.trailing) == limits.TRAILING_MAX
     assert first not in lone.node.pending.operations
@@ -141,7 +141,7 @@ def test_there_are_only_so_many_of_it() -> None:
 
 
 def test_it_repairs_when_the_late_one_answers() -> None:
-    lone = Lone()
+    lone = SingleNode()
     (id,) = trailing(lone, 1)
     effects = lone.receive(lone.peers[0], m.Fetched(id, [b""]))
     assert list(sent(m.Replicate, effects)) == [lone.peers[0]]

@@ -20,7 +20,17 @@ from dynamokv.protocol.process_state import NotAsked
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.lone import ELSE, NOW, Lone, failed, of, record, reply, request_id, sent
+from tests.protocol.single_node import (
+    ELSE,
+    NOW,
+    SingleNode,
+    failed,
+    of,
+    record,
+    reply,
+    request_id,
+    sent,
+)
 
 PEER, OTHER = b"peer", b"other"
 ALL, ONE = Consistency.ALL, Consistency.ONE
@@ -176,7 +186,7 @@ def test_who_owes_anything_for_long_is_silent_until_the_answer_is_lost() -> None
 # --- requests -------------------------------------------------------------------------------------
 
 
-def silent(lone: Lone, count: int = 100) -> None:
+def silent(lone: SingleNode, count: int = 100) -> None:
     """Writes at one, of which the peers never acknowledge any."""
     for ticket in range(1000, 1000 + count):
         lone.put(level=ONE, ticket=ticket)
@@ -184,7 +194,7 @@ def silent(lone: Lone, count: int = 100) -> None:
 
 
 def test_a_linked_but_silent_peer_costs_a_bounded_part() -> None:
-    lone = Lone(credit_messages=10)
+    lone = SingleNode(credit_messages=10)
     asked: Counter[bytes] = Counter()
     for ticket in range(100):
         effects = lone.put(level=ONE, ticket=ticket)
@@ -196,7 +206,7 @@ def test_a_linked_but_silent_peer_costs_a_bounded_part() -> None:
 
 
 def test_the_quorum_goes_on_without_it() -> None:
-    lone = Lone(credit_messages=10)
+    lone = SingleNode(credit_messages=10)
     silent(lone, 5)
     for ticket in range(20):
         effects = lone.put(ticket=ticket)
@@ -207,7 +217,7 @@ def test_the_quorum_goes_on_without_it() -> None:
 
 
 def test_a_write_whose_owners_have_none_is_refused_before_any_work() -> None:
-    lone = Lone(credit_messages=5)
+    lone = SingleNode(credit_messages=5)
     silent(lone, 5)
     effects = lone.put()
     assert (failed(effects), len(effects)) == (FailedCode.OVERLOADED, 1)
@@ -223,7 +233,7 @@ def test_a_write_whose_owners_have_none_is_refused_before_any_work() -> None:
 
 
 def test_a_read_asks_another_or_is_refused() -> None:
-    lone = Lone(credit_messages=5)
+    lone = SingleNode(credit_messages=5)
     lone.hold(MINE)
     silent(lone, 5)
     lone.step(e.PeerDown(lone.peers[1]))
@@ -236,7 +246,7 @@ def test_a_read_asks_another_or_is_refused() -> None:
 
 
 def test_a_hedge_without_credit_is_not_sent() -> None:
-    lone = Lone(credit_messages=5)
+    lone = SingleNode(credit_messages=5)
     lone.hold(MINE)
     ((first, message),) = sent(m.Fetch, lone.get(ticket=1)).items()
     silent(lone, 5)
@@ -245,7 +255,7 @@ def test_a_hedge_without_credit_is_not_sent() -> None:
 
 
 def test_a_request_that_ended_for_want_of_it_hears_no_more_of_it() -> None:
-    lone = Lone(credit_messages=1)
+    lone = SingleNode(credit_messages=1)
     name = lone.name(mine=True)
     lone.hold(MINE, name)
     effects = lone.get(name, level=ALL, ticket=1)
@@ -260,7 +270,7 @@ def test_a_request_that_ended_for_want_of_it_hears_no_more_of_it() -> None:
 
 
 def test_a_request_passed_on_finds_an_owner_that_has_some() -> None:
-    lone = Lone(5, credit_messages=3)
+    lone = SingleNode(5, credit_messages=3)
     name = lone.name(mine=False)
     asked = [sent(m.PutRequest, lone.put(names=[name], ticket=at)) for at in range(9)]
     assert all(len(each) == 1 for each in asked)
@@ -273,7 +283,7 @@ def test_a_request_passed_on_finds_an_owner_that_has_some() -> None:
 
 
 def test_every_way_to_answer_gives_it_back() -> None:
-    lone = Lone()
+    lone = SingleNode()
     credit = lone.state.load.credit
     effects = lone.put(level=ALL)
     id = request_id(effects)
@@ -296,7 +306,7 @@ def test_every_way_to_answer_gives_it_back() -> None:
 
 
 def test_what_an_owner_without_any_misses_is_kept_by_a_member_that_has_some() -> None:
-    lone = Lone(5, credit_messages=1)
+    lone = SingleNode(5, credit_messages=1)
     lone.step(e.Tick())
     owners = [owner for owner in lone.state.locate(lone.name(mine=True))[1] if owner != lone.me]
     others = [peer for peer in lone.peers if peer not in owners]

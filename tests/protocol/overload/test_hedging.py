@@ -12,7 +12,7 @@ from dynamokv.protocol.overload.hedging import Hedging
 from dynamokv.protocol.overload.retry_budget import RetryBudget
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.lone import ELSE, NOW, Lone, failed, of, record, reply, sent
+from tests.protocol.single_node import ELSE, NOW, SingleNode, failed, of, record, reply, sent
 
 MINE = record((ELSE, NOW - 9, b"mine"))
 
@@ -48,7 +48,7 @@ def test_a_read_is_late_after_the_percentile_between_its_bounds() -> None:
 
 
 def test_a_node_learns_from_its_own_reads() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     for ticket in range(64):
         ((peer, message),) = sent(m.Fetch, lone.get(ticket=ticket)).items()
@@ -63,7 +63,7 @@ def test_a_node_learns_from_its_own_reads() -> None:
 
 
 def test_who_owes_an_answer_for_long_is_asked_last() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     (slow,) = sent(m.Fetch, lone.get(ticket=1))
     lone.after(0.04)
@@ -77,7 +77,7 @@ def test_who_owes_an_answer_for_long_is_asked_last() -> None:
 # --- how often ------------------------------------------------------------------------------------
 
 
-def late_reads(lone: Lone, count: int, first: int = 1) -> int:
+def late_reads(lone: SingleNode, count: int, first: int = 1) -> int:
     """So many reads of which none is answered; the owners that they ask in addition, in time."""
     lone.hold(MINE)
     for ticket in range(first, first + count):
@@ -86,7 +86,7 @@ def late_reads(lone: Lone, count: int, first: int = 1) -> int:
 
 
 def test_hedges_are_a_tenth_of_the_reads_and_a_burst() -> None:
-    lone = Lone()
+    lone = SingleNode()
     assert late_reads(lone, 200) == HEDGE_BURST
     assert lone.state.counters["hedged_reads"] == HEDGE_BURST
     assert lone.state.load.hedging.budget.refused == 200 - HEDGE_BURST
@@ -94,7 +94,7 @@ def test_hedges_are_a_tenth_of_the_reads_and_a_burst() -> None:
 
 
 def test_a_read_without_a_token_looks_again_later() -> None:
-    lone = Lone()
+    lone = SingleNode()
     late_reads(lone, 21)
     operations: list[Any] = list(lone.node.pending.operations.values())
     assert sum(len(operation.waiting) == 1 for operation in operations) == 1
@@ -104,7 +104,7 @@ def test_a_read_without_a_token_looks_again_later() -> None:
 
 
 def test_an_owner_that_failed_is_replaced_whatever_the_budget_says() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     lone.state.load.hedging.budget.tokens = 0
     for ticket in range(50):
@@ -115,7 +115,7 @@ def test_an_owner_that_failed_is_replaced_whatever_the_budget_says() -> None:
 
 
 def test_a_local_read_earns_no_hedge() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     lone.state.load.hedging.budget.tokens = 0
     for ticket in range(100):
@@ -126,7 +126,7 @@ def test_a_local_read_earns_no_hedge() -> None:
 # --- retries --------------------------------------------------------------------------------------
 
 
-def asked_of_overloaded(lone: Lone, count: int) -> int:
+def asked_of_overloaded(lone: SingleNode, count: int) -> int:
     """So many requests that are passed on, to owners that all are overloaded: how many messages
     that takes."""
     name = lone.name(mine=False)
@@ -144,14 +144,14 @@ def asked_of_overloaded(lone: Lone, count: int) -> int:
 
 
 def test_retries_of_overloaded_owners_are_a_tenth_of_the_requests_and_a_burst() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     messages = asked_of_overloaded(lone, 300)
     assert 300 + RETRY_BURST < messages <= 300 + RETRY_BURST + 30
     assert lone.state.load.retries.refused > 200
 
 
 def test_an_owner_that_is_not_ready_is_passed_by_for_nothing() -> None:
-    lone = Lone(5)
+    lone = SingleNode(5)
     lone.state.load.retries.tokens = 0
     name = lone.name(mine=False)
     for ticket in range(50):

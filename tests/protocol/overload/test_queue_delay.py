@@ -10,7 +10,17 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.overload.queue_delay import WINDOW_SECONDS, QueueDelay
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, RefusedReason
-from tests.protocol.lone import CLIENT, ELSE, NOW, Lone, get_request, of, only, put_request, record
+from tests.protocol.single_node import (
+    CLIENT,
+    ELSE,
+    NOW,
+    SingleNode,
+    get_request,
+    of,
+    only,
+    put_request,
+    record,
+)
 
 PEER = b"peer"
 MINE = record((ELSE, NOW - 9, b"mine"))
@@ -95,7 +105,7 @@ def test_a_queue_is_late_by_something_else_each_time() -> None:
 
 
 def test_a_link_that_ends_is_learned_anew() -> None:
-    lone = Lone()
+    lone = SingleNode()
     late(lone, lone.peers[0], 900)
     queue_delay = lone.state.load.queue_delay
     assert queue_delay.is_over(lone.peers[0], 500)
@@ -125,7 +135,7 @@ def test_only_so_many_senders_are_remembered() -> None:
 # --- what a node does -----------------------------------------------------------------------------
 
 
-def late(lone: Lone, peer: bytes, way_ms: float) -> None:
+def late(lone: SingleNode, peer: bytes, way_ms: float) -> None:
     """The frame of this peer that is being read was on its way for so long."""
     queue_delay, now = lone.state.load.queue_delay, lone.state.clock.monotonic()
     way = Way(queue_delay, peer)
@@ -135,7 +145,7 @@ def late(lone: Lone, peer: bytes, way_ms: float) -> None:
 
 @pytest.mark.parametrize("way_ms", [900, 1100])
 def test_no_work_is_done_for_what_is_over(way_ms: int) -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     peer = lone.peers[0]
     late(lone, peer, way_ms)
@@ -162,13 +172,13 @@ def test_no_work_is_done_for_what_is_over(way_ms: int) -> None:
 
 
 def test_what_has_no_deadline_is_never_over() -> None:
-    lone = Lone()
+    lone = SingleNode()
     late(lone, lone.peers[0], 99_000)
     assert of(e.Write, lone.receive(lone.peers[0], m.Replicate(0, 1, 0, [lone.row], [MINE])))
 
 
 def test_a_node_that_does_not_keep_up_refuses_to_coordinate_for_others() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.hold(MINE)
     way = Way(lone.state.load.queue_delay, CLIENT)
 
@@ -205,3 +215,44 @@ def test_a_way_that_is_slow_is_no_sign_of_too_much_work() -> None:
     way.arrive(105.0, 300)
     way.arrive(105.2, 400)
     assert queue_delay.is_behind(105.2)
+
+
+# --- A sender whose clock stood still is served again within two seconds. After a suspend or a
+# short pause of a client's machine, all its requests were refused as expired or overloaded for half
+# a minute. A new sender was refused too, an hour after another one had been late.
+
+
+def test_a_new_sender_is_not_behind_because_of_an_old_delay() -> None:
+    queue_delay = QueueDelay()
+    old, new = Way(queue_delay), Way(queue_delay, b"other")
+    old.arrive(100.0, 1)
+    old.arrive(101.0, 500)
+    new.arrive(3700.0, 1)
+    assert not queue_delay.is_behind(3700.0)
+
+
+def test_a_sender_is_served_within_two_seconds_after_a_suspend() -> None:
+    queue_delay = QueueDelay()
+    way = Way(queue_delay)
+    for second in range(20):
+        way.arrive(100.0 + second, 1)
+    way.offset_ms -= 60_000
+    refused = []
+    for second in range(60):
+        way.arrive(180.0 + second, 1)
+        if queue_delay.is_over(b"peer", 5000):
+            refused.append(second)
+    assert refused in ([0], [0, 1])
+
+
+def test_a_pause_of_the_only_client_is_not_a_queue() -> None:
+    queue_delay = QueueDelay()
+    way = Way(queue_delay)
+    for tenth in range(200):
+        way.arrive(100.0 + tenth / 10, 1)
+    way.offset_ms -= 150
+    refused = 0
+    for tenth in range(600):
+        way.arrive(120.15 + tenth / 10, 1)
+        refused += queue_delay.is_behind(120.15 + tenth / 10)
+    assert refused < 20

@@ -8,8 +8,9 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import NodeId
+from dynamokv.wire import messages as m
 from tests.protocol.fakes import Store
-from tests.protocol.lone import Bench
+from tests.protocol.single_node import Bench
 from tests.ring import rings
 from tests.ring.records import newcomer, ring_record, with_all_voters
 
@@ -63,3 +64,8 @@ class Copying(Bench):
         """Anti-entropy has found the copy equal to those of these owners."""
         for owner in owners:
             self.copies.on_equal(owner, PARTITION)
+
+
+def reports(effects: list[e.Effect]) -> list[m.CopyReport]:
+    sends = [effect for effect in effects if type(effect) is e.Send]
+    return [send.message for send in sends if type(send.message) is m.CopyReport]

@@ -8,8 +8,8 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.overload.background_rate import DECISION_SECONDS, LAG_SECONDS, STEP
 from dynamokv.ring.record import MemberState
 from dynamokv.wire import messages as m
-from tests.protocol.lone import CLIENT, sent
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
+from tests.protocol.single_node import CLIENT, sent
 
 FIRST, SECOND, LAST = moving_ring().owners[PARTITION]
 

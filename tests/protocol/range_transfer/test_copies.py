@@ -4,15 +4,21 @@ from __future__ import annotations
 
 import pytest
 
-from dynamokv.limits import SOURCE_SILENT_SECONDS, UPKEEP_SECONDS
+from dynamokv import limits
+from dynamokv.limits import CLOCK_DRIFT_MAX_MS, SOURCE_SILENT_SECONDS, UPKEEP_SECONDS
+from dynamokv.merkle.messages import CompareRoot
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.anti_entropy.exchange import COMPARED_ROW_BYTES
+from dynamokv.testing.simulation.cluster import Cluster
+from dynamokv.testing.simulation.process import Process
+from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
-
-
-def reports(effects: list[e.Effect]) -> list[m.CopyReport]:
-    sends = [effect for effect in effects if type(effect) is e.Send]
-    return [send.message for send in sends if type(send.message) is m.CopyReport]
+from dynamokv.wire.keys import name_of
+from tests.protocol.anti_entropy.pair import held, row
+from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring, reports
+from tests.protocol.single_node import get_request, of, put_request
+from tests.support.quarantined_ring import QuarantineDisk
+from tests.testing.simulation.clusters import put
 
 
 def done(copying: Copying) -> bool:
@@ -142,3 +148,117 @@ def test_a_member_that_loses_its_place_copies_nothing() -> None:
     copying = Copying()
     copying.state.leave_ring()
     assert copying.copies.moving == {}
+
+
+# --- A copy is not complete while an owner that it needs cannot read all of the partition. As a
+# replica that counts, the copy would make a quorum say that there is no value. It continues when
+# the row is written again.
+
+
+NAMES = [name_of(b"", b"%d" % number) for number in range(50)]
+
+
+def start(cluster: Cluster, name: str, disk: QuarantineDisk) -> Process:
+    return cluster.start(cluster.machine(name, disk=disk), seeds=("n1:1",), n=2)
+
+
+def test_a_write_of_the_damaged_row_lets_the_copy_continue() -> None:
+    cluster = Cluster(0, memory=True)
+    disk = QuarantineDisk()
+    source = start(cluster, "n1", disk)
+    cluster.run(2.0)
+    for name in NAMES:
+        assert type(cluster.ask(source, put_request(names=[name], values=[b"v"]))) is m.PutDone
+    bad = NAMES[7]
+    disk.damaged = {source.state.locate(bad)[0]}
+    newcomer = start(cluster, "n2", QuarantineDisk())
+    cluster.run(60.0)
+    assert not newcomer.ready
+    assert type(cluster.ask(source, get_request(bad))) is m.Failed, "not: there is no value"
+    put = put_request(names=[bad], values=[b"again"], level=Consistency.ONE)
+    assert type(cluster.ask(source, put)) is m.PutDone
+    cluster.run_until(lambda: newcomer.ready, 60.0)
+    for name in NAMES:
+        assert newcomer.state.reader.visible(newcomer.state.locate(name)[0])
+
+
+# --- A new owner skips an owner that makes no progress, but not one that it is slow to ask.
+
+
+FIRST, SECOND, LAST = moving_ring().owners[PARTITION]
+LONE_ROW = row(10**6, PARTITION)
+A_STEP_A_SECOND = limits.TREE_STEP_ROWS * COMPARED_ROW_BYTES
+
+
+def copied(steps: int, answer=lambda owner, message: owner.receive(NEW, message)) -> Copying:
+    """A newcomer at the moment at which its copy is complete. It has equalled two owners, and needs
+    so many seconds to compare its rows with the last one, which has one more."""
+    ring = moving_ring(joint=True)
+    new = Copying(ring, background_bytes_per_second=A_STEP_A_SECOND)
+    owner = Copying(ring, node_id=LAST)
+    new.step(e.PeerDown(LAST))
+    owner.store.rows[LONE_ROW] = held()
+    for member in (new, owner):
+        # It keeps its peers for up, though they answer no probes.
+        member.state.detector = None
+        member.settle()
+        numbers = range(steps * limits.TREE_STEP_ROWS)
+        member.store.rows.update({row(number, PARTITION): held() for number in numbers})
+        member.state.trees.forget(PARTITION)
+        member.settle(1.0)
+    effects = new.step(e.PeerDown(FIRST)) + new.step(e.PeerDown(SECOND)) + new.step(e.PeerUp(LAST))
+    new.equals(FIRST, SECOND)
+    for _ in range(600):
+        answers = owner.after(0.1)
+        for send in of(e.Send, effects):
+            answers += answer(owner, send.message) if send.peer == LAST else []
+        effects = new.after(0.1) + new.durable()
+        if new.copies.moving[PARTITION].done:
+            return new
+        for send in of(e.Send, answers):
+            effects += new.receive(LAST, send.message) if send.peer == NEW else []
+    raise AssertionError("the copy is not complete within a minute")
+
+
+def test_an_owner_is_not_skipped_while_the_copy_waits_for_the_background_rate() -> None:
+    assert LONE_ROW in copied(round(1.5 * limits.SOURCE_SILENT_SECONDS)).store.rows
+
+
+def test_an_owner_is_skipped_if_it_can_list_a_row_but_never_read_it() -> None:
+    def answer(owner: Copying, message) -> list[e.Effect]:
+        if type(message) is m.Fetch:
+            return e.refuse(NEW, message.id, m.RefusedReason.STORAGE, "unreadable")
+        return owner.receive(NEW, message)
+
+    assert LONE_ROW not in copied(1, answer).store.rows
+
+
+def test_questions_without_an_answer_are_no_progress() -> None:
+    asked: list[float] = []
+
+    def answer(owner: Copying, message) -> list[e.Effect]:
+        if type(message) is CompareRoot:
+            asked.append(owner.state.clock.monotonic())
+        return []
+
+    copied(1, answer)
+    assert 0 < asked[-1] - asked[0] <= limits.SOURCE_SILENT_SECONDS + limits.UPKEEP_SECONDS
+
+
+# --- A next owner whose clock is behind copies later what it had to leave out.
+
+
+def test_records_of_a_faster_clock_are_copied_later() -> None:
+    """The newcomer left them out, did not compare its copy again, and so never became ready."""
+    cluster = Cluster(memory=True)
+    [owner] = cluster.ring(1)
+    machine = cluster.machine("n2")
+    machine.clock.jump(-CLOCK_DRIFT_MAX_MS - 2_000)
+    for number in range(20):
+        put(cluster, owner, f"k{number}", "early")
+    newcomer = cluster.start(machine, seeds=(owner.address,), expect_members=2)
+    cluster.run(1.0)
+    assert newcomer.state.counters["clock_drift_refused"]
+    assert not newcomer.ready
+    cluster.run_until(lambda: newcomer.ready, 60.0)
+    assert all(len(owners) == 2 for owners in newcomer.state.owners)

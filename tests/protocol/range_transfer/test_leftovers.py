@@ -6,13 +6,16 @@ from struct import pack
 
 import pytest
 
+from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Write
 from dynamokv.ring.record import RingRecord
+from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire import keys as row_keys
 from tests.protocol.fakes import Store
-from tests.protocol.lone import ACTOR, ELSE, NOW, record
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
+from tests.protocol.single_node import ACTOR, ELSE, NOW, record
 from tests.ring.records import ring_record, with_all_voters
+from tests.testing.simulation.clusters import put
 
 KEYS = [row_keys.row_key(PARTITION, b"%d" % number) for number in range(5)]
 OLD = record((ELSE, NOW - 9, b"deleted since"))
@@ -213,3 +216,26 @@ def test_a_member_without_moves_deletes_nothing() -> None:
     copying = Copying(ring, node_id=ring.members[0].node_id, store=with_leftovers())
     copying.settle()
     assert left(copying) == KEYS
+
+
+# --- The rows of a partition that a member does not own any more are deleted once.
+
+
+def test_a_step_deletes_each_row_once() -> None:
+    """One batch deleted the same rows again and again, up to its limit."""
+    cluster, deleted = Cluster(memory=True), list[bytes]()
+    first = cluster.ring(1, n=1)[0]
+    for number in range(20):
+        put(cluster, first, f"k{number}", "value")
+
+    def watch(process: object, _: object, effects: list[e.Effect]) -> None:
+        if process is first:
+            writes = [effect for effect in effects if type(effect) is e.Write]
+            rows = [row for write in writes for row in write.rows]
+            deleted.extend(key for key, row in rows if row is None)
+
+    cluster.watchers.append(watch)
+    cluster.member("n2", n=1, seeds=(first.address,), expect_members=2)
+    cluster.run(30.0)
+    assert deleted
+    assert len(deleted) == len(set(deleted))

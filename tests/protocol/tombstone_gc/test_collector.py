@@ -3,42 +3,38 @@ not one step before."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
-from dynamokv.protocol.effects import Tick, WriteBarrier, WriteFailed
+from dynamokv.protocol.effects import Send, Tick, WriteBarrier, WriteFailed
 from dynamokv.testing.simulation.clocks import START_MS
+from dynamokv.testing.simulation.process import Process
+from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire import rounds
-from dynamokv.wire.rounds import RoundStep
-from tests.protocol.council import GRACE, NAME, NOW, Council, Seat, X, Y
-from tests.protocol.lone import Lone
+from dynamokv.wire.keys import name_of
+from dynamokv.wire.rounds import Agreed, Round, RoundStep
+from tests.protocol.membership.changing_ring import ChangingRing
+from tests.protocol.single_node import SingleNode
+from tests.protocol.tombstone_gc.collecting_members import (
+    GONE,
+    GRACE,
+    NAME,
+    NOW,
+    Council,
+    Seat,
+    X,
+    Y,
+    up_to,
+)
+from tests.ring.records import newcomer
 from tests.support.records import record, tombstone, value
+from tests.testing.simulation.clusters import values
 
-GONE = record(tombstone(X, NOW + 5), knows={Y: NOW + 3})
 BEFORE = record(value(Y, NOW + 3))
-
-
-def steps(council: Council) -> list[RoundStep]:
-    """The steps under way, each once for all who are asked."""
-    asked = [message for *_, message in council.under_way if type(message) is rounds.Round]
-    return list(dict.fromkeys(RoundStep(message.step) for message in asked))
-
-
-def up_to(step: RoundStep) -> Council:
-    """A council that all agree in, until the questions of this step are under way."""
-    council = Council()
-    council.everywhere(GONE)
-    council.wait(2 * GRACE)
-    council.driver.tick()
-    council.wait(GRACE)
-    council.driver.tick()
-    while steps(council) != [step]:
-        council.pass_on()
-        for seat in council.seats:
-            seat.durable()
-    return council
 
 
 def horizons(council: Council) -> set[int]:
@@ -57,7 +53,7 @@ def test_a_member_whose_disk_keeps_refusing_large_writes_collects() -> None:
 
 def test_a_refused_write_does_not_look_like_an_undelivered_hint() -> None:
     """Each refusal began a count of the hints, during which no round succeeds."""
-    lone = Lone(3)
+    lone = SingleNode(3)
     lone.step(Tick())
     lone.step(WriteFailed(0, "full"))
     assert not lone.state.hints.holds(0)
@@ -370,3 +366,157 @@ def test_a_driver_without_a_merkle_tree_begins_no_round() -> None:
     council.go_on(3 * GRACE)
     assert council.driver.state.counters["rounds_given_up"] >= 1
     assert council.others[0].state.horizons.watermark == 0
+
+
+# --- Rounds of tombstone garbage collection while the topology changes.
+
+
+def test_another_topology_ends_the_round() -> None:
+    council = up_to(RoundStep.CONFIRM)
+    for seat in council.seats:
+        seat.state.adopt(replace(council.topology, epoch=2, versions=(2,) * 8))
+    council.driver.tick()
+    assert council.driver.state.counters["rounds_given_up"] == 1
+    council.settle()
+    assert council.driver.held() == GONE
+
+
+def test_a_topology_that_comes_while_a_fence_goes_up() -> None:
+    council = up_to(RoundStep.CONFIRM)
+    council.pass_on()
+    seat = council.others[0]
+    seat.state.adopt(replace(council.topology, epoch=2, versions=(2,) * 8))
+    while seat.durable():
+        pass
+    assert seat.id not in {sender for sender, *_ in council.under_way}
+
+
+def test_a_change_of_another_partition_does_not_end_the_round() -> None:
+    council = up_to(RoundStep.CONFIRM)
+    versions = tuple([1 if partition == council.partition else 2 for partition in range(8)])
+    for seat in council.seats:
+        seat.state.adopt(replace(council.topology, epoch=2, versions=versions))
+    assert council.driver.state.counters["rounds_given_up"] == 0
+
+
+def test_a_new_member_ends_the_round() -> None:
+    """It may coordinate writes, and has to agree as well."""
+    council = up_to(RoundStep.CONFIRM)
+    for seat in council.seats:
+        seat.state.adopt(council.topology.with_member(newcomer(9)))
+    assert council.driver.state.counters["rounds_given_up"] == 1
+    council.settle()
+    assert council.driver.held() == GONE
+
+
+def test_no_round_in_a_partition_that_moves() -> None:
+    council = Council(4)
+    council.everywhere(GONE)
+    others = {seat.id for seat in council.seats} - set(council.topology.owners[council.partition])
+    owners = (*council.topology.owners[council.partition][:2], *others)
+    moving = council.topology.begun({council.partition: owners})
+    for seat in council.seats:
+        seat.state.adopt(moving)
+    council.go_on(6 * GRACE)
+    assert council.driver.held() == GONE
+    for seat in council.seats:
+        seat.state.adopt(moving.aborted([council.partition]))
+    council.go_on(6 * GRACE)
+    assert council.driver.held() is None
+
+
+def test_a_driver_that_does_not_know_all_members_is_not_answered_yet() -> None:
+    """A new member may coordinate writes, and the driver has not asked it."""
+    council = Council()
+    seat, peer = council.driver, council.others[0].id
+    seat.state.adopt(council.topology.with_member(newcomer(9)))
+    step = Round(5, 1, RoundStep.SETTLE, NOW, [council.partition], [])
+    assert seat.collector.serve_round(peer, step) == [Send(peer, Agreed(5, []))]
+    assert seat.collector.serve_round(peer, step._replace(id=0)) == []
+
+
+# --- Deleted values stay deleted while partitions move, also if a former owner comes back.
+
+
+SHORT_GRACE = 0.5
+DEAD = [f"dead {number}" for number in range(20)]
+
+
+def delete(ring: ChangingRing, key: str) -> None:
+    request = m.PutRequest(0, 0, 5000, 0, True, True, 0, [name_of(b"", key.encode())], [b""], [])
+    assert type(ring.cluster.ask(ring.members[0], request)) is m.PutDone
+
+
+def held(process: Process, key: str) -> bool:
+    """Whether a member has a row of this key, be it a tombstone."""
+    row = process.state.locate(name_of(b"", key.encode()))[0]
+    return process.engine.get(row) is not None
+
+
+def with_dead_rows(count: int = 3) -> ChangingRing:
+    ring = ChangingRing(count, tombstone_grace=SHORT_GRACE)
+    ring.written = dict.fromkeys(DEAD, "")
+    for key in DEAD:
+        delete(ring, key)
+    return ring
+
+
+def collected(ring: ChangingRing) -> bool:
+    return not any(held(member, key) for member in ring.members for key in DEAD)
+
+
+def all_deleted(ring: ChangingRing) -> bool:
+    """Whether every member reads a tombstone or nothing."""
+    return all(
+        values(ring.cluster, member, key) in ([], [""]) for member in ring.members for key in DEAD
+    )
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_rounds_go_on_between_moves(seed: int) -> None:
+    ring = ChangingRing(3, seed=seed, tombstone_grace=SHORT_GRACE)
+    for number in range(4, 7):
+        for key in DEAD:
+            ring.cluster.ask(ring.members[0], _put(key))
+            delete(ring, key)
+        newcomer = ring.start(f"n{number}")
+        ring.cluster.run_until(lambda process=newcomer: process.ready)
+        ring.members.append(newcomer)
+        assert all_deleted(ring)
+    ring.leave(ring.members[1])
+    ring.cluster.run_until(lambda: collected(ring), 60.0, every=0.5)
+    assert all_deleted(ring)
+    ring.written = {key: value for key, value in ring.written.items() if key not in DEAD}
+    ring.check()
+
+
+def _put(key: str) -> m.PutRequest:
+    return m.PutRequest(0, 0, 5000, 0, True, False, 0, [name_of(b"", key.encode())], [b"v"], [])
+
+
+def test_leftovers_of_a_partition_that_comes_back_hold_no_deleted_value() -> None:
+    """A former owner had kept the values on a disk that could not be emptied before it was killed,
+    while the others deleted them and collected the tombstones."""
+    ring = ChangingRing(3, tombstone_grace=SHORT_GRACE)
+    for key in DEAD:
+        assert type(ring.cluster.ask(ring.members[0], _put(key))) is m.PutDone
+    ring.cluster.run(1.0)
+    former = ring.members[2]
+    rows = dict(former.engine.scan(b"\0\0", row_keys.END_OF_DATA))
+    newcomers = ring.join("n4", "n5", "n6")
+    ring.cluster.run_until(ring.settled)
+    for key in DEAD:
+        delete(ring, key)
+    ring.cluster.run_until(lambda: collected(ring), 60.0, every=0.5)
+    owned = {p for p, each in enumerate(former.state.owners) if former.state.node_id in each}
+    left = {key: row for key, row in rows.items() if row_keys.partition_of(key) not in owned}
+    assert left, "it has lost some partitions"
+    machine = ring.cluster.kill(former)
+    machine.disk.apply(list(left.items()), sync=True)
+    again = ring.cluster.start(machine)
+    ring.cluster.run_until(lambda: again.ready and len(again.state.up) == len(ring.members))
+    ring.members[ring.members.index(former)] = again
+    ring.leave(*newcomers)
+    ring.cluster.run_until(ring.settled)
+    assert {again.state.node_id in each for each in again.state.owners} == {True}
+    assert all_deleted(ring)

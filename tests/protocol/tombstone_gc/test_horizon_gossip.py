@@ -13,7 +13,7 @@ from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import rounds
-from tests.protocol.council import GRACE, NOW, Council, Seat, X, Y
+from tests.protocol.tombstone_gc.collecting_members import GRACE, NOW, Council, Seat, X, Y
 from tests.support.records import record, tombstone, value
 
 HORIZON = NOW - 1000

@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 
 from dynamokv import limits
+from dynamokv.wire import messages as m
 from dynamokv.wire import rounds
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.keys import name_of, partition_of
 from dynamokv.wire.rounds import RoundStep
-from tests.protocol.council import GRACE, NAME, Council, Seat
-from tests.protocol.tombstone_gc.test_collector import GONE, up_to
+from tests.protocol.single_node import ELSE, NOW, SingleNode, record, reply, sent
+from tests.protocol.tombstone_gc.collecting_members import GONE, GRACE, NAME, Council, Seat, up_to
 
 
 def another_partition(council: Council) -> bytes:
@@ -94,3 +95,20 @@ def test_a_topology_that_comes_meanwhile_ends_it() -> None:
     answers = [answer for answer in council.under_way if type(answer[2]) is rounds.Agreed]
     assert answers == []
     assert held(council) == [GONE] * 3
+
+
+# --- A value that arrives during a read survives when the horizon rises before the read ends. The
+# read compared the other owner's answer with its own copy from before the value came. The value was
+# below the new horizon and missing from that copy, so the read took it for deleted. Read repair
+# then deleted an acknowledged write.
+
+
+VALUE = record((ELSE, NOW, b"acknowledged by the others"))
+
+
+def test_a_value_from_before_the_horizon_rose_is_returned() -> None:
+    lone = SingleNode()
+    ((peer, asked),) = sent(m.Fetch, lone.get()).items()
+    lone.hold(VALUE)
+    lone.state.horizons.adopt(partition_of(lone.row), NOW + 1)
+    assert reply(lone.receive(peer, m.Fetched(asked.id, [VALUE]))).records == [VALUE]

@@ -8,8 +8,8 @@ from dynamokv import limits
 from dynamokv.errors import CorruptionError
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.tombstone_gc.sweeper import NEVER, ScanResult, TombstoneSweeper
-from tests.protocol.council import NOW, Council, Seat, X
-from tests.protocol.lone import of
+from tests.protocol.single_node import of
+from tests.protocol.tombstone_gc.collecting_members import NOW, Council, Seat, X
 from tests.support.records import record, tombstone, value
 
 GONE = record(tombstone(X, NOW - 5))

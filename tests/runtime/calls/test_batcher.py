@@ -27,14 +27,14 @@ from dynamokv.wire.atomic import (
 )
 from dynamokv.wire.keys import atomic_name, name_of
 from tests.protocol.atomic.requests import delete, increment, read
-from tests.protocol.lone import Lone, get_request, put_request
+from tests.protocol.single_node import SingleNode, get_request, put_request
 
 
 class Calls:
     """The calls of one process, and what becomes of them."""
 
     def __init__(self, count: int = 3) -> None:
-        self.lone = Lone(count)
+        self.lone = SingleNode(count)
         self.waits: list[float] = []
         self.batcher = Batcher(self.lone.state, self.begin, self.answer, self.waits.append)
         self.begun: list[tuple[int, Any]] = []

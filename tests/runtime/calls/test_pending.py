@@ -9,7 +9,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.wire import messages as m
-from tests.protocol.lone import Lone, get_request, put_request
+from tests.protocol.single_node import SingleNode, get_request, put_request
 
 
 class Noted:
@@ -39,7 +39,7 @@ class Waiter(Noted):
 
 
 def calls_of(noted: Noted) -> Calls:
-    state = Lone().state
+    state = SingleNode().state
     parts = cast(Any, noted), state, cast(Any, noted)
     return Calls(*parts, lambda: noted.told.append("end"), lambda: noted.told.append("end soon"))
 

@@ -21,7 +21,6 @@ from dynamokv.runtime.commit_queue import CommitQueue
 from dynamokv.wire.atomic import Register, term_of
 from tests.protocol.atomic import (
     test_batch,
-    test_changed_owners,
     test_damaged_owner,
     test_decision,
     test_late_attempts,
@@ -68,7 +67,7 @@ _MUTANTS: Final = (
             )
             for step in (AtomicOp._claim, AtomicOp._propose)
         ),
-        trial=shown_by(test_changed_owners.test_while_a_key_moves_old_and_new_owners_decide),
+        trial=shown_by(test_operation.test_while_a_key_moves_old_and_new_owners_decide),
     ),
     Mutant(
         "an owner accepts what it promised to refuse",

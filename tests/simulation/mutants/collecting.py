@@ -18,11 +18,7 @@ from dynamokv.protocol.tombstone_gc.sweeper import TombstoneSweeper
 from dynamokv.wire import horizon_rules
 from tests.protocol.coordinator import test_pending
 from tests.protocol.range_transfer import test_copies
-from tests.protocol.tombstone_gc import (
-    test_horizons,
-    test_reads_across_a_horizon,
-    test_resync_under_writes,
-)
+from tests.protocol.tombstone_gc import test_horizons, test_read_barrier, test_resync
 from tests.simulation.collecting_trial import nothing_deleted_returns
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 from tests.simulation.reads_across_rounds import no_deleted_value_is_read
@@ -66,9 +62,7 @@ ROUNDS: Final = (
         "a read keeps its copy while the horizon rises",
         "what another owner shows is held against the copy under the horizon of that moment",
         (Edit(GetOp.on_reply, "self.raised != state.horizons.raised", "False"),),
-        trial=shown_by(
-            test_reads_across_a_horizon.test_a_value_from_before_the_horizon_rose_is_returned
-        ),
+        trial=shown_by(test_read_barrier.test_a_value_from_before_the_horizon_rose_is_returned),
     ),
     Mutant(
         "the clock does not follow the horizon",
@@ -226,9 +220,7 @@ LOSSES: Final = (
                 "return True",
             ),
         ),
-        trial=shown_by(
-            test_resync_under_writes.test_a_row_that_came_in_without_a_fence_is_compared
-        ),
+        trial=shown_by(test_resync.test_a_row_that_came_in_without_a_fence_is_compared),
     ),
     Mutant(
         "horizons are forgotten until the next start",

@@ -9,7 +9,7 @@ from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.failure_detector.detector import FailureDetector
 from dynamokv.protocol.failure_detector.members import MemberTable
 from dynamokv.protocol.failure_detector.reachability import next_boot
-from tests.protocol.failure_detector import test_detector_answers
+from tests.protocol.failure_detector import test_detector_rules
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 LIVENESS: Final = (
@@ -41,7 +41,7 @@ LIVENESS: Final = (
             ),
         ),
         trial=shown_by(
-            test_detector_answers.test_a_stalled_member_extends_all_deadlines_by_its_stall
+            test_detector_rules.test_a_stalled_member_extends_all_deadlines_by_its_stall
         ),
     ),
     Mutant(

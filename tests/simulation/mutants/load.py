@@ -16,7 +16,7 @@ from dynamokv.protocol.overload.background_rate import BackgroundRate
 from dynamokv.protocol.overload.credit import Credit
 from dynamokv.protocol.overload.queue_delay import QueueDelay
 from dynamokv.protocol.overload.retry_budget import RetryBudget
-from tests.protocol.coordinator import test_lost_answer
+from tests.protocol.coordinator import test_get
 from tests.simulation import overload_trials
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
@@ -103,9 +103,7 @@ LOAD: Final = (
                 "if now:",
             ),
         ),
-        trial=shown_by(
-            test_lost_answer.test_an_owner_with_a_lost_answer_is_asked_before_a_slow_one
-        ),
+        trial=shown_by(test_get.test_an_owner_with_a_lost_answer_is_asked_before_a_slow_one),
     ),
     Mutant(
         "retries have no budget",

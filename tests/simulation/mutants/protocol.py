@@ -23,13 +23,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record_codec import is_known
 from dynamokv.types import replicas_needed
 from tests.protocol import test_damaged_store, test_replica
-from tests.protocol.membership import (
-    test_founder_election,
-    test_founding_anew,
-    test_late_record,
-    test_one_ring,
-    test_places,
-)
+from tests.protocol.membership import test_founding, test_join_server, test_lifecycle, test_one_ring
 from tests.simulation import test_restarts
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 from tests.simulation.mutants.versions import VERSIONS
@@ -257,7 +251,7 @@ TOPOLOGY: Final = (
             Edit(Lifecycle.adopt, "or topology.epoch <= state.epoch", "or not topology.epoch"),
             Edit(is_known, "epoch <= record.epoch", "epoch == record.epoch"),
         ),
-        trial=shown_by(test_late_record.test_an_earlier_record_is_ignored),
+        trial=shown_by(test_lifecycle.test_an_earlier_record_is_ignored),
     ),
     Mutant(
         "a founder does not ask first",
@@ -278,15 +272,13 @@ TOPOLOGY: Final = (
         "a founder is not elected",
         "where several seeds may found the ring, one needs the votes of most",
         (Edit(Seeker.tick, "are_enough and election.is_held", "False"),),
-        trial=shown_by(test_founder_election.test_seeds_that_cannot_hear_each_other_found_one_ring),
+        trial=shown_by(test_founding.test_seeds_that_cannot_hear_each_other_found_one_ring),
     ),
     Mutant(
         "a winner is not told",
         "a seed that has lost the election names the winner",
         (Edit(Seeker.on_answer, "if message.detail in self.own:", "if False:"),),
-        trial=shown_by(
-            test_founder_election.test_a_winner_that_has_restarted_is_told_that_it_has_won
-        ),
+        trial=shown_by(test_founding.test_a_winner_that_has_restarted_is_told_that_it_has_won),
     ),
     Mutant(
         "a founder does not believe who waits for a place",
@@ -307,7 +299,7 @@ TOPOLOGY: Final = (
             ),
         ),
         trial=shown_by(
-            test_founding_anew.test_restarting_the_processes_one_by_one_founds_a_new_ring,
+            test_founding.test_restarting_the_processes_one_by_one_founds_a_new_ring,
             None,
             ("n1", "n2", "n3"),
         ),
@@ -333,7 +325,7 @@ TOPOLOGY: Final = (
                 "if known.address:",
             ),
         ),
-        trial=shown_by(test_places.test_another_process_at_the_old_address_proves_the_move),
+        trial=shown_by(test_join_server.test_another_process_at_the_old_address_proves_the_move),
     ),
 )
 

@@ -9,7 +9,7 @@ from dynamokv.protocol import replica
 from dynamokv.protocol.coordinator import new_versions
 from dynamokv.protocol.coordinator.put import PutOp
 from tests.protocol import test_replica
-from tests.protocol.coordinator import test_put_again, test_put_restarts
+from tests.protocol.coordinator import test_put_reissue, test_put_restarts
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 PUTS: Final = (
@@ -43,7 +43,7 @@ PUTS: Final = (
             ),
         ),
         # Two owners have to lack different writes, and to answer in the wrong order.
-        trial=shown_by(test_put_again.test_it_waits_for_its_level_before_it_is_made_again),
+        trial=shown_by(test_put_reissue.test_it_waits_for_its_level_before_it_is_made_again),
     ),
     Mutant(
         "a write that is made again keeps its id",
@@ -85,7 +85,7 @@ PUTS: Final = (
                 "pass",
             ),
         ),
-        trial=shown_by(test_put_again.test_it_is_made_again_over_what_an_owner_shows),
+        trial=shown_by(test_put_reissue.test_it_is_made_again_over_what_an_owner_shows),
     ),
     Mutant(
         "a concurrent write is taken to cover what owners show",

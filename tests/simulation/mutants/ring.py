@@ -33,12 +33,12 @@ from tests.protocol.membership import (
     test_changes,
     test_ended_or_cut_off,
     test_lifecycle,
-    test_recovery_answers,
-    test_register,
+    test_paxos,
+    test_recovery,
 )
-from tests.protocol.membership.test_register import A, B, C
+from tests.protocol.membership.test_paxos import A, B, C
 from tests.protocol.range_transfer import test_copies, test_leftovers
-from tests.protocol.tombstone_gc import test_collector_topology
+from tests.protocol.tombstone_gc import test_collector
 from tests.ring import test_record
 from tests.runtime import test_executor
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
@@ -75,7 +75,7 @@ CHOICE: Final = (
         "a proposer completes what it finds",
         (Edit(Proposer.receive, "if answer.accepted > self._found:", "if False:"),),
         trial=shown_by(
-            test_register.test_a_proposer_completes_the_value_with_the_highest_ballot, (A, B, C)
+            test_paxos.test_a_proposer_completes_the_value_with_the_highest_ballot, (A, B, C)
         ),
     ),
     Mutant(
@@ -323,7 +323,7 @@ MOVES: Final = (
                 "",
             ),
         ),
-        trial=shown_by(test_collector_topology.test_no_round_in_a_partition_that_moves),
+        trial=shown_by(test_collector.test_no_round_in_a_partition_that_moves),
     ),
 )
 
@@ -344,7 +344,7 @@ RECOVERIES: Final = (
                 "if not attempt.records:",
             ),
         ),
-        trial=shown_by(test_recovery_answers.test_all_others_have_to_answer),
+        trial=shown_by(test_recovery.test_all_others_have_to_answer),
     ),
 )
 

@@ -8,7 +8,7 @@ from typing import Final
 from dynamokv.causality.vector_clock import Version, join
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import record as records
-from tests.causality import test_expiry
+from tests.causality import test_vector_clock
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 TOUCHES: Final = (
@@ -16,7 +16,7 @@ TOUCHES: Final = (
         "an owner keeps its own expiry",
         "of two expiry times of one write, the later one stays",
         (Edit(join, "v.lasting(by_dot.get(v.dot, v))", "v"),),
-        trial=shown_by(test_expiry.test_the_later_expiry_stays_on_either_side),
+        trial=shown_by(test_vector_clock.test_the_later_expiry_stays_on_either_side),
     ),
     Mutant(
         "the earlier expiry wins",

@@ -12,13 +12,13 @@ from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.lone import (
+from tests.protocol.single_node import (
     ACTOR,
     CLIENT,
     ELSE,
     NOW,
     OTHER,
-    Lone,
+    SingleNode,
     failed,
     no_reply,
     of,
@@ -40,13 +40,13 @@ def siblings(id: int, *held: bytes) -> m.Siblings:
     return m.Siblings(id, [records.context_bytes(one) for one in held])
 
 
-def shown(lone: Lone, effects: list[e.Effect], *held: bytes) -> list[e.Effect]:
+def shown(lone: SingleNode, effects: list[e.Effect], *held: bytes) -> list[e.Effect]:
     """The first owner has the write beside this; and the write is durable here."""
     return lone.receive(lone.peers[0], siblings(request_id(effects), *held)) + lone.durable()
 
 
 def test_it_is_made_again_over_what_an_owner_shows() -> None:
-    lone = Lone()
+    lone = SingleNode()
     first = lone.put(b"new")
     again = shown(lone, first, ELSEWHERE)
     assert no_reply(again)
@@ -61,7 +61,7 @@ def test_it_is_made_again_over_what_an_owner_shows() -> None:
 
 def test_it_is_not_made_again_on_a_disk_that_refuses_writes() -> None:
     """The next write of this node would replace it at the other owners, unseen."""
-    lone = Lone()
+    lone = SingleNode()
     first = lone.put(b"new")
     lone.durable()
     lone.state.writable = False
@@ -71,7 +71,7 @@ def test_it_is_not_made_again_on_a_disk_that_refuses_writes() -> None:
 
 
 def test_its_answer_and_its_context_are_those_of_the_second_write() -> None:
-    lone = Lone()
+    lone = SingleNode()
     again = shown(lone, lone.put(), ELSEWHERE)
     assert no_reply(lone.durable())
     done = reply(lone.receive(lone.peers[1], m.Replicated(request_id(again))))
@@ -80,7 +80,7 @@ def test_its_answer_and_its_context_are_those_of_the_second_write() -> None:
 
 
 def test_a_client_is_answered_under_the_id_that_it_asked_with() -> None:
-    lone = Lone()
+    lone = SingleNode()
     again = shown(lone, lone.receive(CLIENT, put_request(id=9)), ELSEWHERE)
     lone.durable()
     answers = sent(m.PutDone, lone.receive(lone.peers[1], m.Replicated(request_id(again))))
@@ -88,7 +88,7 @@ def test_a_client_is_answered_under_the_id_that_it_asked_with() -> None:
 
 
 def test_a_late_answer_to_the_first_write_does_not_count_for_the_second() -> None:
-    lone = Lone()
+    lone = SingleNode()
     first = lone.put()
     again = shown(lone, first, ELSEWHERE)
     lone.durable()
@@ -98,7 +98,7 @@ def test_a_late_answer_to_the_first_write_does_not_count_for_the_second() -> Non
 
 def test_it_waits_for_its_level_before_it_is_made_again() -> None:
     """The first owner that answers may itself lack what the next one shows."""
-    lone = Lone(5, n=5)
+    lone = SingleNode(5, n=5)
     id = request_id(lone.put())
     lone.durable()
     concurrent = record((OTHER, NOW, b"by another actor"))
@@ -108,7 +108,7 @@ def test_it_waits_for_its_level_before_it_is_made_again() -> None:
 
 
 def test_once_is_enough() -> None:
-    lone = Lone()
+    lone = SingleNode()
     again = shown(lone, lone.put(), ELSEWHERE)
     lone.durable()
     concurrent = record((OTHER, NOW, b"made meanwhile"))
@@ -119,7 +119,7 @@ def test_once_is_enough() -> None:
 def test_with_a_stand_in_it_is_sloppy_and_not_made_again() -> None:
     """The owner that is away may have what no other one shows; made again, the put would not be
     sloppy any more, and would not cover that."""
-    lone = Lone(count=6, n=5, up=())
+    lone = SingleNode(count=6, n=5, up=())
     name = lone.name(mine=True)
     unreachable, near, *failing = (one for one in lone.state.locate(name)[1] if one != lone.me)
     for peer in set(lone.peers) - {unreachable}:
@@ -136,20 +136,20 @@ def test_with_a_stand_in_it_is_sloppy_and_not_made_again() -> None:
 
 
 def test_a_delete_is_made_again_as_a_delete() -> None:
-    lone = Lone()
+    lone = SingleNode()
     shown(lone, lone.put(values=[b""], delete=True), ELSEWHERE)
     (version,) = lone.held().versions
     assert version.tombstone
 
 
 def test_with_a_context_the_versions_that_it_has_not_seen_are_siblings() -> None:
-    lone = Lone()
+    lone = SingleNode()
     done = shown(lone, lone.put(contexts=[lone.token(records.ABSENT)]), ELSEWHERE)
     assert type(reply(done)) is m.PutDone
 
 
 def test_of_a_batch_only_the_names_that_missed_something_are_made_again() -> None:
-    lone = Lone()
+    lone = SingleNode()
     names = [name_of(b"", b"%d" % number) for number in range(4)]
     tokens = [b"", lone.token(records.ABSENT, names[1]), b"forged", b""]
     first = lone.put(names=names, contexts=tokens)
@@ -168,7 +168,7 @@ def test_of_a_batch_only_the_names_that_missed_something_are_made_again() -> Non
 
 def test_a_concurrent_write_that_covers_all_is_what_the_owners_get() -> None:
     """It replaced the write here. Until a quorum has it, the other owners show what was there."""
-    lone = Lone()
+    lone = SingleNode()
     first = lone.put(b"replaced")
     made = records.encode(lone.held())
     lone.receive(lone.peers[0], m.Replicate(0, 1, 1_000, [lone.row], [ELSEWHERE]))
@@ -185,7 +185,7 @@ def test_a_concurrent_write_that_covers_all_is_what_the_owners_get() -> None:
 
 def test_a_concurrent_write_that_covers_less_stays_beside_it() -> None:
     """Else what the other owners show would stay, though it was acknowledged before."""
-    lone = Lone()
+    lone = SingleNode()
     first = lone.put(b"replaced")
     lone.put(b"concurrent", ticket=2)
     again = shown(lone, first, ELSEWHERE)
@@ -199,14 +199,14 @@ def test_a_concurrent_write_that_covers_less_stays_beside_it() -> None:
 
 
 def test_an_owner_that_shows_a_write_of_this_node_that_its_store_lacks_proves_amnesia() -> None:
-    lone = Lone()
+    lone = SingleNode()
     shown(lone, lone.put(), record((ACTOR, LATER, b"forgotten")))
     (version,) = lone.held().versions
     assert version.dot.actor == lone.state.actor != ACTOR
 
 
 def test_without_its_level_the_second_time_it_is_indeterminate() -> None:
-    lone = Lone()
+    lone = SingleNode()
     again = shown(lone, lone.put(), ELSEWHERE)
     for peer in lone.peers:
         refused = m.Refused(request_id(again), m.RefusedReason.STORAGE, "full")
@@ -215,13 +215,13 @@ def test_without_its_level_the_second_time_it_is_indeterminate() -> None:
 
 
 def test_its_time_is_over_when_that_of_the_call_is() -> None:
-    lone = Lone()
+    lone = SingleNode()
     shown(lone, lone.put(budget_ms=1_000), ELSEWHERE)
     assert failed(lone.after(1.0)) is FailedCode.INDETERMINATE
 
 
 def test_it_can_be_forgotten_while_it_is_made_again() -> None:
-    lone = Lone()
+    lone = SingleNode()
     shown(lone, lone.put(), ELSEWHERE)
     lone.step(e.Forget(1))
     assert not lone.node.pending.operations
@@ -229,7 +229,7 @@ def test_it_can_be_forgotten_while_it_is_made_again() -> None:
 
 
 def test_an_owner_that_goes_away_meanwhile_gets_a_hint_for_the_second_write() -> None:
-    lone = Lone()
+    lone = SingleNode()
     first = lone.put()
     lone.step(e.PeerDown(lone.peers[1]))
     again = shown(lone, first, ELSEWHERE)
@@ -241,7 +241,7 @@ def test_an_owner_that_goes_away_meanwhile_gets_a_hint_for_the_second_write() ->
 
 @pytest.mark.parametrize("context", [b"x", bytes(16)])
 def test_a_damaged_context_is_no_acknowledgement(context: bytes) -> None:
-    lone = Lone()
+    lone = SingleNode()
     id = request_id(lone.put(level=Consistency.ALL))
     lone.durable()
     assert failed(lone.receive(lone.peers[0], m.Siblings(id, [context]))) is (

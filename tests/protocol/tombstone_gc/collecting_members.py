@@ -22,9 +22,11 @@ from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire import rounds
 from dynamokv.wire.keys import is_data_row, name_of, partition_range
+from dynamokv.wire.rounds import RoundStep
 from tests.protocol.fakes import Store
 from tests.ring import rings
 from tests.ring.records import ring_record
+from tests.support.records import record, tombstone
 
 NOW = time_at(START_MS)
 GRACE = 2.0
@@ -224,3 +226,27 @@ class Council:
 
     def count(self, counter: str) -> int:
         return sum(seat.state.counters[counter] for seat in self.seats)
+
+
+GONE = record(tombstone(X, NOW + 5), knows={Y: NOW + 3})
+
+
+def steps(council: Council) -> list[RoundStep]:
+    """The steps under way, each once for all who are asked."""
+    asked = [message for *_, message in council.under_way if type(message) is rounds.Round]
+    return list(dict.fromkeys(RoundStep(message.step) for message in asked))
+
+
+def up_to(step: RoundStep) -> Council:
+    """A council that all agree in, until the questions of this step are under way."""
+    council = Council()
+    council.everywhere(GONE)
+    council.wait(2 * GRACE)
+    council.driver.tick()
+    council.wait(GRACE)
+    council.driver.tick()
+    while steps(council) != [step]:
+        council.pass_on()
+        for seat in council.seats:
+            seat.durable()
+    return council

@@ -15,11 +15,13 @@ from dynamokv.protocol.membership.join_server import CLAIM_SECONDS
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages import JoinReason
-from tests.protocol.joining import ROUTE, answered, request
-from tests.protocol.lone import Lone, of, only, sent
+from dynamokv.wire.messages import JoinReason, Management
+from tests.protocol.joining import ROUTE, answered, request, seeking
+from tests.protocol.membership.changing_ring import ChangingRing, core_of
+from tests.protocol.single_node import SingleNode, of, only, sent
 from tests.ring import rings
 from tests.ring.records import ring_record, with_all_voters
+from tests.support.data_loss import kill_and_wipe
 
 RING = with_all_voters(ring_record(3, partitions=8))
 LEADER = next(number for number in range(3) if rings.node_id(number) == RING.voters[0])
@@ -27,15 +29,15 @@ OTHER = (LEADER + 1) % 3
 OTHER_ID = rings.node_id(OTHER)
 
 
-def leading(**changes: Any) -> Lone:
-    return Lone(number=LEADER, topology=replace(RING, **changes))
+def leading(**changes: Any) -> SingleNode:
+    return SingleNode(number=LEADER, topology=replace(RING, **changes))
 
 
-def wanted(lone: Lone) -> set[bytes]:
+def wanted(lone: SingleNode) -> set[bytes]:
     return set(lone.node.life.changes.wanted)
 
 
-def identify(lone: Lone, node_id: bytes) -> None:
+def identify(lone: SingleNode, node_id: bytes) -> None:
     """The process at the other member's address says who it is."""
     question = only(m.Identify, lone.last)
     lone.receive(OTHER_ID, m.Identified(question.id, node_id, 1))
@@ -55,12 +57,12 @@ def test_a_member_with_its_present_settings_is_told_the_topology() -> None:
 
 def test_a_lost_member_needs_an_empty_directory() -> None:
     ring = RING.with_voters([rings.node_id(LEADER)]).marked(OTHER_ID, MemberState.LOST)
-    lone = Lone(number=LEADER, topology=ring)
+    lone = SingleNode(number=LEADER, topology=ring)
     assert answered(lone.receive(ROUTE, request(OTHER)))[0] == JoinReason.REPLACED
 
 
 def test_a_follower_names_the_leader() -> None:
-    lone = Lone(number=OTHER, topology=RING)
+    lone = SingleNode(number=OTHER, topology=RING)
     lone.state.slow.clear()
     address = rings.member(LEADER).address
     assert answered(lone.receive(ROUTE, request(7))) == (JoinReason.ASK, address)
@@ -68,7 +70,7 @@ def test_a_follower_names_the_leader() -> None:
 
 def test_without_a_leader_a_member_that_has_moved_is_connected_to() -> None:
     """Its vote may be needed."""
-    lone = Lone(number=OTHER, topology=replace(RING, voters=(rings.node_id(LEADER),)), up=[])
+    lone = SingleNode(number=OTHER, topology=replace(RING, voters=(rings.node_id(LEADER),)), up=[])
     effects = lone.receive(ROUTE, request(LEADER, address="moved:1"))
     assert answered(effects)[0] == JoinReason.BUSY
     assert of(e.Connect, effects) == [e.Connect(rings.node_id(LEADER), "moved:1")]
@@ -193,7 +195,7 @@ def test_a_member_that_stays_after_all_is_marked_by_the_member_that_decides() ->
     (change,) = lone.node.life.changes.wanted.values()
     leaving = RING.marked(OTHER_ID, MemberState.LEAVING)
     assert [step(leaving).members for step in change.steps] == [RING.members]
-    follower = Lone(number=OTHER, topology=RING)
+    follower = SingleNode(number=OTHER, topology=RING)
     follower.state.slow.clear()
     asked = sent(m.JoinAnswer, follower.receive(RING.voters[0], back))
     assert asked[RING.voters[0]].reason == JoinReason.ASK
@@ -208,3 +210,53 @@ def test_a_change_that_no_process_waits_for_ends_quietly() -> None:
     lone.node.life.changes.want(b"id", Wanted((refuse,), lambda _: False, None))
     assert sent(m.JoinAnswer, lone.after(UPKEEP_SECONDS)) == {}
     assert wanted(lone) == set()
+
+
+# --- If a join request is invalid, it is refused, and the next valid one is accepted. One join
+# request with a weight of 0 stopped a ring from ever growing again. The topology record refuses
+# such a member with an exception, which came in the middle of a decision. The deciding member then
+# believed for ever that a decision was under way.
+
+
+BAD: list[dict[str, Any]] = [{"weight": 0}, {"weight": 2**63}, {"address": ""}]
+
+
+@pytest.mark.parametrize("changes", BAD)
+def test_the_next_request_is_accepted(changes: dict[str, Any]) -> None:
+    lone = SingleNode(1)
+    assert answered(lone.receive(ROUTE, request(7, **changes)))[0] == JoinReason.MISMATCH
+    assert lone.receive(ROUTE, request(7)) == []
+    assert request(7).node_id in lone.node.life.changes.wanted
+
+
+@pytest.mark.parametrize("changes", BAD)
+def test_a_founder_refuses_it_too(changes: dict[str, Any]) -> None:
+    bench = seeking(expect_members=2)
+    assert answered(bench.receive(ROUTE, request(7, **changes)))[0] == JoinReason.MISMATCH
+
+
+# --- Two of three members that lost their data are told that the ring needs their data or a
+# recovery. They were told for ever that the members that decide were choosing the record with their
+# places.
+
+
+pytestmark = pytest.mark.unmeasured
+
+
+@pytest.mark.parametrize("left", range(3))
+def test_a_recovery_gives_them_their_places(left: int) -> None:
+    ring = ChangingRing(3)
+    last = ring.members.pop(left)
+    lost, ring.members = ring.members, [last]
+    machines = [kill_and_wipe(ring.cluster, process) for process in lost]
+    again = [ring.cluster.start(machine, expect_members=None) for machine in machines]
+    ring.cluster.run(60.0)
+    assert not any(process.ready for process in again)
+    texts = [core_of(process).why_not_ready() for process in again]
+    assert any("2 of the 3 members that decide are down" in text for text in texts), texts
+    names = [machine.address for machine in machines]
+    ticket = ring.call(last, Management.RECOVER, *names, accept_loss=True)
+    assert ring.result(last, ticket) == {}
+    ring.cluster.run_until(lambda: all(process.ready for process in again))
+    ring.members += again
+    ring.check()

@@ -10,13 +10,13 @@ from dynamokv.protocol import effects as e
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import name_of, row_key
-from tests.protocol.lone import ELSE, NOW, Lone, record, sent
+from tests.protocol.single_node import ELSE, NOW, SingleNode, record, sent
 
 OLD = record((ELSE, NOW - 9, b"old"))
 LATER = limits.HINT_TICK_SECONDS + 0.001
 
 
-class Holder(Lone):
+class Holder(SingleNode):
     """A member of a ring of six that owns no copy of ``key``; an owner of it is ``target``, which
     misses writes, and another one ``asker``.
     """

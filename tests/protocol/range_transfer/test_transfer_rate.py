@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+import pytest
+
 from dynamokv import limits
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.anti_entropy.exchange import COMPARED_ROW_BYTES
 from dynamokv.protocol.overload.background_rate import PATIENT, USUAL
 from dynamokv.protocol.range_transfer.copies import REPORT_SECONDS
 from dynamokv.ring.record import MemberState
+from dynamokv.testing.simulation.cluster import Cluster
+from dynamokv.testing.simulation.process import Process
+from dynamokv.types import Consistency
+from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import Fetch
 from tests.protocol.anti_entropy.pair import Pair, held, row
 from tests.protocol.fakes import Store
-from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
-from tests.protocol.range_transfer.test_copies import reports
+from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring, reports
+from tests.protocol.single_node import put_request
 
 
 def test_exchanges_do_not_all_fetch_before_the_first_has_paid() -> None:
@@ -135,3 +143,49 @@ def test_the_last_joint_copy_does_not_wait_for_those_that_are_copying() -> None:
     copying.settle()
     copying.equals(*copying.owners)
     assert PARTITION in reports(copying.settle())[0].partitions
+
+
+# --- A member with hints to deliver still sends pages of a transfer to a newcomer. The newcomer got
+# no page before all hints were delivered, because they took every turn of the background rate.
+# After ten seconds it took the member for silent. It became ready without the data that only this
+# member had, although the member was up all the time.
+
+
+COUNT = 600
+
+
+def rows(process: Process) -> int:
+    """The number of data rows in its store."""
+    return len(list(process.state.reader.scan(b"\0\0", b"\x80")))
+
+
+@pytest.mark.unmeasured
+def test_pages_and_hints_take_turns() -> None:
+    cluster = Cluster(0, memory=True, shuffled=False)
+    settings: dict[str, Any] = {
+        "seeds": ("n1:1", "n2:1", "n3:1"),
+        "expect_members": 2,
+        "background_bytes_per_second": 64 * 1024,
+    }
+    n1 = cluster.start(cluster.machine("n1"), **settings)
+    n2 = cluster.start(cluster.machine("n2"), **settings)
+    cluster.run(4.0)
+    machine = cluster.kill(n2)
+    cluster.run(3.0)
+    for first in range(0, COUNT, 50):
+        for number in range(first, first + 50):
+            name = name_of(b"", b"%d" % number)
+            n1.request(put_request(level=Consistency.ONE, names=[name], values=[b"value"]))
+        cluster.run(0.05)
+    cluster.run(10.0)
+    assert rows(n1) == COUNT
+    cluster.start(machine, **settings)
+    cluster.run(1.0)
+    n3 = cluster.start(cluster.machine("n3"), **settings)
+    cluster.run(8.0)
+    status = n1.state.hints.status()
+    assert sum(each["keys"] for each in status.values()) > COUNT / 4, "many hints still wait"
+    assert rows(n3) > 20
+    cluster.run(52.0)
+    assert n3.ready
+    assert rows(n3) == COUNT

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 
 from dynamokv.limits import (
@@ -21,7 +23,7 @@ from dynamokv.protocol.overload.background_rate import (
     BackgroundRate,
 )
 from dynamokv.wire import messages as m
-from tests.protocol.lone import ELSE, NOW, Lone, record, request_id, sent
+from tests.protocol.single_node import ELSE, NOW, SingleNode, record, request_id, sent
 
 RATE = 1_000_000
 
@@ -205,7 +207,7 @@ def test_rows_count_for_more_than_their_bytes() -> None:
 
 
 def test_a_node_hands_in_its_lag_and_its_latencies() -> None:
-    lone = Lone()
+    lone = SingleNode()
     lone.wait(1.0)
     lone.step(e.Tick(2.0))
     lone.wait(1.0)
@@ -222,7 +224,7 @@ def test_a_node_hands_in_its_lag_and_its_latencies() -> None:
 
 
 def test_reads_repair_others_only_at_that_rate() -> None:
-    lone = Lone(background_bytes_per_second=1024)
+    lone = SingleNode(background_bytes_per_second=1024)
     lone.hold(record((ELSE, NOW - 5, bytes(3000))))
     repaired = 0
     for ticket in range(4):
@@ -234,9 +236,58 @@ def test_reads_repair_others_only_at_that_rate() -> None:
 
 
 def test_it_is_shown() -> None:
-    lone = Lone(background_bytes_per_second=1024)
+    lone = SingleNode(background_bytes_per_second=1024)
     lone.put(bytes(1000), budget_ms=9000)
     figures = lone.state.load.figures()
     assert figures["background_bytes_per_second"] == 1024
     assert 1000 < figures["in_flight_bytes"] < 1200
     assert lone.state.load.counters()["background_slowed"] == 0
+
+
+# --- Read repairs, hints, transfer pages and exchanges share the background rate. Read repairs did
+# not wait for a turn. A thousand of them a second took the whole rate of an overloaded node, and
+# left a fiftieth each to the others. Repairs cannot queue either: a repair does not come back for
+# its turn, and then got a thousandth of the rate.
+
+
+pytestmark = pytest.mark.unmeasured
+
+SHARED_RATE = 16 << 20
+SECONDS = 20
+PAGE_BYTES = 64 << 10
+OTHERS = ("hints", "pages", "exchanges")
+
+
+def moved(repairs_per_second: int, repair_bytes: int) -> dict[str, float]:
+    """The share of the rate that each kind gets while the others take all they can."""
+    background_rate = BackgroundRate(SHARED_RATE)
+    background_rate.share = BACKGROUND_FLOOR
+    moved: Counter[str] = Counter()
+    due = dict.fromkeys(OTHERS, 0.0)
+    for step in range(repairs_per_second * SECONDS):
+        now = step / repairs_per_second
+        if background_rate.take(now, repair_bytes - BACKGROUND_ROW_BYTES, rows=1):
+            moved["repairs"] += repair_bytes
+        for kind in [kind for kind, at in due.items() if at <= now]:
+            if background_rate.turn(now, kind):
+                background_rate.spend(now, PAGE_BYTES)
+                moved[kind] += PAGE_BYTES
+                due[kind] = now + 0.002
+            else:
+                due[kind] = now + background_rate.pause(now)
+    whole = SHARED_RATE * BACKGROUND_FLOOR * SECONDS
+    return {kind: moved[kind] / whole for kind in ("repairs", *OTHERS)}
+
+
+@pytest.mark.parametrize("repair_bytes", [3 << 10, 1 << 20])
+@pytest.mark.parametrize("repairs_per_second", [1000, 5000])
+def test_no_kind_takes_the_whole_rate(repairs_per_second: int, repair_bytes: int) -> None:
+    shares = moved(repairs_per_second, repair_bytes)
+    assert sum(shares.values()) == pytest.approx(1, abs=0.1)
+    assert min(shares.values()) > 0.2, shares
+
+
+def test_a_few_repairs_are_not_delayed() -> None:
+    shares = moved(100, 3 << 10)
+    wanted = 100 * (3 << 10) / (SHARED_RATE * BACKGROUND_FLOOR)
+    assert shares["repairs"] == pytest.approx(wanted, rel=0.01)

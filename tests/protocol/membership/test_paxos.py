@@ -23,7 +23,7 @@ from dynamokv.wire.votes import (
     VoteAnswer,
     VoteRequest,
 )
-from tests.protocol.membership.register_network import Network, TwoValues
+from tests.protocol.membership.paxos_network import Network, TwoValues
 from tests.simulation.mutants.patch import Edit
 
 A, B, C = b"a", b"b", b"c"

@@ -139,7 +139,7 @@ class Bench:
         return done
 
 
-class Lone(Bench):
+class SingleNode(Bench):
     """Member ``number`` of a ring of ``count``, ready; the others are up unless ``up`` says less.
 
     Attributes:
