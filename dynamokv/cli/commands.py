@@ -18,29 +18,8 @@ from collections.abc import Callable, Sequence
 from typing import Final, NoReturn
 
 from dynamokv import DynamoKVError, UsageError, __version__
-from dynamokv.cli import (
-    abandon,
-    backup,
-    backups,
-    delete,
-    demo,
-    export,
-    get,
-    import_,
-    inspect,
-    keygen,
-    keys,
-    leave,
-    member,
-    page,
-    plan,
-    put,
-    recover,
-    remove,
-    restore,
-    status,
-    verify,
-)
+from dynamokv.classes import NamedTuple
+from dynamokv.cli import backups, data_files, demo, keygen, keys, member, members, status
 from dynamokv.cli.text import printable
 from dynamokv.security.secret import masked
 
@@ -51,16 +30,62 @@ EXIT_INTERRUPTED = 130
 """128 plus the number of SIGINT, as in shells."""
 
 
+class Command(NamedTuple):
+    """A subcommand. ``add_json`` is False if it prints no result or defines ``--json`` itself."""
+
+    name: str
+    add_arguments: Callable[[argparse.ArgumentParser], None]
+    run: Callable[[argparse.Namespace], int]
+    help: str
+    add_json: bool = True
+
+
 COMMANDS: Final = (
-    *(demo, member, get, put, delete, keys, status, page),
-    *(plan, leave, remove, recover),
-    *(backup, backups, verify, restore, export, import_),
-    *(keygen, inspect, abandon),
-)
-
-
-_WITHOUT_JSON: Final = (demo, member, get, put, delete, page, export)
-"""Commands without a result to print, or with a ``--json`` of their own."""
+    Command("demo", demo.add_arguments, demo.run,
+            "start a three-member ring on this machine, and show how it survives failures",
+            add_json=False),
+    Command("member", member.add_arguments, member.run,
+            "run a ring member in this process until Ctrl-C or SIGTERM", add_json=False),
+    Command("get", keys.get_arguments, keys.get,
+            "print the value of a key; exit with status 3 if the key does not exist",
+            add_json=False),
+    Command("put", keys.put_arguments, keys.put,
+            "store a value under a key", add_json=False),
+    Command("delete", keys.delete_arguments, keys.delete,
+            "delete a key", add_json=False),
+    Command("keys", keys.keys_arguments, keys.keys,
+            "list the keys that start with a prefix, in no particular order"),
+    Command("status", status.status_arguments, status.show_status,
+            "show the members of a running ring and their health"),
+    Command("page", status.page_arguments, status.serve_page,
+            "serve a live status page of a ring on localhost, until Ctrl-C", add_json=False),
+    Command("plan", members.plan_arguments, members.plan,
+            "dry run: show how many partition replicas would move if members left or joined"),
+    Command("leave", members.leave_arguments, members.leave,
+            "move a running member's data to the other members, then remove it from the ring"),
+    Command("remove", members.remove_arguments, members.remove,
+            "remove a permanently failed member, and rebuild its replicas from other members"),
+    Command("recover", members.recover_arguments, members.recover,
+            "unblock a ring that has permanently lost a majority of its voting members"),
+    Command("backup", backups.create_arguments, backups.create,
+            "make an incremental backup of a running ring"),
+    Command("backups", backups.find_arguments, backups.find,
+            "list the backups in a directory or an object store"),
+    Command("verify", backups.verify_arguments, backups.verify,
+            "read a whole backup, and check that it can be restored"),
+    Command("restore", backups.restore_arguments, backups.restore,
+            "write the keys of a backup into a ring of any size"),
+    Command("export", backups.export_arguments, backups.export,
+            "write all keys and values of a ring to a JSON Lines or CBOR file", add_json=False),
+    Command("import", backups.import_arguments, backups.import_,
+            "load the keys and values of a JSON Lines or CBOR file into a ring"),
+    Command("keygen", keygen.add_arguments, keygen.run,
+            "generate a secret that encrypts a ring's traffic and authenticates its peers"),
+    Command("inspect", data_files.inspect_arguments, data_files.inspect,
+            "print a write-ahead log, SSTable or manifest of a data directory as text"),
+    Command("abandon", data_files.abandon_arguments, data_files.abandon,
+            "permanently discard a stopped member's damaged rows that have no other replica"),
+)  # fmt: skip
 
 
 class _Parser(argparse.ArgumentParser):
@@ -99,14 +124,12 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--version", action="version", version=f"{PROGRAM} {__version__}")
     commands = parser.add_subparsers(metavar="COMMAND", required=True, parser_class=_Parser)
-    for module in COMMANDS:
-        # ``import`` is a word of Python, so its module has another name.
-        name = module.__name__.rpartition(".")[2].rstrip("_")
-        command = commands.add_parser(name, help=module.HELP, description=module.HELP)
-        module.add_arguments(command)
-        if module not in _WITHOUT_JSON:
-            command.add_argument("--json", action="store_true", help="print the result as JSON")
-        command.set_defaults(run=module.run)
+    for command in COMMANDS:
+        own = commands.add_parser(command.name, help=command.help, description=command.help)
+        command.add_arguments(own)
+        if command.add_json:
+            own.add_argument("--json", action="store_true", help="print the result as JSON")
+        own.set_defaults(run=command.run)
     return parser
 
 

@@ -31,8 +31,14 @@ RING: Final = (
     f"shared member; or '{FROM_SETTINGS}' for the ring that the settings name"
 )
 
-_AFTER_THE_RING: Final = ("key", "value", "prefix", "place", "file", "member")
+_AFTER_THE_RING: Final = ("key", "value", "prefix", "target", "file", "member")
 """Positional arguments in which a ring may stand by mistake."""
+
+
+def add_ring(parser: argparse.ArgumentParser) -> None:
+    """The positional argument RING, and the options of the connection."""
+    parser.add_argument("ring", metavar="RING", help=RING)
+    add_arguments(parser)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

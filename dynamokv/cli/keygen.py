@@ -11,11 +11,8 @@ from pathlib import Path
 import dynamokv
 from dynamokv.cli.text import show
 
-HELP = "print a new secret, which encrypts a ring and keeps others out"
-
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The arguments of the command."""
     parser.add_argument(
         "--public",
         metavar="FILE",

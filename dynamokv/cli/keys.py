@@ -1,6 +1,10 @@
-"""``dynamokv keys``: list the keys of a store or bucket.
+"""Commands for keys: ``get``, ``put``, ``delete`` and ``keys``.
 
-Rule: keys are printed page by page, so that a ring of any size needs the same memory.
+Rules:
+    - A key or a bucket name is the bytes that the shell passed, so it need not be UTF-8.
+    - ``get`` prints text unchanged, but escapes control characters on a terminal. It prints other
+      values as JSON with the type tags of an export, which ``put --json`` reads back.
+    - ``keys`` prints page by page, so that a ring of any size needs the same memory.
 """
 
 from __future__ import annotations
@@ -11,29 +15,135 @@ import sys
 from collections.abc import Iterable
 from itertools import islice
 from os import fsencode
+from typing import Any
 
+from dynamokv import SerializationError, UsageError
 from dynamokv.api.listing import WILDCARD, not_a_pattern, shown
-from dynamokv.backup.plain_values import JSON_TYPES, plain
-from dynamokv.cli import key, task
+from dynamokv.api.values import Undecoded
+from dynamokv.backup.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
+from dynamokv.cli import connection
 from dynamokv.cli.text import printable
 
-HELP = "list the keys that begin with a prefix, in no particular order"
+EXIT_ABSENT = 3
+"""Exit status for a missing key, so that a script can tell it from an error."""
+
+STANDARD = "-"
+_ABSENT = object()
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The arguments of the command."""
-    task.add_ring(parser)
+def get_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_key(parser)
+    form = parser.add_mutually_exclusive_group()
+    form.add_argument("--json", action="store_true", help="print text as JSON too")
+    form.add_argument(
+        "--raw", action="store_true", help="write bytes or text exactly, without a line end"
+    )
+
+
+def get(arguments: argparse.Namespace) -> int:
+    try:
+        value = _value(arguments)
+    except SerializationError:
+        if arguments.raw:
+            raise
+        # The application's own serializer wrote it, which no command has.
+        value = _value(arguments, serializer=Undecoded())
+        if value is not _ABSENT:
+            print(json.dumps(stored(value)))
+            return 0
+    if value is _ABSENT:
+        return EXIT_ABSENT
+    if arguments.raw:
+        sys.stdout.buffer.write(_raw(value))
+    elif isinstance(value, str) and not arguments.json:
+        print(printable(value, keep="\n\t") if sys.stdout.isatty() else value)
+    else:
+        print(json.dumps(plain(value, JSON_TYPES, lenient=True)))
+    return 0
+
+
+def _value(arguments: argparse.Namespace, **settings: Any) -> Any:
+    with connection.connected(arguments, [arguments.ring], **settings) as client:
+        return _bucket(client, arguments).get(fsencode(arguments.key), _ABSENT)
+
+
+def _raw(value: object) -> bytes:
+    if not isinstance(value, (str, bytes)):
+        raise UsageError(f"--raw writes bytes or text, and the value is {type(value).__name__}")
+    return value.encode() if isinstance(value, str) else value
+
+
+def put_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_key(parser)
+    parser.add_argument("value", metavar="VALUE", help="a text; '-' reads it from standard input")
+    form = parser.add_mutually_exclusive_group()
+    form.add_argument("--json", action="store_true", help="VALUE is JSON, as get --json prints it")
+    form.add_argument("--raw", action="store_true", help="store VALUE as bytes")
+    parser.add_argument(
+        "--ttl", type=connection.seconds, metavar="TIME", help="until it expires: 30, 5min, 2h"
+    )
+
+
+def put(arguments: argparse.Namespace) -> int:
+    word, settings = arguments.value, dict[str, Any]()
+    value: Any
+    if arguments.raw:
+        value = sys.stdin.buffer.read() if word == STANDARD else fsencode(word)
+    elif arguments.json:
+        value, settings = _from_json(_text(word))
+    else:
+        value = _text(word)
+    with connection.connected(arguments, [arguments.ring], **settings) as client:
+        _bucket(client, arguments).put(fsencode(arguments.key), value, ttl=arguments.ttl)
+    return 0
+
+
+def _text(word: str) -> str:
+    try:
+        text = sys.stdin.read() if word == STANDARD else word
+        text.encode()
+    except UnicodeError:
+        raise UsageError("the value is not UTF-8 text: pass --raw to store bytes") from None
+    return text
+
+
+def _from_json(text: str) -> tuple[Any, dict[str, Any]]:
+    """The value, and the settings of a client that can store it."""
+    try:
+        found = json.loads(text.removeprefix("\ufeff"))
+        if (data := stored_in(found)) is not None:
+            return data, {"serializer": Undecoded()}
+        return value_of(found, lenient=True), {}
+    except json.JSONDecodeError as error:
+        raise UsageError(
+            f"the value is not JSON: {error}. Without --json, it is taken as a text"
+        ) from None
+    except (ValueError, TypeError, RecursionError) as error:
+        raise UsageError(f"the value cannot be read: {error}") from None
+
+
+def delete_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_key(parser)
+
+
+def delete(arguments: argparse.Namespace) -> int:
+    with connection.connected(arguments, [arguments.ring]) as client:
+        _bucket(client, arguments).delete(fsencode(arguments.key))
+    return 0
+
+
+def keys_arguments(parser: argparse.ArgumentParser) -> None:
+    connection.add_ring(parser)
     parser.add_argument(
         "prefix", nargs="?", default="", metavar="PREFIX", help="not a pattern; default: all keys"
     )
-    key.add_bucket(parser)
+    _add_bucket(parser)
     parser.add_argument("--limit", type=_count, metavar="N", help="stop after N keys")
 
 
-def run(arguments: argparse.Namespace) -> int:
-    """Print one key a line, or with ``--json`` one array."""
-    with task.connected(arguments) as client:
-        found = key.within(client, arguments).keys(fsencode(arguments.prefix))
+def keys(arguments: argparse.Namespace) -> int:
+    with connection.connected(arguments, [arguments.ring]) as client:
+        found = _bucket(client, arguments).keys(fsencode(arguments.prefix))
         names = map(shown, islice(found, arguments.limit))
         count = _print_array(names) if arguments.json else _print_lines(names)
     if not count and WILDCARD in arguments.prefix:
@@ -63,3 +173,24 @@ def _count(word: str) -> int:
     if not word.isdecimal() or not 0 < int(word) <= sys.maxsize:
         raise argparse.ArgumentTypeError(f"must be a positive whole number, not {word!r}")
     return int(word)
+
+
+def _add_key(parser: argparse.ArgumentParser) -> None:
+    """The arguments that name one key."""
+    connection.add_ring(parser)
+    parser.add_argument("key", metavar="KEY", help="the name of the key")
+    _add_bucket(parser)
+
+
+def _add_bucket(parser: argparse.ArgumentParser) -> None:
+    """The options that name a bucket."""
+    parser.add_argument("--bucket", default="", metavar="NAME", help="default: the store itself")
+    parser.add_argument("--atomic", action="store_true", help="atomic keys, not ordinary ones")
+
+
+def _bucket(client: connection.Store, arguments: argparse.Namespace) -> Any:
+    """The store, bucket or atomic bucket that the arguments name."""
+    bucket = fsencode(arguments.bucket)
+    if arguments.atomic:
+        return client.atomic(bucket)
+    return client.bucket(bucket) if bucket else client

@@ -28,7 +28,6 @@ from dynamokv.config import setting
 
 log = logging.getLogger("dynamokv.cli")
 
-HELP = "run a member of a ring until Ctrl-C or SIGTERM"
 ENV_LOG_LEVEL = "DYNAMOKV_LOG_LEVEL"
 
 HTTP_SECONDS = 5.0

@@ -1,23 +1,24 @@
-"""``dynamokv status``: the members of a running ring, their essential metrics, and their pending
-repair work.
+"""Commands that show a running ring: ``status`` in the terminal, ``page`` in a browser.
 
-The command connects as a client. A client cannot choose which member answers: it asks them in turn,
-and each answer names its member. So the command repeats the request until the member at the given
+Both connect as a client. A client cannot choose which member answers: it asks the members in turn,
+and each answer names its member. So a command repeats the request until the member at the given
 address answers.
 """
 
 from __future__ import annotations
 
 import argparse
+import threading
 import time
 from typing import Any
 
 import dynamokv
 from dynamokv.cli import connection
+from dynamokv.cli.http import serving
 from dynamokv.cli.text import duration, milliseconds, show, size, table
+from dynamokv.contrib.ring_metrics import RingMetrics
 from dynamokv.runtime.status import health, why_degraded
 
-HELP = "show the members of a running ring, and how they do"
 HEADINGS = (
     "member", "address", "state", "read p99", "write p99", "cache hits", "storage used",
     "replication lag",
@@ -27,12 +28,12 @@ HEALING = (
     "rows to forget",
 )  # fmt: skip
 
+PAGE_HOST = "127.0.0.1"
 _PAUSE_SECONDS = 0.01
 """Pause between two requests."""
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The arguments of the command."""
+def status_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "addresses",
         nargs="*",
@@ -50,8 +51,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--all", action="store_true", help="also the figures of each member")
 
 
-def run(arguments: argparse.Namespace) -> int:
-    """Print the status and the metrics."""
+def show_status(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, arguments.addresses, timeout=arguments.timeout) as client:
         status = status_of(client, arguments.addresses, arguments.timeout)
         metrics = metrics_of_members(client, status)
@@ -189,3 +189,42 @@ def _ago(seconds: float | None) -> str:
 def _latency(seconds: float) -> str:
     """A latency. Zero means that there were no calls yet."""
     return milliseconds(seconds) if seconds else "-"
+
+
+def page_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "addresses", nargs="*", metavar="ADDRESS", help=f"the member to ask: {connection.RING}"
+    )
+    connection.add_arguments(parser)
+    parser.add_argument("--port", type=int, default=0, help="of the page; default: a free one")
+
+
+def serve_page(arguments: argparse.Namespace) -> int:
+    with (
+        connection.connected(arguments, arguments.addresses) as client,
+        serving(Ring(client, arguments.addresses), PAGE_HOST, arguments.port) as url,
+    ):
+        print(url, flush=True)
+        threading.Event().wait()
+    return 0
+
+
+class Ring:
+    """A whole ring as one store: the status of one member, and the metrics of all."""
+
+    def __init__(self, client: connection.Store, addresses: list[str]) -> None:
+        self._client = client
+        self._addresses = addresses
+        self._metrics = RingMetrics()
+
+    def status(self) -> dict[str, Any]:
+        """The status of the member at the given address."""
+        return status_of(self._client, self._addresses, 2.0)
+
+    def metrics(self) -> dict[str, Any]:
+        """The sums of all members, or their greatest figures."""
+        return self._metrics.read(self._client, self._client.status())
+
+    def ring(self) -> dict[str, Any]:
+        """The owners of each partition."""
+        return self._client.ring()

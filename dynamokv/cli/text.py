@@ -1,21 +1,22 @@
-"""Output of the commands: numbers for people, and the numbered steps of the demo.
+"""Output of the commands: results, human-readable numbers, tables and the progress bar.
 
 Rules:
-    - Colour is used only on a terminal, and not if ``NO_COLOR`` is set (https://no-color.org).
     - The commands' own text is ASCII, so that any locale can show it. Names from elsewhere pass
       through ``printable``.
-    - Each line is flushed at once, because the output may be a pipe that is read live.
+    - The progress bar is drawn on a terminal only, so that a cron job prints just its result.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
-import os
+import time
 from collections.abc import Sequence
 from typing import TextIO
 
-_BOLD, _GREEN, _RED = "1", "32", "31"
+BAR_WIDTH = 24
+REDRAW_SECONDS = 0.2
+"""Minimum interval between two redraws of a progress bar."""
 
 
 def show(arguments: argparse.Namespace, text: str, result: object) -> None:
@@ -30,10 +31,6 @@ def printable(name: str | bytes, keep: str = "") -> str:
     if text.isprintable():
         return text
     return "".join(it if it.isprintable() or it in keep else ascii(it)[1:-1] for it in text)
-
-
-class NotAsStated(Exception):
-    """A statement of the demo does not hold."""
 
 
 def milliseconds(seconds: float) -> str:
@@ -69,52 +66,28 @@ def table(rows: Sequence[Sequence[str]]) -> list[str]:
     ]
 
 
-class Story:
-    """The demo's output: numbered steps, and the statements that were verified."""
+class ProgressBar:
+    """A progress bar on a terminal, erased at the end of its ``with`` block."""
 
     def __init__(self, stream: TextIO) -> None:
-        self.statements = 0
-        self._steps = 0
-        self._title = ""
         self._stream = stream
-        self._coloured = (
-            stream.isatty()
-            and not os.environ.get("NO_COLOR")
-            and os.environ.get("TERM", "") != "dumb"
-        )
+        self._is_terminal = stream.isatty()
+        self._next_redraw = 0.0
 
-    def step(self, title: str) -> None:
-        """Begin a step."""
-        self._steps += 1
-        self._title = title
-        self._print("")
-        self._print(self._paint(f"{self._steps:2}. {title}", _BOLD))
+    def __enter__(self) -> ProgressBar:
+        return self
 
-    def say(self, *lines: str) -> None:
-        """Print lines."""
-        for line in lines:
-            self._print(f"    {line}")
+    def __exit__(self, *_: object) -> None:
+        self._draw("")
 
-    def check(self, holds: bool, statement: str, found: object = "") -> None:
-        """Print a statement that was just verified.
+    def show(self, done: float, text: str) -> None:
+        """Draw the bar with the fraction ``done`` filled, unless it was drawn a moment ago."""
+        now = time.monotonic()
+        if now >= self._next_redraw:
+            self._next_redraw = now + REDRAW_SECONDS
+            self._draw(f"[{'#' * int(BAR_WIDTH * done):.<{BAR_WIDTH}}] {printable(text)}")
 
-        Raises:
-            NotAsStated: it does not hold; the message names the step and the actual result.
-        """
-        if not holds:
-            self._print(f"    {self._paint('NOT SO', _RED)}  {statement}")
-            detail = f"; found {found!r}" if found != "" else ""
-            raise NotAsStated(f"step {self._steps} ({self._title}): not so: {statement}{detail}")
-        self.statements += 1
-        self._print(f"    {self._paint('ok', _GREEN)}  {statement}")
-
-    def end(self, text: str) -> None:
-        """Print the last line."""
-        self._print("")
-        self._print(self._paint(text, _BOLD))
-
-    def _paint(self, text: str, colour: str) -> str:
-        return f"\x1b[{colour}m{text}\x1b[0m" if self._coloured else text
-
-    def _print(self, line: str) -> None:
-        print(line, file=self._stream, flush=True)
+    def _draw(self, line: str) -> None:
+        if self._is_terminal:
+            self._stream.write(f"\r{line}\x1b[K")
+            self._stream.flush()

@@ -3,6 +3,7 @@ they leave behind."""
 
 from __future__ import annotations
 
+import io
 import os
 import re
 import subprocess
@@ -63,3 +64,10 @@ def start_member(folder: Path, *arguments: str) -> RunningMember:
     if found is None:
         raise AssertionError(f"no member: {greeting!r} {process.communicate()}")
     return RunningMember(process, found[2], found[1], greeting)
+
+
+class Terminal(io.StringIO):
+    """It takes colours and bars."""
+
+    def isatty(self) -> bool:
+        return True

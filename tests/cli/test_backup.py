@@ -13,9 +13,8 @@ import pytest
 import dynamokv
 from dynamokv.backup import Progress
 from dynamokv.cli import main
-from dynamokv.cli.task import Meter, line
-from tests.cli.commands import start
-from tests.cli.test_change import Terminal
+from dynamokv.cli.backups import reporting
+from tests.cli.commands import Terminal, start
 
 
 @pytest.fixture
@@ -117,11 +116,13 @@ def test_files_that_cannot_be_opened_are_named(
 def test_the_meter_is_for_terminals_only() -> None:
     terminal, pipe = Terminal(), io.StringIO()
     for stream in (terminal, pipe):
-        with Meter(stream) as meter:
+        with reporting(stream) as meter:
             meter(Progress(0.5, 1000, 2048))
             meter(Progress(0.6, 2000, 2048))
     assert terminal.getvalue() == (
         f"\r[{'#' * 12}{'.' * 12}] 1,000 keys, 2.0 KiB copied\x1b[K\r\x1b[K"
     )
     assert pipe.getvalue() == ""
-    assert line(Progress(1.0, 5, 0)) == f"[{'#' * 24}] 5 keys"
+    with reporting(terminal) as meter:
+        meter(Progress(1.0, 5, 0))
+    assert f"[{'#' * 24}] 5 keys\x1b" in terminal.getvalue()

@@ -9,7 +9,8 @@ import pytest
 
 import dynamokv
 from dynamokv.cli import main
-from dynamokv.cli.change import Bar
+from dynamokv.cli.members import ChangeProgress, showing_changes
+from tests.cli.commands import Terminal
 from tests.waiting import until
 
 A, B = "127.0.0.1:1", "127.0.0.1:2"
@@ -20,29 +21,22 @@ def status(left: int, blocked_by: str = "") -> dict[str, Any]:
     return {"members": {"aa": {"address": A}}, "changes": {"aa": change} if left else {}}
 
 
-class Terminal(io.StringIO):
-    """It takes colours and bars."""
-
-    def isatty(self) -> bool:
-        return True
-
-
 def test_the_bar_fills_and_says_what_it_waits_for() -> None:
-    bar = Bar(dict, io.StringIO())
-    assert bar.line(status(0)) == f"[{'.' * 24}] waiting"
-    assert bar.line(status(40)) == f"[{'.' * 24}] {A} is leaving: 40 partitions left"
-    line = bar.line(status(10, f"waits for {B}"))
-    assert line == f"[{'#' * 18}{'.' * 6}] {A} is leaving: 10 partitions left; waits for {B}"
+    update = ChangeProgress().update
+    assert update(status(0)) == (0, "waiting")
+    assert update(status(40)) == (0, f"{A} is leaving: 40 partitions left")
+    blocked = f"waits for {B}"
+    assert update(status(10, blocked)) == (0.75, f"{A} is leaving: 10 partitions left; {blocked}")
 
 
 def test_the_bar_is_for_terminals_only(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dynamokv.cli.change.LOOK_SECONDS", 0.001)
+    monkeypatch.setattr("dynamokv.cli.members.POLL_SECONDS", 0.001)
     terminal, pipe = Terminal(), io.StringIO()
-    with Bar(lambda: status(40), terminal):
+    with showing_changes(lambda: status(40), terminal):
         until(terminal.getvalue, "the bar is there")
     assert "40 partitions left" in terminal.getvalue()
     assert terminal.getvalue().endswith("\r\x1b[K")
-    with Bar(lambda: status(40), pipe):
+    with showing_changes(lambda: status(40), pipe):
         pass
     assert pipe.getvalue() == ""
 

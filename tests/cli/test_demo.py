@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from dynamokv.cli import demo, main
-from dynamokv.cli.process import CallRefused, MemberFailed, MemberProcess
-from dynamokv.cli.text import Story
-from dynamokv.cli.writer import Writer
+from dynamokv.cli.demo.process import CallRefused, MemberFailed, MemberProcess
+from dynamokv.cli.demo.story import Story
+from dynamokv.cli.demo.writer import Writer
 from tests.cli.commands import alive, start
 from tests.waiting import until
 

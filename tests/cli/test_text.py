@@ -6,14 +6,9 @@ import io
 
 import pytest
 
-from dynamokv.cli.text import NotAsStated, Story, duration, milliseconds, size, table
-
-
-class Terminal(io.StringIO):
-    """A stream that says it is a terminal."""
-
-    def isatty(self) -> bool:
-        return True
+from dynamokv.cli.demo.story import NotAsStated, Story
+from dynamokv.cli.text import duration, milliseconds, size, table
+from tests.cli.commands import Terminal
 
 
 @pytest.fixture(autouse=True)

@@ -1,30 +1,54 @@
-"""``dynamokv abandon``: give up the damaged rows of a stopped member of which no other member has a
-copy."""
+"""Commands that open a member's data files directly: ``inspect`` and ``abandon``."""
 
 from __future__ import annotations
 
 import argparse
+import json
 from pathlib import Path
 
 from dynamokv import UsageError
-from dynamokv.cli.text import show
+from dynamokv.cli.text import printable, show
 from dynamokv.runtime.clocks import SystemRng
 from dynamokv.runtime.startup.boot import remembered
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.file_names import parse_name
+from dynamokv.storage.lsm.inspect import DAMAGE
+from dynamokv.storage.lsm.inspect import inspect as describe
 from dynamokv.wire import keys as row_keys
 
-HELP = "give up, for good, damaged rows of which no other member has a copy"
+EXIT_DAMAGED = 1
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The arguments of the command."""
+def inspect_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("file", type=Path, nargs="+", metavar="FILE", help="file to print")
+    parser.add_argument("--rows", action="store_true", help="every row as well")
+
+
+def inspect(arguments: argparse.Namespace) -> int:
+    damaged = False
+    found: dict[str, list[str]] = {}
+    for path in arguments.file:
+        found[str(path)] = lines = []
+        if not arguments.json:
+            print(printable(f"{path}:"))
+        for line in describe(path, rows=arguments.rows):
+            damaged = damaged or line.startswith(DAMAGE)
+            if arguments.json:
+                lines.append(line)
+            else:
+                print(printable(f"  {line}"))
+    if arguments.json:
+        print(json.dumps(found))
+    return EXIT_DAMAGED if damaged else 0
+
+
+def abandon_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "directory", type=Path, metavar="DIRECTORY", help="data directory of a stopped member"
     )
 
 
-def run(arguments: argparse.Namespace) -> int:
+def abandon(arguments: argparse.Namespace) -> int:
     """Lift the quarantine of the partitions that only this member owns, and print the lost
     ranges."""
     directory: Path = arguments.directory

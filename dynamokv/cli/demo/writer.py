@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 
-from dynamokv.cli.process import CallRefused, MemberFailed, MemberProcess
+from dynamokv.cli.demo.process import CallRefused, MemberFailed, MemberProcess
 
 
 class Writer(threading.Thread):

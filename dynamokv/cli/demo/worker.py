@@ -1,6 +1,6 @@
 """A member that its parent process controls: the child's side of ``process.py``.
 
-    python -m dynamokv.cli.worker ADDRESS DATA_DIR [SEED]
+    python -m dynamokv.cli.demo.worker ADDRESS DATA_DIR [SEED]
 
 The protocol has one JSON object on each line. A request on stdin is ``{"call": name, "arguments":
 {...}}``. Its answer on stdout is ``{"result": {...}}`` or ``{"error": kind, "message": text}``, in

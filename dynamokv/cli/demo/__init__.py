@@ -19,17 +19,17 @@ from pathlib import Path
 from typing import Any
 
 import dynamokv
-from dynamokv.cli.process import (
+from dynamokv.cli.demo.process import (
     CallRefused,
     MemberFailed,
     MemberProcess,
     cpu_count,
     exit_on_sigterm,
 )
-from dynamokv.cli.text import NotAsStated, Story, milliseconds, table
-from dynamokv.cli.writer import Writer
+from dynamokv.cli.demo.story import NotAsStated, Story
+from dynamokv.cli.demo.writer import Writer
+from dynamokv.cli.text import milliseconds, table
 
-HELP = "start a ring of three on this machine and show what it does"
 SOON_SECONDS = 10.0
 """Timeout for everything that should happen "soon", also on a busy machine."""
 

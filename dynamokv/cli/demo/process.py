@@ -65,7 +65,13 @@ class MemberProcess:
     def spawn(self, seeds: tuple[str, ...]) -> None:
         """Start the process; ``ready`` waits for it. A restart uses the same address and
         directory."""
-        command = [sys.executable, "-m", "dynamokv.cli.worker", self.address, str(self.data_dir)]
+        command = [
+            sys.executable,
+            "-m",
+            "dynamokv.cli.demo.worker",
+            self.address,
+            str(self.data_dir),
+        ]
         with self.log.open("a") as log:
             self._process = subprocess.Popen(
                 [*command, *seeds],

@@ -1,0 +1,171 @@
+"""Commands that change the membership: ``plan``, ``leave``, ``remove`` and ``recover``.
+
+A command connects as a client, and any member serves it. The change continues if the command is
+interrupted.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Final, TextIO
+
+import dynamokv
+from dynamokv.cli import connection
+from dynamokv.cli.status import change_text
+from dynamokv.cli.text import ProgressBar, show, table
+
+POLL_SECONDS: Final = 0.5
+"""Interval at which the progress bar polls the status."""
+
+
+def plan_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "address",
+        nargs="?",
+        default=connection.FROM_SETTINGS,
+        metavar="ADDRESS",
+        help=connection.RING,
+    )
+    connection.add_arguments(parser)
+    parser.add_argument(
+        "--leaving", nargs="+", default=[], metavar="MEMBER", help="members: addresses or ids"
+    )
+    parser.add_argument("--joining", type=int, default=0, metavar="N", help="new members")
+
+
+def plan(arguments: argparse.Namespace) -> int:
+    with connection.connected(arguments, [arguments.address]) as client:
+        moves = client.plan(arguments.leaving, arguments.joining)
+    lines = [f"{moves['moving']} of {moves['of']} copies would move"]
+    if moves["copies"]:
+        rows = [(name, str(count)) for name, count in sorted(moves["copies"].items())]
+        lines += table([("to", "copies"), *rows])
+    show(arguments, "\n".join(lines), moves)
+    return 0
+
+
+def leave_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_change(parser)
+    parser.add_argument(
+        "member", nargs="?", metavar="MEMBER", help="address or id; default: the one at ADDRESS"
+    )
+
+
+def leave(arguments: argparse.Namespace) -> int:
+    member = arguments.member or arguments.address
+
+    def request(store: connection.Store) -> None:
+        if not isinstance(store, dynamokv.Client):
+            if arguments.member:
+                raise dynamokv.UsageError(
+                    "through a directory, only its own member can leave: leave MEMBER out, or "
+                    "give a host:port as ADDRESS"
+                )
+            store.leave(timeout=arguments.timeout)
+        elif arguments.member or len(connection.addresses_in([member])) == 1:
+            store.leave(member, timeout=arguments.timeout)
+        else:
+            raise dynamokv.UsageError("ADDRESS is not a single host:port: add the MEMBER to leave")
+
+    name = member if arguments.member or connection.addresses_in([member]) else "the member"
+    return _change(
+        arguments, request, f"{name} has left the ring: stop it, and delete its data directory"
+    )
+
+
+def remove_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_change(parser)
+    parser.add_argument("member", metavar="MEMBER", help="the lost member: address or id")
+
+
+def remove(arguments: argparse.Namespace) -> int:
+    return _change(
+        arguments,
+        lambda client: client.remove(arguments.member, timeout=arguments.timeout),
+        f"{arguments.member} is removed: never start it again on its data directory",
+    )
+
+
+def recover_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_change(parser)
+    parser.add_argument(
+        "lost", nargs="+", metavar="MEMBER", help="every member that is down: address or id"
+    )
+    parser.add_argument(
+        "--accept-loss", action="store_true", help="go on although acknowledged writes may be gone"
+    )
+
+
+def recover(arguments: argparse.Namespace) -> int:
+    return _change(
+        arguments,
+        lambda client: client.recover(
+            arguments.lost, accept_loss=arguments.accept_loss, timeout=arguments.timeout
+        ),
+        "the ring goes on, and replaces the lost copies: 'dynamokv status' shows how far it is",
+    )
+
+
+def _add_change(parser: argparse.ArgumentParser) -> None:
+    """The arguments of ``leave``, ``remove`` and ``recover``."""
+    parser.add_argument("address", metavar="ADDRESS", help=connection.RING)
+    connection.add_arguments(parser)
+    parser.add_argument(
+        "--timeout",
+        type=connection.seconds,
+        metavar="TIME",
+        help="to wait for the change, which goes on afterwards; default: until it is done",
+    )
+
+
+def _change(
+    arguments: argparse.Namespace, change: Callable[[connection.Store], object], done: str
+) -> int:
+    """Make a change, show its progress, and print ``done`` at its end."""
+    with connection.connected(arguments, [arguments.address]) as client:
+        with showing_changes(client.status, sys.stderr):
+            change(client)
+        show(arguments, done, {"done": done})
+    return 0
+
+
+@contextmanager
+def showing_changes(status: Callable[[], dict[str, Any]], stream: TextIO) -> Iterator[None]:
+    """On a terminal, poll the ring's status in a thread and show it as a progress bar."""
+    if not stream.isatty():
+        yield
+        return
+    ended, progress = threading.Event(), ChangeProgress()
+
+    def poll() -> None:
+        while not ended.wait(POLL_SECONDS):
+            with suppress(dynamokv.DynamoKVError):
+                bar.show(*progress.update(status()))
+
+    with ProgressBar(stream) as bar:
+        thread = threading.Thread(target=poll, name="dynamokv-bar", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            ended.set()
+            thread.join()
+
+
+class ChangeProgress:
+    """Progress of membership changes, relative to the most partitions that were left to move."""
+
+    def __init__(self) -> None:
+        self._most = 0
+
+    def update(self, status: dict[str, Any]) -> tuple[float, str]:
+        """The fraction that is done, and a description of the first change."""
+        changes = status["changes"]
+        left = sum(change["partitions"] for change in changes.values())
+        self._most = max(self._most, left)
+        texts = [change_text(status["members"][node]["address"], changes[node]) for node in changes]
+        return 1 - left / self._most if self._most else 0.0, texts[0] if texts else "waiting"
