@@ -112,7 +112,7 @@ bench: $(READY_BENCH) ## measure, also beside other stores where they are instal
 	@$(PY) -m benchmarks
 
 scale: $(READY_DEV) ## what a ring costs its members as it grows, in virtual time
-	@$(PY) -m benchmarks.scale
+	@$(PY) -m benchmarks scale --write-docs
 
 format: $(READY_DEV) ## apply ruff's fixes and formatting
 	$(PY) -m ruff check --fix-only .

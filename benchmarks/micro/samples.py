@@ -1,7 +1,4 @@
-"""What the micro-benchmarks work on: one ring of three, its records and messages, values of 1 KB.
-
-Knows how a core is made ready; measures nothing.
-"""
+"""The inputs of the micro-benchmarks: a ring of three, its records and messages, 1 KB values."""
 
 from __future__ import annotations
 
@@ -9,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final, ParamSpec, Protocol, TypeVar
 
-from benchmarks.workload import VALUE
+from benchmarks.harness.calls import VALUE
 from dynamokv.causality.hlc import HybridClock, time_at
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
@@ -55,7 +52,7 @@ ACTORS: Final = tuple(Actor(bytes([number]) * 8) for number in range(1, 4))
 NAME: Final = row_keys.name_of(b"", b"key-1")
 
 EARLIER: Final = time_at(SystemClock().wall_ms())
-"""A time that every clock here accepts."""
+"""A timestamp that every clock here accepts."""
 
 BUDGET_MS: Final = 5000
 HOUR_MS: Final = 3_600_000
@@ -85,15 +82,15 @@ def record(*dots: Dot, context: dict[Actor, int] | None = None) -> bytes:
 
 
 PLAIN: Final = record(Dot(ACTORS[0], EARLIER))
-"""What one coordinator has written."""
+"""A record that one coordinator has written."""
 
 NEWER: Final = record(Dot(ACTORS[0], EARLIER + 1))
-"""What it wrote next."""
+"""The same coordinator's next write."""
 
 WRITTEN_BY_ALL: Final = record(
     Dot(ACTORS[2], EARLIER + 2), context={ACTORS[0]: EARLIER, ACTORS[1]: EARLIER + 1}
 )
-"""The same after each of three has coordinated a write."""
+"""A record after each of three members has coordinated a write."""
 
 OTHER: Final = record(Dot(ACTORS[1], EARLIER + 1))
 """Concurrent with ``PLAIN``."""
@@ -129,8 +126,8 @@ class Rows:
 def node(
     number: int, store: Reader | None = None, clock: Clock | None = None
 ) -> tuple[Node, bytes]:
-    """A member of a ring of three that is ready and linked; and the row key. Without a store, it
-    holds ``PLAIN``."""
+    """A ready, connected member of a ring of three, and the row key of ``NAME``. Without a
+    ``store``, that row holds ``PLAIN``."""
     ring, clock, rows = topology(NODES), clock or SystemClock(), Rows()
     state = NodeState(
         node_id=NODES[number],

@@ -1,7 +1,7 @@
-"""``LSMEngine`` without fsync: ``apply`` is one record to the kernel, then the memtable; ``get`` is
-a look into a dict where the row is new or hot, and a block of a table where it is neither.
+"""``LSMEngine`` without fsync. ``apply`` appends one log record and updates the memtable. ``get``
+is a dict lookup for a new or hot row, and reads a table's block for any other row.
 
-A fixed number of rounds, because every ``apply`` grows a file.
+The number of rounds is fixed, because every ``apply`` grows a file.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.harness.calls import KEYS
 from benchmarks.micro.samples import PLAIN, Benchmark
-from benchmarks.workload import KEYS
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.wire import keys as row_keys

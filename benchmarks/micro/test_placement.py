@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
+from benchmarks.harness.calls import KEYS, VALUE_BYTES
 from benchmarks.micro.samples import NAME, Benchmark, node, topology
-from benchmarks.workload import KEYS, VALUE_BYTES
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.ring.record import RingMember
 from dynamokv.ring.record_plan import plan_moves

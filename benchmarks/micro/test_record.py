@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from benchmarks.harness.calls import VALUE
 from benchmarks.micro.samples import (
     NEWER,
     OTHER,
@@ -12,7 +13,6 @@ from benchmarks.micro.samples import (
     WRITTEN_BY_ALL,
     Benchmark,
 )
-from benchmarks.workload import VALUE
 from dynamokv.wire import record as records
 
 RECORDS = {"plain": PLAIN, "written by all": WRITTEN_BY_ALL, "3 siblings": SIBLINGS}

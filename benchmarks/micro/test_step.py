@@ -1,6 +1,6 @@
 """``Node.step``: all that the core does for one request, without sockets, frames and disk.
 
-The store does not change, so every turn meets what the first one met.
+The store never changes, so every iteration does the same work.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from benchmarks.harness.calls import VALUE
 from benchmarks.micro.samples import Benchmark
-from benchmarks.workload import VALUE
 from dynamokv.api.values import CBOR, decode_value, encode_value
 
 VALUES: dict[str, object] = {

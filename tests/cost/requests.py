@@ -9,8 +9,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from benchmarks.harness.calls import VALUE
 from benchmarks.micro import samples
-from benchmarks.workload import VALUE
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.anti_entropy.trees import MerkleTrees, PartitionTree

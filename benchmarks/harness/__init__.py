@@ -1,0 +1,1 @@
+"""What all workloads share: child processes, rings, load generators, figures and reports."""

@@ -1,0 +1,95 @@
+"""The machine of a run, and the CPU time and memory of its processes.
+
+CPU time and memory come from /proc. Without /proc, workloads leave these figures out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import platform
+import time
+from collections.abc import Awaitable, Iterable
+from pathlib import Path
+from typing import Final, TypeVar
+
+from dynamokv.limits import KiB
+
+PROC: Final = Path("/proc")
+HAS_PROC: Final = (PROC / "self" / "task").is_dir()
+
+T = TypeVar("T")
+
+
+def describe() -> dict[str, str | int]:
+    """The hardware and the kernel."""
+    lines = (PROC / "cpuinfo").read_text("utf-8", "replace").splitlines() if HAS_PROC else []
+    models = (line.partition(":")[2].strip() for line in lines if line.startswith("model name"))
+    return {
+        "cpu": next(models, platform.processor() or "unknown"),
+        "cores": len(os.sched_getaffinity(0)) if HAS_PROC else os.cpu_count() or 1,
+        "kernel": f"{platform.system()} {platform.release()}",
+        "architecture": platform.machine(),
+    }
+
+
+def cpu_seconds(*pids: int) -> float:
+    """The user and system time of the processes' living threads; 0.0 without /proc.
+
+    ``schedstat`` counts nanoseconds, where ``stat`` counts hundredths of a second. A running thread
+    may be one timer tick behind.
+    """
+    total = 0
+    for pid in pids if HAS_PROC else ():
+        for task in (PROC / str(pid) / "task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The thread exited.
+                total += int((task / "schedstat").read_text("ascii").split()[0])
+    return total / 1e9
+
+
+def resident_bytes(pid: int) -> int:
+    """The memory of a process and its descendants. Shared pages count once (PSS)."""
+    total, waiting = 0, [pid]
+    while waiting:
+        folder = PROC / str(waiting.pop())
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The process exited.
+            lines = (folder / "smaps_rollup").read_text("ascii").splitlines()
+            total += sum(int(line.split()[1]) * KiB for line in lines if line.startswith("Pss:"))
+            for task in (folder / "task").iterdir():
+                waiting += map(int, (task / "children").read_text("ascii").split())
+    return total
+
+
+async def with_peak_memory(
+    work: Awaitable[T], pids: Iterable[int], interval: float
+) -> tuple[T, dict[int, int]]:
+    """The result of ``work``, and each process's highest ``resident_bytes`` while it ran."""
+    task = asyncio.ensure_future(work)
+    peaks = {pid: resident_bytes(pid) for pid in pids}
+    while not task.done():
+        await asyncio.wait([task], timeout=interval)
+        peaks = {pid: max(peak, resident_bytes(pid)) for pid, peak in peaks.items()}
+    return task.result(), peaks
+
+
+class OtherProcesses:
+    """Measures the CPU time that goes to other programs, and to a virtual machine's host."""
+
+    def __init__(self) -> None:
+        self._began = time.monotonic()
+        self._before = self._seconds()
+
+    def cpu_share(self) -> float:
+        """Their fraction of all cores' time so far. Children that still run count as others."""
+        available = (time.monotonic() - self._began) * (os.cpu_count() or 1)
+        return max(0.0, (self._seconds() - self._before) / available)
+
+    @staticmethod
+    def _seconds() -> float:
+        if not HAS_PROC:
+            return 0.0
+        fields = (PROC / "stat").read_text("ascii").split("\n", 1)[0].split()[1:9]
+        user, nice, system, _idle, _iowait, *interrupts_and_stolen = map(int, fields)
+        busy = (user + nice + system + sum(interrupts_and_stolen)) / os.sysconf("SC_CLK_TCK")
+        return busy - sum(os.times()[:4])

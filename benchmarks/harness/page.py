@@ -1,0 +1,82 @@
+"""Tables and bar charts for the documentation, which ``--write-docs`` updates.
+
+A workload owns the text of a page between ``<!-- its name -->`` and ``<!-- end -->``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+from xml.sax.saxutils import escape
+
+from benchmarks.harness.child import ROOT
+
+PERFORMANCE: Final = ROOT / "docs" / "performance.md"
+
+# The layout of a chart, in pixels.
+WIDTH: Final = 720
+LABELS: Final = 190
+VALUES: Final = 70
+BAR: Final = 14
+GAP: Final = 12
+TOP: Final = 56
+
+COLOURS: Final = ("#2f6f9f", "#e0953a", "#5b9a5b")
+"""The colours of the bars in a group, in order."""
+
+STYLE: Final = (
+    "text { font: 13px sans-serif; fill: #24292f } .title { font-weight: bold }"
+    " @media (prefers-color-scheme: dark) { text { fill: #e6edf3 } }"
+)
+
+
+def replaced(page: Path, marker: str, *paragraphs: str) -> str:
+    """The text of the page, with the paragraphs in place of the text after ``marker``."""
+    before, start, rest = page.read_text("utf-8").partition(f"<!-- {marker} -->\n")
+    _, end, after = rest.partition("<!-- end -->")
+    if not end:
+        raise ValueError(f"{page} needs the lines <!-- {marker} --> and <!-- end -->")
+    return before + start + "\n\n".join(paragraphs) + "\n" + end + after
+
+
+def table(head: Sequence[str], lines: Iterable[Sequence[str]], labels: int = 1) -> str:
+    """A Markdown table. The first ``labels`` columns are text, and the others are numbers."""
+    first, *rest = (f"| {' | '.join(line)} |" for line in (head, *lines))
+    return "\n".join((first, "|---" * labels + "|--:" * (len(head) - labels) + "|", *rest))
+
+
+def bars(title: str, groups: Mapping[str, Mapping[str, float]]) -> str:
+    """An SVG of grouped horizontal bars with their values, for light and dark pages."""
+    kinds = list(dict.fromkeys(kind for values in groups.values() for kind in values))
+    most = max(value for values in groups.values() for value in values.values())
+    scale = (WIDTH - LABELS - VALUES) / most
+    lines, y = [*_legend(title, kinds)], TOP
+    for label, values in groups.items():
+        middle = y + len(values) * BAR / 2 + 4
+        lines.append(_text(LABELS - 8, middle, label, 'text-anchor="end"'))
+        for kind, value in values.items():
+            width = max(1.0, value * scale)
+            lines.append(_bar(LABELS, y, width, kinds.index(kind)))
+            lines.append(_text(LABELS + width + 6, y + BAR - 3, f"{value:,.0f}"))
+            y += BAR
+        y += GAP
+    head = f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {y}" role="img">'
+    return "\n".join((head, f"<style>{STYLE}</style>", *lines, "</svg>", ""))
+
+
+def _legend(title: str, kinds: list[str]) -> Iterator[str]:
+    yield _text(LABELS, 18, title, 'class="title"')
+    for number, kind in enumerate(kinds):
+        x = LABELS + number * 70
+        yield _bar(x, 30, BAR, number)
+        yield _text(x + BAR + 6, 41, kind)
+
+
+def _bar(x: float, y: float, width: float, colour: int) -> str:
+    fill = COLOURS[colour % len(COLOURS)]
+    return f'<rect x="{x:g}" y="{y:g}" width="{width:.1f}" height="{BAR - 2}" fill="{fill}"/>'
+
+
+def _text(x: float, y: float, text: str, more: str = "") -> str:
+    return f'<text x="{x:.0f}" y="{y:.0f}" {more}>{escape(text)}</text>'.replace(" >", ">")

@@ -1,0 +1,119 @@
+"""Members and clients as the subjects of children, and the jobs that time their calls.
+
+Other stores offer calls of the same names (``workloads/peers``). Both sides of a comparison are
+therefore timed by the same code, with the same overhead.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from benchmarks.harness import calls
+from benchmarks.harness.calls import BATCH, KEYS, LARGE, LARGE_KEY, VALUE, Call
+from dynamokv import AsyncNode, ClientConfig, Consistency, DistributedKVStore, Node, NodeConfig
+from dynamokv.limits import PARTITIONS_DEFAULT
+
+PARTITIONS_VARIABLE: Final = "BENCHMARK_PARTITIONS"
+"""Environment variable with the partitions of all rings. Tests set few, to start rings faster."""
+
+
+@dataclass(frozen=True, slots=True)
+class Store:
+    """An open store. Each call takes a key, and "get" returns the bytes that "put" wrote.
+
+    Attributes:
+        calls: the calls that are awaited, by name.
+        blocking: the calls that block, by name.
+        handle: the ``AsyncNode`` or ``DistributedKVStore``, if the store is dynamokv.
+    """
+
+    calls: Mapping[str, Call]
+    blocking: Mapping[str, Callable[[str], object]] = field(default_factory=dict)
+    handle: Any = None
+
+
+def node_config(settings: Mapping[str, Any]) -> NodeConfig:
+    """A complete configuration, so that ``DYNAMOKV_*`` variables do not change a benchmark."""
+    partitions = int(os.environ.get(PARTITIONS_VARIABLE, PARTITIONS_DEFAULT))
+    defaults = {"address": "127.0.0.1:0", "durability": "os", "partitions": partitions}
+    return NodeConfig(**{**defaults, **settings})
+
+
+@contextlib.asynccontextmanager
+async def member(settings: Mapping[str, Any]) -> AsyncIterator[Store]:
+    async with AsyncNode(config=node_config(settings)) as node:
+        yield store_of(node)
+
+
+@contextlib.contextmanager
+def blocking_member(settings: Mapping[str, Any]) -> Iterator[Node]:
+    with Node(config=node_config(settings)) as node:
+        yield node
+
+
+@contextlib.asynccontextmanager
+async def client(nodes: Sequence[str]) -> AsyncIterator[Store]:
+    async with DistributedKVStore(config=ClientConfig(nodes=tuple(nodes))) as handle:
+        yield store_of(handle)
+
+
+def store_of(handle: AsyncNode | DistributedKVStore) -> Store:
+    """The named calls of a member or client."""
+
+    async def put_batch(_: str) -> None:
+        (await handle.batch_put(BATCH)).raise_for_errors()
+
+    def put(key: str) -> Awaitable[object]:
+        return handle.put(key, VALUE)
+
+    turns, atomic, one = itertools.cycle((handle.get, put)), handle.atomic(), Consistency.ONE
+    named: dict[str, Call] = {
+        "get": handle.get,
+        "put": put,
+        "mixed": lambda key: next(turns)(key),
+        "get.one": lambda key: handle.get(key, consistency=one),
+        "put.batch": put_batch,
+        "put.large": lambda _: handle.put(LARGE_KEY, LARGE),
+        "get.large": lambda _: handle.get(LARGE_KEY),
+        "atomic.put": lambda key: atomic.put(key, VALUE),
+    }
+    return Store(named, handle=handle)
+
+
+# Jobs, for ``Child.run``.
+
+
+def address_of(subject: Store | Node) -> str:
+    node: AsyncNode | Node = subject.handle if isinstance(subject, Store) else subject
+    return node.address
+
+
+async def fill(store: Store, count: int = len(KEYS)) -> None:
+    """Put ``count`` keys once each, and check that a get returns the value."""
+    await calls.throughput(store.calls["put"], calls.names(count))
+    calls.check(await store.calls["get"](KEYS[0]))
+
+
+async def latency(store: Store, call: str, count: int) -> tuple[float, float]:
+    """The p50 and p99 of ``count`` sequential calls, in microseconds."""
+    if call in store.blocking:
+        return calls.p50_p99(calls.blocking_latencies(store.blocking[call], count))
+    return calls.p50_p99(await calls.latencies(store.calls[call], count))
+
+
+async def throughput(
+    store: Store, call: str, count: int, among: int = len(KEYS), prefix: str = "key"
+) -> float:
+    """Calls per second of 64 concurrent callers. The last arguments are those of ``calls.keys``."""
+    return await calls.throughput(store.calls[call], calls.keys(count, among, prefix))
+
+
+def counters(store: Store) -> dict[str, Any]:
+    """The counters of a member and of its storage engine."""
+    metrics = store.handle.metrics()
+    return {**metrics["storage"], **metrics["counters"]}

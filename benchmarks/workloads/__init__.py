@@ -1,0 +1,29 @@
+"""One module or package for each workload. ``benchmarks/README.md`` says how to add one."""
+
+from typing import Final
+
+WORKLOADS: Final = {
+    "ring": "latency, throughput and CPU time of three members, against bare sockets",
+    "micro": "the parts of a request, each alone",
+    "peers": "against Redis, memcached, PySyncObj and etcd",
+    "many": "100,000 keys, three writers, 10,000 concurrent calls",
+    "encrypted": "an encrypted ring against a plain ring",
+    "limited": "a client at its rate limit, and the effect on another client",
+    "shared": "a process that shares a member against a client; failover time",
+    "latency": "latency percentiles at half of the peak throughput",
+    "overload": "goodput at three times the peak throughput, and recovery",
+    "healing": "repair of a member that was killed or lost its disk",
+    "trees": "what Merkle trees cost a put",
+    "storage": "the LSM engine against RocksDB",
+    "startup": "time to import, connect and restart",
+    "listing": "write latency while a million keys are listed",
+    "backup": "write latency during a backup; size of an incremental backup",
+    "synced": "what fsync costs a put",
+    "elastic": "latency and correctness while members join, leave and are replaced",
+    "newcomer": "a joining member is killed repeatedly and must resume its copy",
+    "scale": "gossip, joins and memory of up to 1,000 members, in virtual time",
+}
+"""The name of each module, with its line in ``--help``."""
+
+DEFAULT: Final = ("ring", "micro", "peers", "many")
+"""What runs when no workload is named."""

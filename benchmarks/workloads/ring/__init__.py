@@ -1,0 +1,317 @@
+"""Latency, throughput and CPU time of three members, against the round trip of bare sockets.
+
+Member a is an AsyncNode in this process. Members b and c are blocking Node objects in children,
+and a client runs in another child. Every figure is measured once per round, and ratios are taken
+within a round, so that noise from other programs affects both sides.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from benchmarks.harness import calls, stores
+from benchmarks.harness.calls import CALLERS, KEYS, MICROSECONDS, VALUE
+from benchmarks.harness.child import Child
+from benchmarks.harness.cluster import Cluster, cluster
+from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
+from benchmarks.harness.machine import HAS_PROC, cpu_seconds
+from benchmarks.workloads.ring import echo
+from dynamokv import AsyncNode, Consistency, Node
+
+THREADS: Final = 8
+REPETITIONS: Final = 5
+"""Local reads are repeated this often. Noise can only slow them down, so the fastest counts."""
+
+ECHO: Final = "raw pyzmq echo of 1 KB over TCP loopback, DEALER to ROUTER"
+SEQUENTIAL: Final = "AsyncNode at QUORUM, sequential calls"
+CONCURRENT: Final = "AsyncNode at QUORUM, concurrent calls"
+ATOMIC: Final = "atomic keys, 64 concurrent calls"
+LOCAL: Final = "get at ONE from the member's own replica"
+BLOCKING: Final = "blocking Node at QUORUM, in another process"
+CLIENT: Final = "DistributedKVStore at QUORUM, a client in its own process"
+COST: Final = "CPU time per operation: member a coordinates, b and c are replicas"
+
+
+def _percentiles(name: str, group: str, label: str) -> dict[str, Figure]:
+    return {f"{name}.{p}": Figure(group, f"{label}, {p}", "us") for p in ("p50", "p99")}
+
+
+def _sequential(call: str) -> dict[str, Figure]:
+    name, ratio = f"sequential.{call}", f"{call} p50 / echo p50"
+    return {
+        **_percentiles(name, SEQUENTIAL, call),
+        f"{name}.over_blocking": Figure(SEQUENTIAL, f"{ratio}, blocking", "x"),
+        f"{name}.over_asyncio": Figure(SEQUENTIAL, f"{ratio}, add_reader", "x"),
+    }
+
+
+FIGURES: Final[dict[str, Figure]] = {
+    **_percentiles("echo.blocking", ECHO, "blocking send and recv"),
+    **_percentiles("echo.asyncio", ECHO, "asyncio add_reader, both sides"),
+    "echo.asyncio.over_blocking": Figure(ECHO, "p50 / p50, add_reader / blocking", "x"),
+    **_sequential("get"),
+    **_sequential("put"),
+    "concurrent.get": Figure(CONCURRENT, "get, 64 at once", "ops/s"),
+    "concurrent.put": Figure(CONCURRENT, "put, 64 at once", "ops/s"),
+    "batch.put": Figure(CONCURRENT, "batch_put of 1,000 keys", "keys/s"),
+    "batch.get": Figure(CONCURRENT, "batch_get of 1,000 keys", "keys/s"),
+    "atomic.get": Figure(ATOMIC, "get", "ops/s"),
+    "atomic.get.over_get": Figure(ATOMIC, "get / get at QUORUM", "x"),
+    "atomic.incr": Figure(ATOMIC, "incr of 1,000 keys", "ops/s"),
+    "atomic.incr.over_put": Figure(ATOMIC, "incr / put at QUORUM", "x"),
+    "atomic.incr.one": Figure(ATOMIC, "incr of one key", "ops/s"),
+    "atomic.update.tasks.many": Figure(ATOMIC, "update of 64 keys, tasks", "ops/s"),
+    "atomic.update.tasks.one": Figure(ATOMIC, "update of one key, tasks", "ops/s"),
+    "atomic.update.tasks.one_over_many": Figure(ATOMIC, "one key / 64 keys, tasks", "x"),
+    "atomic.update.threads.many": Figure(ATOMIC, "update of 64 keys, threads", "ops/s"),
+    "atomic.update.threads.one": Figure(ATOMIC, "update of one key, threads", "ops/s"),
+    "atomic.update.threads.one_over_many": Figure(ATOMIC, "one key / 64 keys, threads", "x"),
+    "local.asyncio": Figure(LOCAL, "AsyncNode, awaited; best of 5", "us"),
+    "local.blocking": Figure(LOCAL, "blocking Node, called; best of 5", "us"),
+    **_percentiles("blocking.get", BLOCKING, "get"),
+    "blocking.get.threads": Figure(BLOCKING, "get, 8 threads", "ops/s"),
+    **_percentiles("client.get", CLIENT, "get"),
+    **_percentiles("client.put", CLIENT, "put"),
+    "client.get.concurrent": Figure(CLIENT, "get, 64 at once", "ops/s"),
+    "client.put.concurrent": Figure(CLIENT, "put, 64 at once", "ops/s"),
+    **{
+        f"cpu.{mode}.{call}.{member}": Figure(COST, f"{mode} {call}, {member}", "us")
+        for mode in ("sequential", "concurrent")
+        for call in ("get", "put")
+        for member in "abc"
+    },
+    "cpu.client.get": Figure(COST, "concurrent get, in the client", "us"),
+    "cpu.client.put": Figure(COST, "concurrent put, in the client", "us"),
+}
+
+TARGETS: Final = {
+    "sequential.get.over_asyncio": Target("dynamokv may add one round trip's time", at_most=2.0),
+    "sequential.get.over_blocking": Target("a quorum read is one round trip", at_most=2.0),
+    "sequential.put.over_asyncio": Target("two replicas write on the same cores", at_most=3.2),
+    "concurrent.get": Target("a batched read costs 50 us of one core", at_least=20_000),
+    "concurrent.put": Target("a write costs three members 160 us of two cores", at_least=12_000),
+    "atomic.get.over_get": Target("both are one round trip to a majority", at_least=0.5),
+    "atomic.incr.over_put": Target("both are written to three owners", at_least=0.5),
+    "atomic.incr.one": Target("a hot counter must not limit a service", at_least=2_000),
+    **{
+        f"atomic.update.{callers}.one_over_many": Target(
+            "callers in one process take turns instead of retrying", at_least=0.1
+        )
+        for callers in ("tasks", "threads")
+    },
+    "local.blocking": Target("a local read needs no socket and no other thread", at_most=5.0),
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Counts:
+    """
+    slices: how often echoes and sequential calls alternate in a round.
+    in_slice: calls of each kind in a slice.
+    sequential: sequential calls of the blocking member and of the client.
+    concurrent: calls for a throughput figure.
+    batches: batch calls of 1,000 keys.
+    local: reads at ONE in each repetition.
+    """
+
+    rounds: int = 5
+    slices: int = 10
+    in_slice: int = 200
+    sequential: int = 1000
+    concurrent: int = 10_000
+    batches: int = 5
+    local: int = 20_000
+
+
+FULL: Final = Counts()
+WARM_UP: Final = Counts(
+    rounds=1, slices=2, in_slice=50, sequential=100, concurrent=500, batches=1, local=1000
+)
+QUICK: Final = Counts(
+    rounds=1, slices=2, in_slice=20, sequential=20, concurrent=100, batches=1, local=100
+)
+
+
+async def measure(counts: Counts, results: Results) -> None:
+    async with cluster(3, here=True, blocking=True) as ring:
+        client, echoes = await ring.client(), await echo.start(ring)
+        progress("warming up")
+        # Written at ALL, so that reads find nothing to repair.
+        await _batch_put(ring.node, Consistency.ALL)
+        found = await ring.node.batch_get(KEYS, consistency=Consistency.ALL)
+        found.raise_for_errors()
+        for key in KEYS:
+            calls.check(found[key])
+        if counts != QUICK:
+            await Round(ring, WARM_UP, Results(FIGURES, {})).run(client, echoes)
+        for _ in rounds(counts.rounds):
+            await Round(ring, counts, results).run(client, echoes)
+        results.details["counters"] = ring.node.metrics()["counters"]
+
+
+async def _batch_put(node: AsyncNode, level: Consistency) -> None:
+    (await node.batch_put(dict.fromkeys(KEYS, VALUE), consistency=level)).raise_for_errors()
+
+
+class Round:
+    """Measures every figure once."""
+
+    def __init__(self, ring: Cluster, counts: Counts, results: Results) -> None:
+        self.a, self.b, self.pids = ring.node, ring.members["b"], ring.pids
+        self.calls = stores.store_of(ring.node).calls
+        self.counts = counts
+        self.add = results.add
+        self._cpu = defaultdict[str, float](float)
+
+    async def run(self, client: Child, echoes: echo.Echoes) -> None:
+        await self.sequential(echoes)
+        await self.concurrent()
+        await self.updates()
+        await self.batches()
+        await self.local()
+        await self.blocking()
+        await self.client(client)
+        calls.check(await self.a.get(KEYS[0]))
+        for name, seconds in self._cpu.items() if HAS_PROC else ():
+            self.add(f"cpu.{name}", seconds * MICROSECONDS)
+
+    async def sequential(self, echoes: echo.Echoes) -> None:
+        """Gets and puts in slices of milliseconds, with echoes before, between and after."""
+        count, slices = self.counts.in_slice, self.counts.slices
+        taken = defaultdict[str, list[float]](list)
+
+        async def time_echoes() -> None:
+            taken["echo.blocking"] += echoes.blocking.latencies(count // 2)
+            taken["echo.asyncio"] += await echoes.on_loop.latencies(count // 2)
+
+        for call in ("get", "put") * slices:
+            await time_echoes()
+            with self._members_charged(f"sequential.{call}", count * slices):
+                taken[f"sequential.{call}"] += await calls.latencies(self.calls[call], count)
+        await time_echoes()
+
+        p50 = {name: self._add_pair(name, *calls.p50_p99(taken[name])) for name in taken}
+        self.add("echo.asyncio.over_blocking", p50["echo.asyncio"] / p50["echo.blocking"])
+        for name in ("sequential.get", "sequential.put"):
+            for kind in ("blocking", "asyncio"):
+                self.add(f"{name}.over_{kind}", p50[name] / p50[f"echo.{kind}"])
+
+    async def concurrent(self) -> None:
+        """Throughput of plain keys, each call followed by its atomic counterpart."""
+        count, atomic = self.counts.concurrent, self.a.atomic()
+        work, half = calls.keys(count), calls.keys(count // 2)
+        counterparts: dict[str, tuple[str, calls.Call]] = {
+            "get": ("atomic.get", lambda key: atomic.get(key, VALUE)),
+            "put": ("atomic.incr", atomic.incr),
+        }
+        for call, (name, counterpart) in counterparts.items():
+            with self._members_charged(f"concurrent.{call}", count):
+                plain = await calls.throughput(self.calls[call], work)
+            rate = await calls.throughput(counterpart, half)
+            self.add(f"concurrent.{call}", plain)
+            self.add(name, rate)
+            self.add(f"{name}.over_{call}", rate / plain)
+        self.add("atomic.incr.one", await calls.throughput(atomic.incr, ["one"] * len(half)))
+
+    async def updates(self) -> None:
+        """Atomic updates by callers with a key each, and by callers that share one key."""
+        each = max(1, self.counts.concurrent // (5 * CALLERS))
+        spread, shared = [[key] * each for key in KEYS[:CALLERS]], [[KEYS[0]] * each] * CALLERS
+        rates = {
+            "tasks": [await _task_updates(self.a, parts) for parts in (spread, shared)],
+            "threads": [await self.b.run(_thread_updates, parts) for parts in (spread, shared)],
+        }
+        for callers, (many, one) in rates.items():
+            self.add(f"atomic.update.{callers}.many", many)
+            self.add(f"atomic.update.{callers}.one", one)
+            self.add(f"atomic.update.{callers}.one_over_many", one / many)
+
+    async def batches(self) -> None:
+        keys = len(KEYS) * self.counts.batches
+        started = time.perf_counter()
+        for _ in range(self.counts.batches):
+            await _batch_put(self.a, Consistency.QUORUM)
+        self.add("batch.put", keys / (time.perf_counter() - started))
+        started = time.perf_counter()
+        for _ in range(self.counts.batches):
+            (await self.a.batch_get(KEYS)).raise_for_errors()
+        self.add("batch.get", keys / (time.perf_counter() - started))
+
+    async def local(self) -> None:
+        count, repetitions = self.counts.local, range(REPETITIONS)
+        awaited = [await _awaited_local_get(self.a, count) for _ in repetitions]
+        called = [await self.b.run(_blocking_local_get, count) for _ in repetitions]
+        self.add("local.asyncio", min(awaited) * MICROSECONDS)
+        self.add("local.blocking", min(called) * MICROSECONDS)
+
+    async def blocking(self) -> None:
+        self._add_pair("blocking.get", *await self.b.run(_get_latency, self.counts.sequential))
+        rate = await self.b.run(_get_throughput, self.counts.concurrent // 2)
+        self.add("blocking.get.threads", rate)
+
+    async def client(self, client: Child) -> None:
+        for call in ("get", "put"):
+            name, count = f"client.{call}", self.counts.concurrent
+            self._add_pair(name, *await client.run(stores.latency, call, self.counts.sequential))
+            with self._charged({name: client.pid}, count):
+                self.add(f"{name}.concurrent", await client.run(stores.throughput, call, count))
+
+    def _add_pair(self, name: str, p50: float, p99: float) -> float:
+        self.add(f"{name}.p50", p50)
+        self.add(f"{name}.p99", p99)
+        return p50
+
+    def _members_charged(self, work: str, count: int) -> contextlib.AbstractContextManager[None]:
+        return self._charged({f"{work}.{name}": pid for name, pid in self.pids.items()}, count)
+
+    @contextlib.contextmanager
+    def _charged(self, pids: Mapping[str, int], count: int) -> Iterator[None]:
+        """Add each process's CPU time during the block, divided by ``count``, to its figure."""
+        before = {name: cpu_seconds(pid) for name, pid in pids.items()}
+        yield
+        for name, pid in pids.items():
+            self._cpu[name] += (cpu_seconds(pid) - before[name]) / count
+
+
+async def _awaited_local_get(node: AsyncNode, count: int) -> float:
+    """Seconds per get at ONE. The loop is written out, because a wrapper's time would show."""
+    get, one, work = node.get, Consistency.ONE, calls.keys(count)
+    started = time.perf_counter()
+    for key in work:
+        await get(key, consistency=one)
+    return (time.perf_counter() - started) / count
+
+
+def _blocking_local_get(node: Node, count: int) -> float:
+    get, one, work = node.get, Consistency.ONE, calls.keys(count)
+    started = time.perf_counter()
+    for key in work:
+        get(key, consistency=one)
+    return (time.perf_counter() - started) / count
+
+
+def _get_latency(node: Node, count: int) -> tuple[float, float]:
+    return calls.p50_p99(calls.blocking_latencies(node.get, count))
+
+
+def _get_throughput(node: Node, count: int) -> float:
+    return calls.thread_throughput(node.get, [calls.keys(count // THREADS)] * THREADS)
+
+
+async def _task_updates(node: AsyncNode, parts: list[list[str]]) -> float:
+    update, count = node.atomic("tasks").update, sum(map(len, parts))
+    return await calls.task_throughput(lambda key: update(key, _add_one, default=0), parts, count)
+
+
+def _thread_updates(node: Node, parts: list[list[str]]) -> float:
+    update = node.atomic("threads").update
+    return calls.thread_throughput(lambda key: update(key, _add_one, default=0), parts)
+
+
+def _add_one(count: int) -> int:
+    return count + 1

@@ -1,0 +1,209 @@
+"""dynamokv's LSM engine against RocksDB, which is called through the package rocksdict.
+
+There is no member and no network. Each engine runs in its own process, with the same rows, memory
+and durability, and the two take turns. Each round starts with empty stores. A step lasts until the
+engine's background work is done, so that this work does not disturb the next measurement.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable
+from dataclasses import dataclass
+from importlib import metadata
+from pathlib import Path
+from typing import Final, TypeVar
+
+from benchmarks.harness import page
+from benchmarks.harness.child import Processes
+from benchmarks.harness.figures import PERCENTILES, Figure, Results, Rows, Target, progress, rounds
+from benchmarks.harness.machine import HAS_PROC, resident_bytes, with_peak_memory
+from benchmarks.harness.report import shown
+from benchmarks.workloads.storage.engines import ENGINES, Budget
+from benchmarks.workloads.storage.steps import Steps, key_of
+from dynamokv.limits import KiB, MiB
+
+T = TypeVar("T")
+
+SIZES: Final = {"100B": 100, "1KB": 1000}
+"""The sizes of the values, in bytes."""
+
+MEMORY_SAMPLE_SECONDS: Final = 0.02
+
+STEPS: Final = {
+    "put": ("put, one row per call", "rows/s", "put"),
+    "synced": ("put of 64 rows, synced", "rows/s", "put and sync"),
+    "hot": ("get of 100 hot keys", "gets/s", "get, hot"),
+    "random": ("get of random keys, data 4x the cache", "gets/s", "get, random"),
+    "absent": ("get of absent keys", "gets/s", "get, absent"),
+    "scan": ("scan of a partition", "rows/s", "whole scan"),
+}
+"""For each step: the label of its rate, the unit of its rate, and the label of one call."""
+
+OVERWRITTEN: Final = {
+    **{
+        f"{call}.{when}": (f"{call} p99.9, {label}", unit)
+        for call in ("put", "get")
+        for when, label, unit in (
+            ("idle", "idle", "us"),
+            ("busy", "compacting at 40,000 puts/s", "us"),
+            ("fast", "compacting at full speed", "us"),
+            ("over_idle", "compacting / idle", "x"),
+        )
+    },
+    "working": ("time in flushes and compactions at 40,000 puts/s", "%"),
+    "amplification": ("write amplification", "x"),
+    "open": ("open after a clean stop", "ms"),
+}
+"""The label and unit of each figure of an engine whose rows are overwritten."""
+
+
+def _figures() -> dict[str, Figure]:
+    figures = {}
+    for size, (step, (rate, unit, call)) in itertools.product(SIZES, STEPS.items()):
+        name, group = f"storage.{size}.{step}", f"storage: values of {size}"
+        figures[f"{name}.over_rocksdict"] = Figure(group, f"{rate}, lsm / rocksdict", "x")
+        for engine in ENGINES:
+            figures[f"{name}.{engine}.rate"] = Figure(group, f"{rate}, {engine}", unit)
+        for engine, (part, (label, _)) in itertools.product(ENGINES, PERCENTILES.items()):
+            figures[f"{name}.{engine}.{part}"] = Figure(group, f"{call}, {label}, {engine}", "us")
+    for size, engine in itertools.product(SIZES, ENGINES):
+        name, group = f"storage.{size}.overwritten", f"storage: values of {size}, overwritten"
+        for part, (label, unit) in OVERWRITTEN.items():
+            figures[f"{name}.{engine}.{part}"] = Figure(group, f"{label}, {engine}", unit)
+    group = "storage: memory while five times the rows of 100 B are loaded"
+    for engine in ENGINES:
+        figures[f"storage.memory.{engine}"] = Figure(group, f"peak, {engine} with children", "MiB")
+    figures["storage.memory.lsm.over_bound"] = Figure(group, "peak / configured bound, lsm", "x")
+    return figures
+
+
+FIGURES: Final = _figures()
+TARGETS: Final = {
+    f"storage.{size}.{name}": target
+    for size in SIZES
+    for name, target in {
+        "put.over_rocksdict": Target("a put is one append and one dict update", at_least=1.0),
+        "hot.over_rocksdict": Target("a hot key is one dict lookup", at_least=3.0),
+        "random.over_rocksdict": Target("both mostly read and verify a block", at_least=0.7),
+        "absent.over_rocksdict": Target("a Bloom filter answers nearly all gets", at_least=0.7),
+        "scan.over_rocksdict": Target("Python decodes rows that C++ decodes there", at_least=0.3),
+        "overwritten.lsm.put.over_idle": Target("compaction has its own process", at_most=5.0),
+        "overwritten.lsm.get.over_idle": Target("compaction has its own process", at_most=5.0),
+        "overwritten.lsm.working": Target("the latencies must include compaction", at_least=10.0),
+        "overwritten.lsm.amplification": Target(
+            "a row is logged, flushed, and rewritten about four times in two levels", at_most=12.0
+        ),
+        "overwritten.lsm.open": Target("opening reads no table", at_most=2000.0),
+    }.items()
+} | {"storage.memory.lsm.over_bound": Target("the memory settings are a promise", at_most=1.2)}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Counts:
+    """
+    calls: gets of each kind.
+    scans: partitions that are scanned, of 512.
+    groups: synced puts of 64 rows.
+    steady: puts at a steady rate, before all rows are overwritten `overwrites` times.
+    """
+
+    rounds: int = 1
+    rows: int = 1_000_000
+    calls: int = 100_000
+    scans: int = 512
+    groups: int = 500
+    steady: int = 400_000
+    overwrites: int = 5
+
+
+FULL: Final = Counts()
+QUICK: Final = Counts(rows=1000, calls=200, scans=10, groups=4, steady=200, overwrites=2)
+
+
+async def measure(counts: Counts, results: Results) -> None:
+    results.details["stores"] = {"rocksdict": metadata.version("rocksdict")}
+    for number in rounds(counts.rounds):
+        for size in SIZES:
+            progress(f"values of {size}")
+            async with Processes() as processes:
+                await _round(processes, size, number, counts, results)
+    for engine in ENGINES if HAS_PROC else ():
+        progress(f"memory of {engine}")
+        await _memory(engine, 5 * counts.rows, results)
+
+
+async def _round(
+    processes: Processes, size: str, number: int, counts: Counts, results: Results
+) -> None:
+    children = {
+        engine: await processes.spawn(Steps, engine, processes.folder, counts.rows, SIZES[size])
+        for engine in ENGINES
+    }
+    order = sorted(ENGINES, reverse=bool(number % 2))
+
+    async def both(step: Callable[..., T], *arguments: object) -> dict[str, T]:
+        """Run a step on each engine. They alternate in going first."""
+        order.reverse()
+        return {engine: await children[engine].run(step, *arguments) for engine in order}
+
+    await both(Steps.open, _budget(counts.rows, SIZES[size]))
+    for step, calls in (
+        (Steps.put, counts.rows),
+        (Steps.random, counts.calls),
+        (Steps.absent, counts.calls),
+        (Steps.hot, counts.calls),
+        (Steps.scan, counts.scans),
+        (Steps.synced, counts.groups),
+    ):
+        name, found = f"storage.{size}.{step.__name__}", await both(step, calls)
+        results.add(f"{name}.over_rocksdict", found["lsm"]["rate"] / found["rocksdict"]["rate"])
+        for engine in ENGINES:
+            for part, value in found[engine].items():
+                results.add(f"{name}.{engine}.{part}", value)
+    idle = await both(Steps.idle, counts.calls // 10)
+    busy = await both(Steps.overwrite, counts.steady, counts.rows * counts.overwrites)
+    opened = await both(Steps.reopen)
+    for engine in ENGINES:
+        values = idle[engine] | busy[engine] | {"open": opened[engine]}
+        for call in ("put", "get"):
+            values[f"{call}.over_idle"] = values[f"{call}.busy"] / values[f"{call}.idle"]
+        for part, value in values.items():
+            results.add(f"storage.{size}.overwritten.{engine}.{part}", value)
+
+
+def _budget(rows: int, value_bytes: int) -> Budget:
+    """A cache of a quarter of the data, and memtables of at most an eighth."""
+    data_bytes = rows * (len(key_of(0)) + value_bytes)
+    memtable_bytes = min(Budget().memtable_bytes, data_bytes // 8)
+    return Budget(max(64 * KiB, memtable_bytes), max(64 * KiB, data_bytes // 4))
+
+
+async def _memory(engine: str, rows: int, results: Results) -> None:
+    """The peak memory of an engine, above that of its process before the store was opened."""
+    async with Processes() as processes:
+        child = await processes.spawn(Steps, engine, processes.folder, rows, SIZES["100B"])
+        before = resident_bytes(child.pid)
+        await child.run(Steps.open, Budget())
+        _, peaks = await with_peak_memory(child.run(Steps.fill), [child.pid], MEMORY_SAMPLE_SECONDS)
+    growth = peaks[child.pid] - before
+    results.add(f"storage.memory.{engine}", growth / MiB)
+    if engine == "lsm":
+        results.add("storage.memory.lsm.over_bound", growth / Budget().bytes_max)
+
+
+def pages(rows: Rows, source: str) -> dict[Path, str]:
+    labels = {
+        "put": "put, rows/s",
+        "synced": "put of 64 rows, synced, rows/s",
+        "random": "get of random rows, rows/s",
+        "hot": "get of 100 hot rows, rows/s",
+        "scan": "scan, rows/s",
+    }
+    columns = ("lsm.rate", "rocksdict.rate", "over_rocksdict")
+    lines = (
+        (label, *(shown(rows[f"storage.1KB.{step}.{column}"].median) for column in columns))
+        for step, label in labels.items()
+    )
+    table = page.table(("", "lsm", "rocksdb", "times as fast"), lines)
+    return {page.PERFORMANCE: page.replaced(page.PERFORMANCE, "storage", table, source)}

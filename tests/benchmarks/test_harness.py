@@ -1,0 +1,102 @@
+"""The command line, targets and verdicts, and child processes."""
+
+import asyncio
+import contextlib
+import json
+import operator
+import os
+
+import pytest
+
+from benchmarks.__main__ import main
+from benchmarks.harness import report
+from benchmarks.harness.child import ChildFailed, Processes
+from benchmarks.harness.figures import Figure, Results, Row, Target
+from benchmarks.workloads import newcomer, overload, ring
+
+
+@pytest.fixture
+def faked(monkeypatch, tmp_path):
+    """Run a command line on a workload that reports given values. Returns status and counts."""
+
+    def run(module, values, *options):
+        seen = []
+
+        async def measure(counts, results):
+            seen.append(counts)
+            for name, value in values.items():
+                results.add(name, value)
+
+        monkeypatch.setattr(module, "measure", measure)
+        output = tmp_path / "latest.json"
+        status = main([module.__name__.rpartition(".")[2], *options, f"--output={output}"])
+        assert [row["name"] for row in json.loads(output.read_bytes())["rows"]] == list(values)
+        return status, seen[0]
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("microseconds", "options", "status"),
+    [(9.0, ["--check"], 1), (9.0, [], 0), (1.0, ["--check"], 0)],
+)
+def test_a_missed_speed_target_fails_only_with_check(faked, microseconds, options, status):
+    assert faked(ring, {"local.blocking": microseconds}, *options)[0] == status
+
+
+@pytest.mark.parametrize(("copied", "status"), [(1.0, 0), (1.6, 1)])
+def test_a_missed_correctness_target_always_fails(faked, copied, status):
+    assert faked(newcomer, {"newcomer.copied.over_rows": copied})[0] == status
+
+
+def test_options_override_the_counts_of_the_chosen_size(faked):
+    assert faked(overload, {})[1] == overload.FULL
+    _, counts = faked(overload, {}, "--short", "--clients", "7")
+    assert (counts.clients, counts.during) == (7, overload.SHORT.during)
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["ring --rows 5", "ring --short", "ring --write-docs", "peers --quick --write-docs", "x"],
+)
+def test_an_option_that_does_not_apply_is_refused(line):
+    with pytest.raises(SystemExit, match="2"):
+        main(line.split())
+
+
+@pytest.mark.parametrize(
+    ("values", "verdict"),
+    [((1.0, 2.0, 9.0), "met"), ((1.0, 3.0, 3.0), "at best"), ((3.0, 3.0, 3.0), "missed")],
+)
+def test_the_verdict_is_about_the_median(values, verdict):
+    row = Row("time", Figure("group", "label", "us"), values, Target("a reason", at_most=2.0))
+    assert row.verdict == verdict
+    explained = [f"{verdict}: group: label: <= 2 us, because a reason"]
+    assert report.missed([row]) == ([] if verdict == "met" else explained)
+
+
+@pytest.mark.parametrize(("value", "met"), [(19_999.0, False), (20_000.0, True)])
+def test_a_target_may_be_a_lower_bound(value, met):
+    target = Target("a reason", at_least=20_000)
+    assert target.met_by(value) is met
+    assert str(target) == ">= 20,000"
+
+
+def test_an_undeclared_figure_is_refused():
+    with pytest.raises(AssertionError, match="unknown"):
+        Results({}, {}).add("unknown", 1.0)
+
+
+def test_a_child_runs_jobs_reports_its_failure_and_leaves_nothing_behind():
+    async def run():
+        async with Processes() as processes:
+            child = await processes.spawn(contextlib.nullcontext, 6)
+            assert await child.run(operator.mul, 7) == 42
+            with pytest.raises(ChildFailed, match="exited: ZeroDivisionError"):
+                await child.run(operator.truediv, 0)
+        return child.pid, processes.folder
+
+    pid, folder = asyncio.run(run())
+    assert not folder.exists()
+    with pytest.raises(ProcessLookupError):
+        os.kill(pid, 0)

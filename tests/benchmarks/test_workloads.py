@@ -1,0 +1,186 @@
+"""Quick runs of the workloads report all their figures. No test depends on how fast they were."""
+
+import ast
+import asyncio
+import importlib
+import json
+import re
+import subprocess
+import sys
+from dataclasses import replace
+
+import pytest
+
+import dynamokv
+from benchmarks.__main__ import main
+from benchmarks.harness import report
+from benchmarks.harness.child import ROOT
+from benchmarks.harness.figures import Results
+from benchmarks.harness.machine import HAS_PROC
+from benchmarks.workloads import WORKLOADS, elastic, latency, peers, ring, trees
+from tests import waiting
+
+NEEDS_PROC = re.compile(r"\bcpu|\.memory\.|rocksdict\.amplification")
+
+
+def workload(name):
+    if name == "storage":
+        pytest.importorskip("rocksdict")
+    return importlib.import_module(f"benchmarks.workloads.{name}")
+
+
+def expected(module):
+    return {name for name in module.FIGURES if HAS_PROC or not NEEDS_PROC.search(name)}
+
+
+@pytest.fixture
+def quick(tmp_path):
+    """Run a workload, check that it reports its figures, and return their medians by name."""
+
+    def run(name):
+        module, output = workload(name), tmp_path / "latest.json"
+        assert main([name, "--quick", f"--output={output}"]) == 0
+        rows = json.loads(output.read_text("utf-8"))["rows"]
+        medians = {row["name"]: row["median"] for row in rows}
+        assert expected(module) <= medians.keys()
+        return medians
+
+    return run
+
+
+def zeros(medians):
+    return {name for name, value in medians.items() if value <= 0}
+
+
+def test_every_workload_is_listed():
+    modules = {path.stem for path in (ROOT / "benchmarks" / "workloads").glob("[a-z]*")}
+    assert modules == WORKLOADS.keys()
+    readme = (ROOT / "benchmarks" / "README.md").read_text("utf-8")
+    assert [name for name in WORKLOADS if f"| `{name}` |" not in readme] == []
+
+
+@pytest.mark.parametrize("name", WORKLOADS)
+def test_a_workload_has_help_and_a_figure_for_each_target(name, capsys):
+    module = workload(name)
+    assert module.TARGETS.keys() <= module.FIGURES.keys()
+    with pytest.raises(SystemExit, match="0"):
+        main([name, "--help"])
+    assert module.__doc__.splitlines()[0] in capsys.readouterr().out
+
+
+def test_ring_prints_and_writes_every_figure_from_the_command_line(tmp_path):
+    output = tmp_path / "results" / "latest.json"
+    command = [sys.executable, "-m", "benchmarks", "ring", "--quick", f"--output={output}"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    document, lines = json.loads(output.read_text("utf-8")), done.stdout.splitlines()
+    rows = {row["name"]: row for row in document["rows"]}
+    assert rows.keys() == expected(ring)
+    assert [name for name, row in rows.items() if not 0 < row["low"] <= row["high"]] == []
+    assert {name for name, row in rows.items() if row["verdict"]} == ring.TARGETS.keys()
+    for row in rows.values():
+        cells = (row["label"], report.shown(row["median"]), row["unit"])
+        assert any(all(cell in line for cell in cells) for line in lines), row["name"]
+
+    assert document["quick"] is True
+    assert "late_replies" in document["counters"]
+    assert document["machine"]["cores"] > 0
+    assert {"python", "pyzmq", "libzmq", "cbor2", "dynamokv"} <= document["versions"].keys()
+    assert all(document["versions"].values())
+
+
+def test_micro_reports_every_micro_benchmark(quick):
+    written = {
+        f"micro.{path.stem.removeprefix('test_')}.{node.name.removeprefix('test_')}"
+        for path in (ROOT / "benchmarks" / "micro").glob("test_*.py")
+        for node in ast.parse(path.read_text("utf-8")).body
+        if isinstance(node, ast.FunctionDef) and node.name.startswith("test_")
+    }
+    medians = quick("micro")
+    assert len(written) > 10
+    assert {name.partition("[")[0] for name in medians} == written
+    assert not zeros(medians)
+
+
+@pytest.mark.parametrize(
+    ("name", "may_be_zero"),
+    [
+        ("encrypted", ()),
+        ("shared", ()),
+        ("limited", (".wait",)),
+        ("many", (".failed",)),
+        ("trees", (".cost",)),
+        ("storage", (".working",)),
+        ("overload", (".during", ".after", ".over_before", ".refused", ".growth")),
+    ],
+)
+def test_a_quick_run_reports_positive_figures(quick, name, may_be_zero):
+    assert [figure for figure in zeros(quick(name)) if not figure.endswith(may_be_zero)] == []
+
+
+def test_healing_leaves_nothing_for_read_repair(quick):
+    medians = quick("healing")
+    assert medians["healing.simulated.repairs"] == 0
+    assert medians["healing.missed.whole"] > 0
+
+
+def test_latency_offers_half_of_the_peak(quick):
+    medians = quick("latency")
+    assert medians["latency.offered"] == latency.SHARE * medians["latency.sustained"] > 0
+    for call in ("get", "put"):
+        assert 0 < medians[f"latency.{call}.p50"] <= medians[f"latency.{call}.p999"]
+
+
+def test_no_read_is_lost_or_stale_while_members_change(quick):
+    medians = quick("elastic")
+    calls = {name: value for name, value in medians.items() if name.endswith(".calls")}
+    assert len(calls) == 8
+    assert not zeros(calls)
+    assert calls["elastic.final_read.calls"] == elastic.QUICK.keys
+    assert (medians["elastic.lost"], medians["elastic.stale"]) == (0, 0)
+
+
+def test_a_newcomer_that_is_killed_repeatedly_resumes_its_copy(quick):
+    medians = quick("newcomer")
+    assert medians["newcomer.starts"] > 1
+    assert medians["newcomer.missing"] == 0
+    assert 0 < medians["newcomer.copied.over_rows"] <= 1.1
+
+
+def measured_peers(*names):
+    results = Results(peers.FIGURES, peers.TARGETS)
+    asyncio.run(peers.measure(replace(peers.QUICK, peers=names), results))
+    return results
+
+
+@pytest.mark.parametrize("name", peers.PEERS)
+def test_an_installed_store_is_compared(name):
+    if how := peers.how_to_install(peers.PEERS[name]):
+        pytest.skip(how)
+    results = measured_peers(name)
+    medians = {row.name: row.median for row in results.rows()}
+    assert list(medians) == [n for n in peers.FIGURES if n.startswith(f"peers.{name}.")]
+    assert not zeros(medians)
+    versions = results.details["stores"].values()
+    assert len(versions) == 1 + bool(peers.PEERS[name].program)
+    assert all(re.fullmatch(r"[\d.]+", version) for version in versions)
+
+
+def test_a_missing_store_is_skipped_with_its_install_command(monkeypatch):
+    monkeypatch.setenv("PATH", "")
+    names = ("redis", "memcached", "etcd")
+    results = measured_peers(*names)
+    assert not results.rows()
+    assert tuple(results.details["missing"]) == names
+    for name, note in zip(names, results.notes, strict=True):
+        assert f"apt-get install {peers.PEERS[name].debian}" in note
+
+
+def test_a_member_that_dropped_its_trees_builds_no_new_ones():
+    with dynamokv.join(partitions=16) as node:
+        kept = node._session.running().state.trees
+        waiting.until(lambda: len(kept.by_partition) == 16, "the trees are built")
+        trees.drop_trees(node)
+        node["key"] = 1
+        assert node["key"] == 1
+        assert (kept.by_partition, kept.unknown) == ({}, {})
