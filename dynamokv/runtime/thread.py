@@ -29,7 +29,7 @@ from typing import Any, TypeVar
 from dynamokv import limits, resources
 from dynamokv.errors import ClosedError
 from dynamokv.logs import get_logger
-from dynamokv.runtime.greenlets import new_event_loop, note_ending
+from dynamokv.runtime.greenlets import new_event_loop
 from dynamokv.threads import OwnThread, check_may_wait, on_own_thread
 
 T = TypeVar("T")
@@ -85,7 +85,6 @@ class LoopThread:
 
     Raises:
         ResourceExhausted: there are too few descriptors, or no more threads.
-        UsageError: threads are greenlets, and another loop runs.
     """
 
     loop: asyncio.AbstractEventLoop
@@ -108,7 +107,6 @@ class LoopThread:
             # Interrupted by a signal handler, the thread may still have been started.
             self._abandoned = True
             if hasattr(self, "loop"):
-                note_ending(self.loop)
                 with contextlib.suppress(ClosedError):
                     self.post(self._finish, None)
             raise
@@ -156,7 +154,6 @@ class LoopThread:
         """Run a last coroutine on the loop, cancel all other tasks, and end the thread. Every
         caller waits for that, for at most ``CLOSE_SECONDS_MAX``. On a thread of this library the
         call returns at once."""
-        note_ending(self.loop)
         with contextlib.suppress(ClosedError):  # it ends already
             self.post(self._finish, last)
         if on_own_thread():
@@ -213,7 +210,6 @@ class LoopThread:
             return
         started.set_result(None)
         if self._abandoned:
-            note_ending(self.loop)
             self._finish(None)
         asyncio.set_event_loop(self.loop)
         # asyncio's own handler logs directly, and an error of a logging handler would end the loop.

@@ -149,9 +149,16 @@ def test_a_script_turns_to_the_seeds_while_the_member_of_its_host_is_stopped(pro
     assert ":1:detour" in node.atomic("django")
 
 
-def test_under_gevent_the_log_says_to_use_threads(project):
-    code = "from gevent import monkey; monkey.patch_all(); " + SETUP + "cache.key_prefix"
-    assert "use threads instead (gunicorn -k gthread" in project.run("-c", code)
+def test_under_gevent_the_database_works_beside_the_cache(project):
+    code = """
+        from django.db import connection
+        from dynamokv.contrib.django import start
+        start()
+        cache.set("k", 20)
+        print(connection.cursor().execute("select 22").fetchone()[0] + cache.get("k"), "in all")
+    """
+    patch = "from gevent import monkey; monkey.patch_all(); "
+    assert "42 in all" in project.run("-c", patch + SETUP + dedent(code))
 
 
 def test_without_a_ring_migrate_goes_on_and_other_calls_raise(project):

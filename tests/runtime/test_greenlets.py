@@ -1,5 +1,4 @@
-"""Applications whose threads are greenlets: one handle at a time works, and a second one is refused
-at once."""
+"""Handles work in applications whose threads are greenlets."""
 
 from __future__ import annotations
 
@@ -28,28 +27,25 @@ SCRIPTS = {
         gevent.joinall([gevent.spawn(work, number) for number in range(10)], raise_error=True)
         kv.close()
     """,
-    "a second handle": """
-        for opened in (dynamokv.join, lambda: dynamokv.connect([address])):
-            try:
-                opened()
-            except dynamokv.UsageError as error:
-                assert "gevent has replaced the threads" in str(error)
-            else:
-                raise SystemExit("it was not refused")
-        kv.put("k", 1)
-        kv.close()
-        with dynamokv.join() as other:
-            other.put("k", 1)
+    "several handles, which open at once": """
+        openings = [gevent.spawn(dynamokv.connect, [address]) for _ in range(2)]
+        first, second = (one.value for one in gevent.joinall(openings, raise_error=True))
+        first.put("k", 1)
+        first.close()
+        assert second.get("k") == kv.get("k") == 1
     """,
-    "two handles that open at once": """
-        kv.close()
-        def opens():
-            try:
-                return dynamokv.join()
-            except dynamokv.UsageError:
-                return None
-        both = gevent.joinall([gevent.spawn(opens), gevent.spawn(opens)], raise_error=True)
-        assert sorted(one.value is None for one in both) == [False, True]
+    "the application sees its own event loop only": """
+        import asyncio
+        assert asyncio._get_running_loop() is None
+        async def main():
+            loop = asyncio.get_running_loop()
+            with dynamokv.connect([address]) as client:
+                client.put("k", 1)
+                await asyncio.sleep(0)
+                assert asyncio.get_running_loop() is loop
+            assert asyncio.get_running_loop() is loop
+        asyncio.run(main())
+        assert kv.get("k") == 1 and asyncio._get_running_loop() is None
     """,
     "a handle that opens while the last one closes": """
         gevent.spawn(kv.close)

@@ -79,7 +79,6 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def __init__(self, location: str | Iterable[str], params: dict[str, Any]) -> None:
         super().__init__(params)
         mistakes.check(location, params)
-        mistakes.check_threads()
         options = dict(params.get("OPTIONS") or {})
         serializers = [options.pop(name, None) for name in ("SERIALIZER", "serializer")]
         self._encoding = _Encoding(serializers[0] or serializers[1])

@@ -1,4 +1,4 @@
-"""Settings that were left from another cache backend or put in the wrong place, and gevent.
+"""Settings that were left from another cache backend or put in the wrong place.
 
 The library's own messages know nothing of Django. They would answer ``TIMEOUT`` with "did you mean
 request_timeout?", and a Redis URL with the advice to connect to that port.
@@ -7,7 +7,6 @@ request_timeout?", and a Redis URL with the advice to connect to that port.
 from __future__ import annotations
 
 import re
-import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import fields
 from functools import cache
@@ -47,17 +46,6 @@ def check(location: object, params: Mapping[str, Any]) -> None:
         # Django itself reads "timeout" in both cases.
         if name in OF_THE_BACKEND or (name in OF_THE_RING and name != "timeout"):
             _log_once(f"the setting {name} of a cache has no effect: move it into its OPTIONS")
-
-
-def check_threads() -> None:
-    """Log if threads are greenlets. The event loop of the store then runs on the thread of the
-    requests, and Django's own error names neither that cause nor its cure."""
-    gevent: Any = sys.modules.get("gevent.monkey")
-    if gevent is not None and gevent.is_module_patched("threading"):
-        _log_once(
-            "under gevent, Django refuses database queries with SynchronousOnlyOperation once the "
-            "cache is open: use threads instead (gunicorn -k gthread, celery -P threads)"
-        )
 
 
 def _check_location(location: object) -> None:
