@@ -1,47 +1,9 @@
-"""The exceptions that dynamokv raises on purpose, as one tree.
+"""The exceptions of dynamokv.
 
-The type shows who can fix the problem: the caller, the ring, this machine. The docstring of each
-leaf says whether the operation may have been applied. Exceptions of the libraries underneath
-(``zmq.ZMQError``, ``cbor2.CBORDecodeError``, ``OSError`` of dynamokv's files) never reach a caller.
-
-::
-
-    DynamoKVError
-    +-- UsageError (ValueError)            the caller's: fix the call
-    |   +-- InvalidKey
-    |   |   +-- KeyTooLarge
-    |   +-- ValueTooLarge
-    |   +-- SerializationError
-    |   +-- InvalidContext
-    |   +-- TooManySiblings
-    |   +-- ConfigError
-    +-- QuorumError                        the ring's: needed, got, failed
-    |   +-- Unavailable                    nothing was sent
-    |   +-- Indeterminate (TimeoutError)   a write that may still take effect
-    |   +-- ReadFailed (TimeoutError)      a read that ended without its quorum
-    +-- Overloaded                         refused before any work
-    |   +-- RateLimited
-    +-- SiblingsError                      the resolver "keep_all" met siblings
-    +-- StorageError                       this member's disk
-    |   +-- CorruptionError
-    |   +-- DiskFull
-    |   +-- DataDirLocked
-    +-- JoinError                          joining or connecting
-    |   +-- ClusterMismatch
-    |   +-- AuthenticationError
-    |   +-- AddressInUse
-    |   +-- JoinRefused
-    |   +-- JoinTimeout (TimeoutError)
-    |   +-- ResourceExhausted              no descriptors, threads or memory left
-    +-- BackupError                        the place of backups: its disk, network or rights
-    |   +-- BackupDamaged
-    +-- ChangeError                        leave, remove, recover or plan
-    |   +-- ChangeRefused                  nothing was changed
-    |   +-- ChangeTimeout (TimeoutError)   it goes on
-    +-- HandleError                        this handle can no longer be used
-        +-- ClosedError
-        |   +-- ClosedDuringWrite          also an Indeterminate
-        +-- ForkedError
+The base class shows where the problem is: ``UsageError`` in the call, ``QuorumError`` in the ring,
+``StorageError`` on a disk. The docstring of each class says whether the operation may have been
+applied. Exceptions of the libraries underneath (``zmq.ZMQError``, ``cbor2.CBORDecodeError``,
+``OSError`` of dynamokv's files) never reach a caller.
 """
 
 from __future__ import annotations
@@ -51,51 +13,52 @@ from typing import Any
 
 
 class DynamoKVError(Exception):
-    """The base class: ``except DynamoKVError`` catches everything that this library raises on
-    purpose."""
+    """Base class of all exceptions that dynamokv raises."""
 
 
 class UsageError(DynamoKVError, ValueError):
-    """The call itself is wrong. Nothing was applied; the message says what to change."""
+    """The call has an invalid argument, or is not allowed in this state. Nothing was changed, and
+    the message says how to correct the call."""
 
 
 class InvalidKey(UsageError):
-    """A key is empty or of a type that is not ``str`` or ``bytes``."""
+    """The key is empty, too long, or neither ``str`` nor ``bytes``."""
 
 
 class KeyTooLarge(InvalidKey):
-    """A key is over 1,024 bytes once encoded."""
+    """The key is longer than the limit of 1,024 bytes, measured in UTF-8."""
 
 
 class ValueTooLarge(UsageError):
-    """A value is over 1 MiB once encoded. Keep the bytes in a blob store and their address here."""
+    """The serialized value is larger than the limit of 1 MiB. Keep large data in a file or object
+    store, and store only its location in dynamokv."""
 
 
 class SerializationError(UsageError):
-    """The serializer does not support this value, or cannot read the stored bytes."""
+    """The serializer cannot encode the given value, or cannot decode a stored value."""
 
 
 class InvalidContext(UsageError):
-    """The ring never returned this context for this key: it is damaged, forged, or of another
-    key."""
+    """The ``context`` argument of a write is damaged, or belongs to another key or ring. Pass
+    ``read(key).context`` unchanged."""
 
 
 class TooManySiblings(UsageError):
-    """A put with an old context would exceed the sibling cap of its key. Read, merge, and put with
-    the newest context."""
+    """A ``put`` with an outdated ``context`` would give the key too many concurrent values. Read
+    the key again, merge its values, and put the result with the new context."""
 
 
 class ConfigError(UsageError):
-    """A setting is unknown, misspelt, out of range or unsafe. The message names it."""
+    """A setting is unknown, out of range or unsafe. The message names the setting."""
 
 
 class QuorumError(DynamoKVError):
-    """A request did not reach its consistency level.
+    """Base class of the errors raised when fewer replicas answer than the consistency level needs.
 
     Attributes:
-        needed: replicas that had to answer.
-        got: replicas that answered.
-        failed: one line for each other replica: what went wrong.
+        needed: the number of replicas that had to answer.
+        got: the number of replicas that answered.
+        failed: for each replica that did not answer, a text with the reason.
     """
 
     def __init__(self, needed: int, got: int, failed: Sequence[str] = (), detail: str = "") -> None:
@@ -115,33 +78,34 @@ class QuorumError(DynamoKVError):
 
 
 class Unavailable(QuorumError):
-    """Too few replicas are alive. Nothing was sent, so nothing was applied, and a retry is safe."""
+    """Too few replicas are reachable, so the request was not sent. It is safe to retry."""
 
     summary = "too few replicas are alive, nothing was sent"
 
 
 class Indeterminate(QuorumError, TimeoutError):
-    """A write ended without its quorum. It may still take effect, and is never rolled back."""
+    """Too few replicas confirmed a write in time, so its outcome is unknown. The write is not
+    rolled back, and may still take effect."""
 
     summary = "the write may or may not take effect"
 
 
 class ReadFailed(QuorumError, TimeoutError):
-    """A read ended without its quorum."""
+    """Too few replicas answered a read in time. It is safe to retry."""
 
-    summary = "the read ended without its quorum"
+    summary = "too few replicas answered the read"
 
 
 class Overloaded(DynamoKVError):
-    """The request was refused before any work: a bounded queue is full, or its time was over while
-    it waited there. Not applied; back off and try again."""
+    """The request was rejected because a queue was full, or the request timed out while queued.
+    Nothing was changed; retry with backoff."""
 
 
 class RateLimited(Overloaded):
-    """A rate limit was hit. Not applied.
+    """The call was rejected because it exceeds a rate limit. Nothing was changed.
 
     Attributes:
-        retry_after: seconds until a token is free.
+        retry_after: seconds to wait before retrying.
     """
 
     def __init__(self, retry_after: float) -> None:
@@ -153,11 +117,12 @@ class RateLimited(Overloaded):
 
 
 class SiblingsError(DynamoKVError):
-    """The resolver ``keep_all`` met more than one value.
+    """Concurrent writes left a key with several values (siblings), and the bucket's resolver is
+    ``keep_all``. Merge the values, and ``put`` the result with this error's ``context``.
 
     Attributes:
-        values: every sibling, newest first.
-        context: pass it to ``put`` together with the merged value.
+        values: all concurrent values, newest first.
+        context: the token that makes ``put`` replace these values.
     """
 
     def __init__(self, values: Sequence[Any], context: bytes) -> None:
@@ -166,95 +131,99 @@ class SiblingsError(DynamoKVError):
         self.context = context
 
     def __str__(self) -> str:
-        return f"{len(self.values)} siblings: merge .values and put the result with .context"
+        return f"the key has {len(self.values)} siblings: merge .values, and put() with .context"
 
 
 class StorageError(DynamoKVError):
-    """This member's disk failed. A write that raised it was not acknowledged; it may have reached
-    the disk."""
+    """A member could not read or write its data directory. A write that fails with this error was
+    not acknowledged, but may have reached the disk."""
 
 
 class CorruptionError(StorageError):
-    """Bytes on disk fail their checksum, or contradict each other."""
+    """Data on disk is corrupt: a checksum does not match, or the files are inconsistent."""
 
 
 class DiskFull(StorageError):
-    """No space is left for a write. Not applied. Reads continue, and writes resume when there is
-    space."""
+    """A write was rejected because the member's disk is full. Reads still work, and writes are
+    accepted again once there is free space."""
 
 
 class DataDirLocked(StorageError):
-    """Another process uses this data directory. Nothing was touched."""
+    """The member cannot start because another process is using its data directory."""
 
 
 class JoinError(DynamoKVError):
-    """This process could not become, or find, a member of the ring."""
+    """Base class of the errors raised when a process cannot join or connect to a ring."""
 
 
 class ClusterMismatch(JoinError):
-    """The peer belongs to another ring, or this process disagrees with a setting fixed when the
-    ring was founded."""
+    """The contacted member belongs to a different ring, or a setting of this process differs from
+    the value that the ring was created with."""
 
 
 class AuthenticationError(JoinError):
-    """The peer refused this process's credentials."""
+    """The contacted member rejected the secret or key of this process."""
 
 
 class AddressInUse(JoinError):
-    """The address cannot be bound."""
+    """The member cannot listen on its address, usually because another process uses the port."""
 
 
 class JoinRefused(JoinError):
-    """The ring refused this process. The message has its reason."""
+    """The ring refused to admit this process. The message gives the reason."""
 
 
 class JoinTimeout(JoinError, TimeoutError):
-    """No ring answered in time."""
+    """Joining or connecting to the ring did not finish within the timeout."""
 
     def __str__(self) -> str:
         return str(self.args[0]) if self.args else "no ring answered in time"
 
 
 class ResourceExhausted(JoinError):
-    """This process has too few file descriptors or threads, or too little memory, to join or to
-    connect. Nothing was left open. The message names the limit, and how to raise it."""
+    """The process lacks the file descriptors, threads or memory to join or connect to a ring. The
+    message names the limit and says how to raise it."""
 
 
 class BackupError(DynamoKVError):
-    """A place of backups cannot be read or written, or lacks what was asked for. The ring is not
-    affected; the message says what to do."""
+    """The backup directory or object store cannot be read or written, or does not contain the
+    requested backup. The running ring is not affected."""
 
 
 class BackupDamaged(BackupError):
-    """A file of a backup fails its checksum, or contradicts another one. The message names it."""
+    """A backup file is corrupt: its checksum is wrong, or it does not match the backup's other
+    files. The message names the file."""
 
 
 class ChangeError(DynamoKVError):
-    """A change of the ring's members did not end as it should."""
+    """Base class of the errors of the membership calls ``leave``, ``remove``, ``recover`` and
+    ``plan``."""
 
 
 class ChangeRefused(ChangeError):
-    """The ring refuses this change. Nothing was changed; the message says why, and what to do
-    instead."""
+    """The ring refused a membership change, such as ``leave`` or ``remove``. Nothing was changed;
+    the message gives the reason."""
 
 
 class ChangeTimeout(ChangeError, TimeoutError):
-    """The change was not done in time. It goes on; the message says what it waits for."""
+    """A membership change, such as ``leave`` or ``remove``, did not finish within the timeout. The
+    change continues in the background; the message says what it is waiting for."""
 
 
 class HandleError(DynamoKVError):
-    """This handle can no longer be used. Nothing was applied, unless the error is also an
-    ``Indeterminate``."""
+    """The member or client object cannot be used, because it is closed or was opened before a fork.
+    The call had no effect, unless the error is also an ``Indeterminate``."""
 
 
 class ClosedError(HandleError):
-    """The handle was closed."""
+    """The call was made on a member or client that is closed, or has not been started."""
 
 
 class ClosedDuringWrite(ClosedError, Indeterminate):
-    """The handle was closed while a write was in flight. The write may still take effect."""
+    """The member or client was closed while a write was in flight. The write may still take
+    effect."""
 
 
 class ForkedError(HandleError):
-    """The handle was opened before ``fork()``. Threads and sockets do not survive a fork: open a
-    new handle in the child."""
+    """The member or client was opened before ``fork()``, and used in the child process. Threads and
+    sockets do not survive a fork: call ``join`` or ``connect`` again in the child."""

@@ -29,11 +29,10 @@ ACTOR_BYTES = 8
 
 
 class Consistency(IntEnum):
-    """The number of replicas that must answer. Any number from 1 to n is allowed, too.
+    """The consistency level of a call: how many replicas must answer before the call succeeds.
+    ``QUORUM`` is a majority. Calls also accept a level's name, or a number of replicas."""
 
-    The values are wire numbers: append new ones, never change one.
-    """
-
+    # These numbers are sent on the wire: never change them.
     QUORUM = 0
     ONE = 1
     TWO = 2
@@ -41,12 +40,8 @@ class Consistency(IntEnum):
 
     @classmethod
     def parse(cls, value: Consistency | str | int) -> int:
-        """The wire number of a level, which is given as a member, a name in any case, or a number
-        of replicas.
-
-        Raises:
-            UsageError: for anything else, naming what is allowed.
-        """
+        """Convert a consistency level to its integer code. Accepts a ``Consistency``, a name such
+        as ``"quorum"``, or a number of replicas. Raises ``UsageError`` for any other value."""
         if type(value) is cls:
             return int(value)
         if isinstance(value, str) and value.upper() in cls.__members__:
@@ -59,17 +54,17 @@ class Consistency(IntEnum):
 
 
 class RateLimit(NamedTuple):
-    """What is allowed in a second. As a text: ``"100/s"``, ``"5MiB/s"``, or
-    ``"100/s 5MiB/s burst 0.5s"``."""
+    """A limit on calls and bytes per second. Settings also accept it as text: ``"100/s"``,
+    ``"5MiB/s"``, or ``"100/s 5MiB/s burst 0.5s"``."""
 
     calls: float | None = None
-    """Calls a second. Each key of a batch counts."""
+    """Calls per second. Each key of a batch counts as one call."""
 
     bytes: float | None = None
-    """Bytes a second: keys and values, of calls and of answers."""
+    """Bytes per second, counting the keys and values of requests and replies."""
 
     burst: float = 1.0
-    """Seconds of the allowance that an idle caller saves up, and may use at once."""
+    """How many seconds of unused rate an idle caller can save up, and then use at once."""
 
     def __str__(self) -> str:
         calls = "" if self.calls is None else f"{self.calls!r}/s "
@@ -88,16 +83,14 @@ def replicas_needed(level: int, replicas: int) -> int:
 
 
 class Durability(Enum):
-    """When an acknowledged write survives a crash of this member's machine. A killed process loses
-    nothing at any of them."""
+    """When a member syncs writes to disk, which decides what it can lose in a power failure. If
+    only the process crashes, no acknowledged write is lost, at any setting."""
 
     FSYNC = "fsync"
-    """Before the acknowledgement. All writes that arrive during an fsync share the next one."""
+    """Sync before each acknowledgement. Concurrent writes share one fsync (group commit)."""
 
     INTERVAL = "interval"
-    """Within ``fsync_interval`` seconds. A power cut loses that much of this member's own
-    replica."""
+    """Sync every ``fsync_interval`` seconds. A power failure loses this member's newer writes."""
 
     OS = "os"
-    """When the kernel writes back, after seconds: for data with replicas on machines that do not
-    fail together."""
+    """Leave syncing to the kernel. Use it if the replicas are unlikely to lose power together."""

@@ -1,2 +1,2 @@
-"""The public API: blocking and asyncio classes for members and clients, over one implementation of
-the calls (``calls.py``)."""
+"""The public API: blocking and asyncio classes for members and clients. Both run the same
+implementation of each call (``calls.py``)."""

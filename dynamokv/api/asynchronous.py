@@ -1,5 +1,4 @@
-"""The asyncio API of a store. Its blocking twin is ``blocking.py``; a test compares their
-signatures."""
+"""The asyncio API of a store. After a change, run ``python -m tests.api.generate_blocking``."""
 
 from __future__ import annotations
 
@@ -24,15 +23,16 @@ T = TypeVar("T")
 
 
 class AsyncStore(Handle):
-    """The calls as coroutines. They only run on the event loop that the store was opened on."""
+    """Base class of asyncio members, clients and buckets, with ``get``, ``put`` and the other
+    key-value calls as coroutines. Await them on the event loop that opened the store."""
 
     _scope: Scope
     _session: Access
 
     @property
     def blocking(self) -> BlockingStore:
-        """The same calls without ``await``, for ``def`` handlers and other threads. They run on the
-        event loop of this handle, and raise ``UsageError`` on the thread of that loop."""
+        """A blocking version of this object, for ``def`` handlers and other threads: call its
+        methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         return Bucket(self._session.for_threads(), self._scope)
 
     async def get(
@@ -43,11 +43,15 @@ class AsyncStore(Handle):
         consistency: Level | None = None,
         timeout: float | None = None,
     ) -> Any:
-        """The value of a key, siblings resolved, or ``default``.
+        """Return the value of ``key``, or ``default`` if the key does not exist. If concurrent
+        writes left several values, the bucket's resolver combines them; by default the newest wins.
+
+        Args:
+            consistency, timeout: the consistency level, and seconds to wait; None uses the default.
 
         Raises:
-            ReadFailed, Unavailable: not enough replicas answered.
-            SiblingsError: the resolver is ``keep_all`` and there are several values.
+            ReadFailed, Unavailable: too few replicas answered.
+            SiblingsError: the key has several values, and the bucket's resolver is ``keep_all``.
         """
         session, scope = self._session, self._scope
         if not session.opened:
@@ -67,7 +71,15 @@ class AsyncStore(Handle):
         consistency: Level | None = None,
         timeout: float | None = None,
     ) -> Entry:
-        """The key with all its siblings, its context and a receipt."""
+        """Read ``key`` with its details. Arguments are those of ``get``.
+
+        Returns:
+            An ``Entry`` with the value, all concurrent values, the time to live, and a ``context``.
+                Pass that context to ``put`` to replace only the values that were read.
+
+        Raises:
+            ReadFailed, Unavailable: too few replicas answered.
+        """
         return await self._run(calls.read(self._scope, key, default, consistency, timeout))
 
     async def put(
@@ -81,17 +93,19 @@ class AsyncStore(Handle):
         sloppy: bool | None = None,
         timeout: float | None = None,
     ) -> Receipt:
-        """Write a value. It replaces every value that was acknowledged before, by any member. With
-        ``context`` it replaces only what that context has seen. (At ``ONE``: what the coordinator
-        stores.)
+        """Store ``value`` under ``key``, and return a ``Receipt`` that says which replicas have it.
+        The write replaces all values that were acknowledged earlier. At consistency ``ONE``, it
+        replaces only the values known to the member that coordinates the write.
 
         Args:
-            ttl: seconds until the value counts as deleted.
-            sloppy: False refuses to count fallback replicas for owners that are down.
+            context: ``read(key).context``, to replace only the values that this read returned.
+            ttl: seconds until the value expires.
+            sloppy: False forbids other members to acknowledge in place of replicas that are down.
+            consistency, timeout: the consistency level, and seconds to wait; None uses the default.
 
         Raises:
-            Indeterminate: it may or may not take effect.
-            Unavailable, UsageError, Overloaded: not applied.
+            Indeterminate: too few replicas confirmed in time; the write may still take effect.
+            Unavailable, UsageError, Overloaded: nothing was written.
         """
         session, clock = self._session, self._scope.clock
         options = calls.writing(self._scope, ttl, consistency, sloppy, timeout)
@@ -111,7 +125,8 @@ class AsyncStore(Handle):
         sloppy: bool | None = None,
         timeout: float | None = None,
     ) -> Receipt:
-        """Delete a key. The arguments are those of ``put``. Deleting an absent key is no error."""
+        """Delete ``key``, and return a ``Receipt`` that says which replicas confirmed. Deleting a
+        missing key is not an error. Arguments and errors are those of ``put``."""
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
         return await self._run(calls.delete(options, key, context))
 
@@ -126,20 +141,22 @@ class AsyncStore(Handle):
         sloppy: bool | None = None,
         timeout: float | None = None,
     ) -> Receipt:
-        """Read, call ``fn(value)``, and put its result with the context of the read. A concurrent
-        write is kept as a sibling, not lost.
+        """Read ``key``, and store ``fn(value)`` in its place. This is not atomic: a concurrent
+        write is kept as a second value (a sibling). For counters, use ``atomic()``.
 
         Args:
-            fn: gets the value, siblings resolved, or ``default``; not a coroutine function. If
-                there is neither, and it returns None, nothing is written.
-            ttl: as for ``put``. Without a ttl here or in the bucket, the new value keeps the expiry
-                time of the old one.
+            fn: takes the current value, or ``default`` if the key is missing, and returns the new
+                value. It must not be a coroutine function. If the key is missing, and ``default``
+                and the result are both None, nothing is written.
+            ttl: seconds until the new value expires. If neither the call nor the bucket sets a
+                ``ttl``, the old expiry time is kept. The other options are those of ``put``.
 
         Returns:
-            The receipt of the write, or of the read when nothing was written.
+            The ``Receipt`` of the write, or of the read if nothing was written.
 
         Raises:
             UsageError: ``fn`` changed the value in place and returned None. Nothing was written.
+            QuorumError, Overloaded: the read or the write failed, as for ``get`` and ``put``.
         """
         options = calls.writing(self._scope, ttl, consistency, sloppy, timeout)
         return await self._run(updates.update(options, key, fn, default))
@@ -152,15 +169,12 @@ class AsyncStore(Handle):
         consistency: Level | None = None,
         timeout: float | None = None,
     ) -> bool:
-        """Let the value of a key live for at least ``ttl`` more seconds. It is no write: it creates
-        no key, replaces no value, and shortens no life. A value without a ttl stays as it is.
-
-        Returns:
-            Whether there is a value.
+        """Extend the expiry of ``key`` to at least ``ttl`` seconds from now, and return whether the
+        key exists. A later expiry time is kept, and a value without an expiry gets none.
 
         Raises:
-            Indeterminate, ReadFailed: it may or may not live longer.
-            Unavailable, Overloaded: nothing was done.
+            Indeterminate, ReadFailed: the expiry may or may not have been extended.
+            Unavailable, Overloaded: nothing was changed.
         """
         return await self._run(updates.touch(self._scope, key, ttl, consistency, timeout))
 
@@ -172,8 +186,9 @@ class AsyncStore(Handle):
         consistency: Level | None = None,
         timeout: float | None = None,
     ) -> BatchResult[Any]:
-        """The values of many keys. A key that fails has its error in ``.errors``; the others are
-        not affected."""
+        """Read many keys, and return a dict of their values, with ``default`` for missing keys. If
+        a key fails, its exception is put in the result's ``errors`` instead of being raised. The
+        options are those of ``get``; ``timeout`` covers the whole batch."""
         return await self._run(
             batches.batch_get(self._session, self._scope, keys, default, consistency, timeout)
         )
@@ -187,8 +202,9 @@ class AsyncStore(Handle):
         sloppy: bool | None = None,
         timeout: float | None = None,
     ) -> BatchResult[Receipt]:
-        """Write many keys, given as a mapping or as pairs. A key that fails has its error in
-        ``.errors``; the others are not affected."""
+        """Write a mapping or (key, value) pairs, and return a dict with a ``Receipt`` for each key.
+        This is not a transaction: if a key fails, its exception is put in the result's ``errors``,
+        and the other keys are still written. The options are those of ``put``."""
         options = calls.writing(self._scope, ttl, consistency, sloppy, timeout)
         return await self._run(batches.batch_put(self._session, options, items, timeout))
 
@@ -200,47 +216,42 @@ class AsyncStore(Handle):
         sloppy: bool | None = None,
         timeout: float | None = None,
     ) -> BatchResult[Receipt]:
-        """Delete many keys. A key that fails has its error in ``.errors``; the others are not
-        affected."""
+        """Delete many keys, and return a dict with a ``Receipt`` for each key. This is not a
+        transaction: if a key fails, its exception is put in the result's ``errors``, and the other
+        keys are still deleted. The options are those of ``put``."""
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
         return await self._run(batches.batch_delete(self._session, options, keys, timeout))
 
     def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
-        """All keys that begin with ``prefix``, in pages, at background priority. A key that is
-        there from the start to the end is shown once; one that is written or deleted meanwhile may
-        be shown.
+        """Iterate over the keys that start with ``prefix``, in a fixed but unsorted order. Each key
+        is yielded once; keys that are written or deleted during the iteration may be left out.
 
-        The order looks random, but never changes. So ``after``, the last key that was shown,
-        continues a listing: later, elsewhere, or after an error.
-
-        Keys are shown as text, and as bytes if they are none, or if ``prefix`` is bytes.
+        Yields ``str``, or ``bytes`` if a key is not valid UTF-8 or if ``prefix`` is bytes. To
+        resume an iteration, even in another process, pass the last key that you received as
+        ``after``.
 
         Raises:
-            ReadFailed, Unavailable: not enough replicas of the next page answered.
+            ReadFailed, Unavailable: too few replicas answered for the next page of keys.
         """
         return self._paged(Pages(self._scope, prefix, after), Pages.keys)
 
     def items(
         self, prefix: Key = "", *, after: Key | None = None
     ) -> AsyncIterator[tuple[Key, Any]]:
-        """``keys``, each with its value as ``get`` returns it. Raises what ``get`` raises."""
+        """Iterate over (key, value) pairs for the keys that start with ``prefix``. Values are read
+        page by page, so the result is not a snapshot. See ``keys`` for ``after`` and errors."""
         return self._paged(Pages(self._scope, prefix, after), Pages.items)
 
     async def buckets(self, *, atomic: bool = False) -> list[Key]:
-        """The names of all buckets that have keys. It may read many pages, as ``keys`` does.
-
-        Args:
-            atomic: list the names for ``atomic()`` instead of those for ``bucket()``.
-        """
+        """Return the names of all buckets that contain keys; with ``atomic=True``, the names of the
+        atomic buckets instead. This scans the ring's keys, so it can be slow, and fail like
+        ``keys``."""
         return await self._run(listing.buckets(self._session, self._scope, bool(atomic)))
 
     async def estimated_count(self) -> int:
-        """The number of keys: exact up to some thousands, and beyond that within a few percent."""
+        """Return the number of keys in this store or bucket, without those of other buckets. The
+        count is exact up to about 4,000 keys, and above that an estimate within a few percent."""
         return await self._run(listing.estimated_count(self._session, self._scope))
-
-    def __aiter__(self) -> AsyncIterator[Key]:
-        """``keys()``."""
-        return self.keys()
 
     def bucket(
         self,
@@ -251,14 +262,22 @@ class AsyncStore(Handle):
         consistency: Level | None = None,
         timeout: float | None = None,
     ) -> AsyncBucket:
-        """A namespace with its own defaults. It is cheap: keep it, or make it again for each
-        use."""
+        """Return the bucket ``name``: a separate namespace of keys, with its own default settings.
+        This call sends no request, so you can repeat it for each use.
+
+        Args:
+            resolver: combines the values of concurrent writes: ``"latest"``, ``"union"``,
+                ``"merge"``, ``"keep_all"``, or a function from a list of values to one value.
+            ttl, consistency, timeout: defaults for the bucket's calls; None keeps this store's.
+        """
         return AsyncBucket(self, self._scope.within(name, resolver, ttl, consistency, timeout))
 
     def atomic(
         self, name: Key = "", *, ttl: float | None = None, timeout: float | None = None
     ) -> AsyncAtomicBucket:
-        """A namespace whose keys are linearizable: counters, add if absent, compare and set."""
+        """Return the atomic bucket ``name``: a separate namespace of linearizable keys, with
+        ``incr``, ``add`` and ``compare_and_set``. ``ttl`` and ``timeout`` set defaults in
+        seconds."""
         # Imported at the first use, because every application waits for its imports.
         from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
 
@@ -267,12 +286,13 @@ class AsyncStore(Handle):
     def lock(
         self, name: Key, *, ttl: float = 30.0, on_lost: Callable[[], object] | None = None
     ) -> AsyncLock:
-        """A lock for one holder in the whole ring: ``async with kv.lock("report"): ...``.
+        """Return the distributed lock ``name``, not yet acquired: ``async with kv.lock("report")``.
 
         Args:
-            ttl: seconds after which a holder that is gone has lost it.
-            on_lost: called if the lock is lost while it is held, before another holder can get it.
-                It runs on the event loop; it may be a coroutine function.
+            ttl: seconds after which the lock expires if its holder crashes or is cut off.
+            on_lost: called if the lock is lost while held, before another holder can acquire it. A
+                blocking store calls it on a new thread. An asyncio store calls it on the event
+                loop, and also accepts a coroutine function.
 
         Raises:
             InvalidKey: the name is not 1 to 1,024 bytes of ``str`` or ``bytes``.
@@ -284,12 +304,15 @@ class AsyncStore(Handle):
     def elect(
         self, name: Key, *, ttl: float = 10.0, on_lost: Callable[[], object] | None = None
     ) -> AsyncElection:
-        """Stand for an election with one winner in the whole ring at a time: ``async with
-        kv.elect("scheduler") as election: ...``, where ``election.held`` says whether
-        this candidate has won. Arguments and errors are those of ``lock``."""
+        """Return a candidate for the leader election ``name``, which has one leader at a time.
+        Inside ``async with kv.elect("scheduler") as election``, ``election.held`` says whether this
+        candidate is the leader. Arguments and errors are those of ``lock``."""
         from dynamokv.api.locks.asynchronous import AsyncElection
 
         return AsyncElection(self, name, ttl, on_lost)
+
+    def __aiter__(self) -> AsyncIterator[Key]:
+        return self.keys()
 
     async def _paged(
         self, found: Pages, page: Callable[[Pages, Access], Call[list[T]]]
@@ -319,7 +342,8 @@ class AsyncStore(Handle):
 
 
 class AsyncBucket(AsyncStore):
-    """A bucket of an asyncio store: the same calls, with its own keys and defaults."""
+    """A namespace of keys with its own default settings, as returned by ``kv.bucket(name)`` of an
+    asyncio store. It has the store's key-value methods."""
 
     def __init__(self, parent: AsyncStore, scope: Scope) -> None:
         self._parent = parent
@@ -328,8 +352,8 @@ class AsyncBucket(AsyncStore):
 
     @property
     def blocking(self) -> Bucket:
-        """The same calls without ``await``, for ``def`` handlers and other threads. They run on the
-        event loop of this handle, and raise ``UsageError`` on the thread of that loop."""
+        """A blocking version of this object, for ``def`` handlers and other threads: call its
+        methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         return Bucket(self._session.for_threads(), self._scope)
 
     async def _open(self) -> None:

@@ -23,8 +23,8 @@ STARTUP_WAIT_SECONDS: Final = 3.0
 with the defaults of Kubernetes allows ten times as long."""
 
 CHILD_WAIT_SECONDS: Final = 1.0
-"""A child that was forked during a background join waits so long for its own. The member may serve
-by then, and attaching to it takes far less."""
+"""A child that was forked during a background join waits this long for its own join. The member may
+serve by then, and attaching to it takes far less."""
 
 calls_wait_for_join: Final = ContextVar("calls_wait_for_join", default=False)
 """True in an application's start-up code, and in the tasks that it starts. A server runs request

@@ -4,10 +4,8 @@ Every key fails or succeeds alone. An invalid key, an invalid value and unreacha
 an error into ``BatchResult.errors``.
 
 A large batch is sent in parts, one after the other. Without a ``timeout``, each part has the
-default timeout, so that a batch may have any size. With a ``timeout``, it applies to the whole
-batch. Keys of parts that were not sent by then fail without any effect.
-
-Concurrent calls in one: the requests of all are sent at the same time.
+default timeout, so that a batch may have any size. A ``timeout`` applies to the whole batch, and
+keys that were not sent in time fail without any effect.
 """
 
 from __future__ import annotations
@@ -36,7 +34,6 @@ def batch_get(
     consistency: Level | None,
     timeout: float | None,
 ) -> Call[BatchResult[Any]]:
-    """The values of many keys."""
     level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
     result: BatchResult[Any] = BatchResult()
     names = names_of(scope, keys, result)
@@ -78,7 +75,7 @@ def _collect(
         result.errors |= {key: error_of(reply) for key in keys}
         return len(keys)
     if not reply.records:
-        empty = errors.ReadFailed(reply.needed, 0, (), "an answer without a record")
+        empty = errors.ReadFailed(reply.needed, 0, (), "the member's reply had no records")
         result.errors |= dict.fromkeys(keys, empty)
         return len(keys)
     count = len(reply.records)
@@ -213,7 +210,7 @@ def fail_unsent(names: Iterable[Key], result: BatchResult[Any]) -> None:
     for key in names:
         if key not in result and key not in result.errors:
             result.errors[key] = errors.Overloaded(
-                "the batch's time was over before this key's turn: pass a longer timeout"
+                "the batch timed out before this key was sent: pass a longer timeout"
             )
 
 
@@ -230,7 +227,7 @@ def pairs_of(items: Items) -> dict[Key, Any]:
 def names_of(scope: Scope, keys: Iterable[Key], result: BatchResult[Any]) -> dict[Key, bytes]:
     """The storage names of the valid keys. The others go into the result's errors."""
     if isinstance(keys, (str, bytes)) or not isinstance(keys, Iterable):
-        raise errors.UsageError(f"a batch takes several keys, not one {type(keys).__name__}")
+        raise errors.UsageError(f"a batch takes a list of keys, not one {type(keys).__name__}")
     names: dict[Key, bytes] = {}
     taken: set[bytes] = set()
     for key in keys:

@@ -81,15 +81,15 @@ class Scope(NamedTuple):
             try:
                 key = key.encode()
             except UnicodeEncodeError:
-                raise errors.InvalidKey(f"the key {key!r} is not valid text: pass bytes") from None
+                raise errors.InvalidKey(f"the key {key!r} is not valid UTF-8: pass bytes") from None
         elif not isinstance(key, bytes):
             raise errors.InvalidKey(
-                f"a key is str or bytes, not {type(key).__name__}: convert it or, if the arguments "
-                "are swapped, pass the key first"
+                f"a key must be str or bytes, not {type(key).__name__}: convert the key, and check "
+                "that the key is the first argument"
             )
         if not 0 < len(key) <= limits.KEY_BYTES_MAX:
             if not key:
-                raise errors.InvalidKey("the key is empty: 1 to 1,024 bytes are needed")
+                raise errors.InvalidKey("the key is empty: a key must have 1 to 1,024 bytes")
             raise errors.KeyTooLarge(
                 f"the key has {len(key):,} bytes, the limit is {limits.KEY_BYTES_MAX:,}: "
                 "hash it, or shorten it"
@@ -193,7 +193,6 @@ def read_here(
 
 
 def value_in(scope: Scope, reply: m.GetDone | m.Failed, default: Any) -> Any:
-    """The result of ``get`` for this reply."""
     if type(reply) is not m.GetDone:
         assert type(reply) is m.Failed
         raise error_of(reply)
@@ -265,7 +264,7 @@ def value_of(scope: Scope, record: bytes, default: Any, seal: bytes) -> Any:
 
 
 def is_shown(scope: Scope, record: bytes) -> bool:
-    """Whether ``get`` returns a value for this record, which may be without its values."""
+    """Whether ``get`` would return a value for this record. Its values may be stripped."""
     if not record or records.lasting_value(record) is not None:
         return bool(record)
     wall_ms = scope.clock.wall_ms()
@@ -292,7 +291,6 @@ class Writing(NamedTuple):
     def request(
         self, names: list[bytes], values: list[bytes], contexts: list[bytes]
     ) -> m.PutRequest:
-        """The request for these names."""
         _, ttl_ms, level, sloppy, budget_ms, delete, until_ms = self
         fields = (0, 0, budget_ms, level, sloppy, delete, ttl_ms, names, values, contexts, until_ms)
         return _new(m.PutRequest, fields)
@@ -317,7 +315,6 @@ def writing(
 
 
 def put(options: Writing, key: Key, value: Any, context: bytes | None) -> Call[Receipt]:
-    """Write a value."""
     clock = options.scope.clock
     started = clock.monotonic()
     reply = yield put_request(options, key, value, context)
@@ -325,7 +322,6 @@ def put(options: Writing, key: Key, value: Any, context: bytes | None) -> Call[R
 
 
 def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -> m.PutRequest:
-    """The request of ``put``."""
     scope = options.scope
     name, data = scope.name(key), encode_value(value, scope.serializer)
     return options.request([name], [data], [] if context is None else [_checked_context(context)])
@@ -343,10 +339,12 @@ def delete(options: Writing, key: Key, context: bytes | None) -> Call[Receipt]:
 def _checked_context(context: object) -> bytes:
     if not isinstance(context, bytes):
         raise errors.InvalidContext(
-            f"a context is bytes from read() or a receipt, not {type(context).__name__}"
+            f"context must be the bytes of read(key).context, not {type(context).__name__}"
         )
     if not context:
-        raise errors.InvalidContext("the context is empty: read() gives one also where nothing is")
+        raise errors.InvalidContext(
+            "context is empty: pass read(key).context, which is set even for a missing key"
+        )
     return context
 
 
@@ -392,11 +390,11 @@ def _bucket_bytes(name: object) -> bytes:
         try:
             name = name.encode()
         except UnicodeEncodeError:
-            raise errors.UsageError(f"the name {name!r} is not valid text: pass bytes") from None
+            raise errors.UsageError(f"the name {name!r} is not valid UTF-8: pass bytes") from None
     elif not isinstance(name, bytes):
-        raise errors.UsageError(f"a bucket's name is str or bytes, not {type(name).__name__}")
+        raise errors.UsageError(f"a bucket's name must be str or bytes, not {type(name).__name__}")
     if not 0 < len(name) <= limits.BUCKET_NAME_BYTES_MAX:
         raise errors.UsageError(
-            f"a bucket's name has 1 to {limits.BUCKET_NAME_BYTES_MAX} bytes, not {len(name)}"
+            f"a bucket's name must have 1 to {limits.BUCKET_NAME_BYTES_MAX} bytes, not {len(name)}"
         )
     return name

@@ -40,18 +40,9 @@ def _session(config: ClientConfig, seconds: float) -> Session:
 
 
 class DistributedKVStore(AsyncManagement, AsyncClosing):
-    """The asyncio client. It routes each call to an owner of the key, fails over to other members,
-    and keeps its seeds for ever.
-
-    It connects at its first call, or with ``async with``.
-
-    Args:
-        nodes: addresses of members; two or more, because a member may be down.
-        cluster: the ring's name.
-        config: a ``ClientConfig``, or the path of a TOML file.
-        timeout: seconds to find the ring.
-        overrides: any other field of ``ClientConfig``.
-    """
+    """The asyncio client of a ring. It stores no data, sends each call to a member that stores the
+    key, and fails over to other members. It connects at its first call, or in ``async with``. The
+    arguments are those of ``connect``."""
 
     _session: Session
 
@@ -73,43 +64,46 @@ class DistributedKVStore(AsyncManagement, AsyncClosing):
 
     @property
     def blocking(self) -> ClientView:
-        """The same calls without ``await``, for ``def`` handlers and other threads. They run on the
-        event loop of this handle, and raise ``UsageError`` on the thread of that loop."""
+        """A blocking version of this object, for ``def`` handlers and other threads: call its
+        methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         return ClientView(self)
 
     async def start(self) -> Self:
-        """Connect now instead of at the first call."""
+        """Connect now instead of at the first call, and return this client. Raises ``JoinError`` if
+        no member of the ring answers."""
         await self._session.open()
         return self
 
     async def aclose(self) -> None:
-        """Close, within 2 s."""
+        """Close this client's connections, within 2 seconds. Later calls raise ``ClosedError``."""
         await self._session.close()
 
     async def leave(self, member: str, *, timeout: float | None = None) -> None:
-        """Let a member leave the ring for good. Return when the others have all that it owns. It
-        serves nothing any more, and its process may be stopped.
+        """Remove a running member from the ring permanently, and wait until the other members have
+        copied its data. Afterwards, you can stop the member's process.
 
         Args:
-            member: its address, or the start of its id.
-            timeout: in seconds; None waits until the change is done.
+            member: the member's address, or a prefix of its id.
+            timeout: seconds to wait; None waits until the data is copied.
 
         Raises:
-            ChangeRefused: it is the last member, or there is none of this name.
-            ChangeTimeout: the change goes on.
+            ChangeRefused: there is no such member, or it is the ring's last member.
+            ChangeTimeout: the timeout passed. The removal continues in the background.
         """
         await self._manage(Management.LEAVE, [member], timeout)
 
     async def status(self) -> dict[str, Any]:
-        """The status of any member that answers."""
+        """Ask any reachable member for its status: a dict with its health, its storage, and which
+        members are up or down. Raises ``QuorumError`` if no member answers."""
         return await self._run(calls.ask_status(self._scope))
 
     async def metrics(self) -> dict[str, Any]:
-        """The metrics of any member that answers."""
+        """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
+        lag and event counters. Raises ``QuorumError`` if no member answers."""
         return await self._run(calls.ask_metrics(self._scope))
 
     async def ring(self) -> dict[str, Any]:
-        """The owners of each partition, as this client knows them."""
+        """Return a dict that says which members store each partition of the key space."""
         return owners.ring(await self._session.open())
 
     async def _open(self) -> None:
@@ -117,10 +111,8 @@ class DistributedKVStore(AsyncManagement, AsyncClosing):
 
 
 class Client(BlockingManagement, ThreadHandle):
-    """The blocking client, which ``connect`` returns. Any thread may use it.
-
-    Args: as for ``DistributedKVStore``. Unlike that class, it connects at once.
-    """
+    """The blocking, thread-safe client of a ring. It stores no data, and sends each call to a
+    member that stores the key. ``Client(...)`` is the same as ``connect(...)``."""
 
     _session: Session | LazySession
 
@@ -149,29 +141,31 @@ class Client(BlockingManagement, ThreadHandle):
         return client
 
     def leave(self, member: str, *, timeout: float | None = None) -> None:
-        """Let a member leave the ring for good. Return when the others have all that it owns. It
-        serves nothing any more, and its process may be stopped.
+        """Remove a running member from the ring permanently, and wait until the other members have
+        copied its data. Afterwards, you can stop the member's process.
 
         Args:
-            member: its address, or the start of its id.
-            timeout: in seconds; None waits until the change is done.
+            member: the member's address, or a prefix of its id.
+            timeout: seconds to wait; None waits until the data is copied.
 
         Raises:
-            ChangeRefused: it is the last member, or there is none of this name.
-            ChangeTimeout: the change goes on.
+            ChangeRefused: there is no such member, or it is the ring's last member.
+            ChangeTimeout: the timeout passed. The removal continues in the background.
         """
         self._manage(Management.LEAVE, [member], timeout)
 
     def status(self) -> dict[str, Any]:
-        """The status of any member that answers."""
+        """Ask any reachable member for its status: a dict with its health, its storage, and which
+        members are up or down. Raises ``QuorumError`` if no member answers."""
         return self._run(calls.ask_status(self._scope))
 
     def metrics(self) -> dict[str, Any]:
-        """The metrics of any member that answers."""
+        """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
+        lag and event counters. Raises ``QuorumError`` if no member answers."""
         return self._run(calls.ask_metrics(self._scope))
 
     def ring(self) -> dict[str, Any]:
-        """The owners of each partition, as this client knows them."""
+        """Return a dict that says which members store each partition of the key space."""
         return self._session.view(owners.ring)
 
 
@@ -183,10 +177,17 @@ def connect(
     timeout: float = CONNECT_SECONDS,
     **overrides: Any,
 ) -> Client:
-    """A blocking client of the ring that these members belong to.
+    """Connect to a ring, and return a blocking ``Client``, which stores no data itself.
+
+    Args:
+        nodes: ``host:port`` addresses of members. Give at least two, in case one is down.
+        cluster: the ring's name.
+        config: a ``ClientConfig``, or the path of a TOML file.
+        timeout: seconds to wait for a member to answer.
+        overrides: any other field of ``ClientConfig``.
 
     Raises:
-        ConfigError: a setting is wrong; the message names it.
-        JoinError: no member answered, or it belongs to another ring.
+        ConfigError: a setting is invalid.
+        JoinError: no member answered, or the member belongs to another ring.
     """
     return Client(nodes, cluster=cluster, config=config, timeout=timeout, **overrides)

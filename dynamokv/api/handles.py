@@ -1,15 +1,8 @@
-"""The base class of all handles. A handle owns threads and sockets, so it cannot leave its
-process.
-
-Context managers: ``with`` and ``async with`` for all handles that have to be closed.
-
-Change rate limits while a member runs: the call that all faces of a member have.
-"""
+"""Base classes of handles: no copying, ``with`` and ``async with``, and a member's rate limits."""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from types import TracebackType
 from typing import NoReturn, Self, SupportsIndex
 
 from dynamokv.api.sessions.lazy import LazySession
@@ -20,15 +13,13 @@ from dynamokv.types import RateLimit
 
 
 class Handle:
-    """A handle, which refuses to be copied or pickled."""
+    """An object that owns threads and sockets, so it refuses to be copied or pickled."""
 
     def __reduce_ex__(self, protocol: SupportsIndex) -> NoReturn:
-        """Refuse. ``pickle`` and ``copy`` call this method, and so does ``multiprocessing`` for its
-        arguments."""
         raise UsageError(
-            f"a {type(self).__name__} cannot be copied, nor sent to another process: its threads "
-            "and sockets stay here. In this process, use the same object; for another one, send "
-            "its address as text, and open a handle there with dynamokv.connect([address])"
+            f"a {type(self).__name__} cannot be copied or pickled, because it owns threads and "
+            "sockets. In this process, share the same object. To another process, send a member's "
+            "address as text, and call dynamokv.connect([address]) there"
         )
 
 
@@ -42,12 +33,7 @@ class Closing(Handle, ABC):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *exception: object) -> None:
         self.close()
 
 
@@ -58,23 +44,24 @@ class ThreadHandle(Closing):
 
     @property
     def _thread(self) -> LoopThread:
-        """The thread of the session."""
         assert self._session.thread is not None
         return self._session.thread
 
     def start(self) -> Self:
-        """Open a handle of ``from_url`` now instead of at its first call. Others are open already.
+        """Connect a handle from ``from_url`` now instead of at its first call, and return the
+        handle. Handles from ``join`` and ``connect`` are already connected.
 
         Raises:
-            JoinError, StorageError: as for ``connect`` and ``join``. The next call tries again.
+            JoinError, StorageError: connecting failed. The next call retries.
             HandleError: the handle is closed.
         """
         self._session.running()
         return self
 
     def close(self) -> None:
-        """Close, within 2 s. A member stays in the ring, and returns when it is started on its data
-        directory. Handles of ``from_url`` share their connection, which the last of them closes."""
+        """Close this handle, within 2 seconds. A closed member still belongs to the ring, and
+        resumes when it is restarted with the same data directory. A connection that handles from
+        ``from_url`` share closes with the last of those handles."""
         self._session.end()
 
 
@@ -92,12 +79,7 @@ class AsyncClosing(ABC):
     async def __aenter__(self) -> Self:
         return await self.start()
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *exception: object) -> None:
         await self.aclose()
 
 
@@ -117,11 +99,12 @@ class Limiting(ABC):
         bucket: str | None = None,
         each_client: bool = False,
     ) -> None:
-        """Change a rate limit of this member while it runs.
+        """Set or remove a rate limit of this member while it runs. Calls over the limit raise
+        ``RateLimited``.
 
         Args:
-            limit: such as ``"100/s"`` or ``"100/s 5MiB/s burst 0.5s"``; None for no limit.
-            bucket: limit the calls for this bucket, instead of all.
-            each_client: limit each client by itself.
+            limit: for example ``"100/s"`` or ``"100/s 5MiB/s burst 0.5s"``; None removes the limit.
+            bucket: the name of a bucket, to limit only the calls for that bucket.
+            each_client: True applies the limit to each client separately.
         """
         self._limit(limit, bucket, each_client)

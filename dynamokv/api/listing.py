@@ -1,7 +1,7 @@
 """Listings: the keys of a store or bucket, page by page, and what follows from them.
 
 Keys come ordered by partition, which is a hash, and then by name. This order is fixed when the ring
-is founded. So the last key of a page is enough to go on after it, in any process and at any time.
+is founded. So the last key of a page is enough to resume after it, in any process and at any time.
 
 Rules:
     - A page has a bounded size, and the next one is requested when it is used up. So a listing
@@ -92,7 +92,6 @@ class Pages:
         return [key[row_keys.ROW_PREFIX_BYTES :] for key, _ in rows]
 
     def keys(self, session: Access) -> Call[list[Key]]:
-        """The next page of keys."""
         names = yield from self.names(session)
         if names:
             self._pattern = None
@@ -164,8 +163,7 @@ def estimated_count(session: Access, scope: Scope) -> Call[int]:
 
 
 def shown(key: bytes) -> Key:
-    """A key or the name of a bucket as text, or as bytes if it is none. The store does not know
-    what the application passed: both are the same key."""
+    """A key or bucket name as ``str``, or as ``bytes`` if it is not valid UTF-8."""
     try:
         return key.decode()
     except UnicodeDecodeError:

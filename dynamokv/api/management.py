@@ -1,5 +1,7 @@
-"""Calls about the members of the ring, for both APIs; a test compares their signatures. Members and
-clients have them, buckets do not."""
+"""Membership calls, which members and clients have and buckets do not.
+
+``python -m tests.api.generate_blocking`` writes the public methods of ``BlockingManagement``.
+"""
 
 from __future__ import annotations
 
@@ -21,51 +23,55 @@ PLAN_SECONDS = 10.0
 
 
 class AsyncManagement(AsyncStore):
-    """The calls as coroutines."""
+    """An asyncio store that can change the ring's membership."""
 
     _session: Session
 
     async def remove(self, member: str, *, timeout: float | None = None) -> None:
-        """Give up a member that is down for good. Return when the others have copied its data from
-        each other, and it is no member any more.
+        """Remove a member that is permanently down, and wait until the other members have restored
+        its data from their replicas. For a member that is running, use ``leave``.
 
         Args:
-            member: its address, or the start of its id.
-            timeout: in seconds; None waits until the change is done.
+            member: the member's address, or a prefix of its id.
+            timeout: seconds to wait; None waits until the data is restored.
 
         Raises:
-            ChangeRefused: the member is up, or there is none of this name.
-            ChangeTimeout: the change goes on.
+            ChangeRefused: there is no such member, or the member is up.
+            ChangeTimeout: the timeout passed. The removal continues in the background.
         """
         await self._manage(Management.REMOVE, [member], timeout)
 
     async def recover(
         self, lost: Sequence[str], *, accept_loss: bool = False, timeout: float | None = None
     ) -> None:
-        """Let the ring go on after most of the members that decide were lost for good. All others
-        have to be up.
+        """Repair a ring that has permanently lost a majority of its voters, the members that agree
+        on membership changes. This removes the lost members; all other members must be up.
 
         Args:
-            lost: every member that is down, by address or by the start of its id. None of them may
-                return with its data.
-            accept_loss: go on although acknowledged writes may be gone.
-            timeout: in seconds; None waits until the change is done.
+            lost: addresses or id prefixes of all members that are down. Never restart these members
+                with their old data.
+            accept_loss: True proceeds even if acknowledged writes may have been lost.
+            timeout: seconds to wait; None waits until the recovery is complete.
 
         Raises:
-            ChangeRefused: nothing was changed; the message says what is missing.
-            ChangeTimeout: the change goes on.
+            ChangeRefused: nothing was changed; the message gives the reason.
+            ChangeTimeout: the timeout passed. The recovery continues in the background.
         """
         await self._manage(Management.RECOVER, lost, timeout, accept_loss=accept_loss)
 
     async def plan(self, leaving: Sequence[str] = (), joining: int = 0) -> dict[str, Any]:
-        """What would move if these members left, and so many new ones joined. Nothing is changed.
+        """Compute how much data a membership change would move, without making the change.
+
+        Args:
+            leaving: addresses or id prefixes of the members that would leave.
+            joining: the number of new members that would join.
 
         Returns:
-            ``copies``, the number of partition copies that each member would get, by address;
-            ``moving``, their sum; ``of``, the number of all copies.
+            A dict: ``copies`` maps each member's address to the number of partition replicas that
+                it would receive, ``moving`` is their sum, and ``of`` is the ring's total.
 
         Raises:
-            ChangeRefused: there is no member of this name.
+            ChangeRefused: ``leaving`` names an unknown member.
         """
         return await self._manage(Management.PLAN, leaving, PLAN_SECONDS, newcomers=joining)
 
@@ -82,51 +88,55 @@ class AsyncManagement(AsyncStore):
 
 
 class BlockingManagement(BlockingStore):
-    """The calls, each of which waits for its result."""
+    """A blocking store that can change the ring's membership."""
 
     _session: BlockingAccess
 
     def remove(self, member: str, *, timeout: float | None = None) -> None:
-        """Give up a member that is down for good. Return when the others have copied its data from
-        each other, and it is no member any more.
+        """Remove a member that is permanently down, and wait until the other members have restored
+        its data from their replicas. For a member that is running, use ``leave``.
 
         Args:
-            member: its address, or the start of its id.
-            timeout: in seconds; None waits until the change is done.
+            member: the member's address, or a prefix of its id.
+            timeout: seconds to wait; None waits until the data is restored.
 
         Raises:
-            ChangeRefused: the member is up, or there is none of this name.
-            ChangeTimeout: the change goes on.
+            ChangeRefused: there is no such member, or the member is up.
+            ChangeTimeout: the timeout passed. The removal continues in the background.
         """
         self._manage(Management.REMOVE, [member], timeout)
 
     def recover(
         self, lost: Sequence[str], *, accept_loss: bool = False, timeout: float | None = None
     ) -> None:
-        """Let the ring go on after most of the members that decide were lost for good. All others
-        have to be up.
+        """Repair a ring that has permanently lost a majority of its voters, the members that agree
+        on membership changes. This removes the lost members; all other members must be up.
 
         Args:
-            lost: every member that is down, by address or by the start of its id. None of them may
-                return with its data.
-            accept_loss: go on although acknowledged writes may be gone.
-            timeout: in seconds; None waits until the change is done.
+            lost: addresses or id prefixes of all members that are down. Never restart these members
+                with their old data.
+            accept_loss: True proceeds even if acknowledged writes may have been lost.
+            timeout: seconds to wait; None waits until the recovery is complete.
 
         Raises:
-            ChangeRefused: nothing was changed; the message says what is missing.
-            ChangeTimeout: the change goes on.
+            ChangeRefused: nothing was changed; the message gives the reason.
+            ChangeTimeout: the timeout passed. The recovery continues in the background.
         """
         self._manage(Management.RECOVER, lost, timeout, accept_loss=accept_loss)
 
     def plan(self, leaving: Sequence[str] = (), joining: int = 0) -> dict[str, Any]:
-        """What would move if these members left, and so many new ones joined. Nothing is changed.
+        """Compute how much data a membership change would move, without making the change.
+
+        Args:
+            leaving: addresses or id prefixes of the members that would leave.
+            joining: the number of new members that would join.
 
         Returns:
-            ``copies``, the number of partition copies that each member would get, by address;
-            ``moving``, their sum; ``of``, the number of all copies.
+            A dict: ``copies`` maps each member's address to the number of partition replicas that
+                it would receive, ``moving`` is their sum, and ``of`` is the ring's total.
 
         Raises:
-            ChangeRefused: there is no member of this name.
+            ChangeRefused: ``leaving`` names an unknown member.
         """
         return self._manage(Management.PLAN, leaving, PLAN_SECONDS, newcomers=joining)
 
@@ -140,19 +150,17 @@ class BlockingManagement(BlockingStore):
 def checked(
     names: Sequence[str], timeout: float | None, *, newcomers: int = 0, accept_loss: bool = False
 ) -> tuple[list[str], float | None]:
-    """The names as the ring spells them, and the timeout.
-
-    Raises:
-        UsageError: an argument is wrong.
-    """
+    """The normalized names, and the timeout. Raises ``UsageError`` for an invalid argument."""
     if isinstance(names, str):
-        raise UsageError(f"members are a list of addresses or ids, not {names!r}")
+        raise UsageError(f"members must be a list of addresses or ids, not {names!r}")
     if type(newcomers) is not int or not 0 <= newcomers <= limits.MEMBERS_MAX:
-        raise UsageError(f"joining must be from 0 to {limits.MEMBERS_MAX}, not {newcomers!r}")
+        raise UsageError(
+            f"joining must be a number of members from 0 to {limits.MEMBERS_MAX}, not {newcomers!r}"
+        )
     if type(accept_loss) is not bool:
         raise UsageError(f"accept_loss must be True or False, not {accept_loss!r}")
     seconds = None if timeout is None else milliseconds("timeout", timeout) / 1000
     try:
         return [member(name) for name in names], seconds
     except ValueError as error:
-        raise UsageError(f"a member {error}, or the start of its id") from None
+        raise UsageError(f"member {error}; a prefix of its id also works") from None

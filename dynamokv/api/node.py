@@ -56,7 +56,7 @@ def load_config(
 
 
 def _session(node: AsyncNode | Node, seconds: float, hint: str) -> Session:
-    """The session of a member. Without a data directory, nothing ties it to its old place."""
+    """The session of a member. Only a member without a data directory can rejoin as a new one."""
     if node.config.shared:
         from dynamokv.runtime.shared.host import open_shared  # most members are not shared
 
@@ -78,10 +78,8 @@ def _limiter(
 
 
 class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
-    """A member of the ring on the running asyncio loop: ``async with AsyncNode(...) as kv``.
-
-    Args: as for ``join``.
-    """
+    """A member of the ring, which stores its share of the data and runs on the current asyncio
+    event loop. It takes the arguments of ``join``, and joins in ``async with`` or ``start()``."""
 
     _session: Session
 
@@ -111,30 +109,32 @@ class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
 
     @property
     def blocking(self) -> NodeView:
-        """The same calls without ``await``, for ``def`` handlers and other threads. They run on the
-        event loop of this handle, and raise ``UsageError`` on the thread of that loop."""
+        """A blocking version of this object, for ``def`` handlers and other threads: call its
+        methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         return NodeView(self)
 
     async def start(self) -> Self:
-        """Join the ring, and return when this member can serve. ``async with`` calls it."""
+        """Join the ring, and return this member once it can serve requests. ``async with`` calls
+        this method. It raises the errors of ``join``."""
         await self._session.open()
         return self
 
     async def aclose(self) -> None:
-        """Stop, within 2 s. The member stays in the ring, and returns when it is started on its
-        data directory."""
+        """Stop this member, within 2 seconds. The member still belongs to the ring, and resumes
+        when it is restarted with the same data directory. To remove it permanently, call
+        ``leave``."""
         await self._session.close()
 
     async def leave(self, *, timeout: float | None = None) -> None:
-        """Leave the ring for good. Return when the others have all that this member owns. Then
-        close it: it serves nothing any more, and its data directory is of no use.
+        """Remove this member from the ring permanently, and wait until the other members have
+        copied its data. Afterwards, close this handle; its data directory can be deleted.
 
         Args:
-            timeout: in seconds; None waits until the change is done.
+            timeout: seconds to wait; None waits until the data is copied.
 
         Raises:
-            ChangeRefused: it is the last member.
-            ChangeTimeout: the change goes on, as long as this member runs.
+            ChangeRefused: this is the ring's last member.
+            ChangeTimeout: the timeout passed. The removal continues while this member runs.
         """
         await self._manage(Management.LEAVE, [self.node_id], timeout)
 
@@ -145,28 +145,30 @@ class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
 
     @property
     def address(self) -> str:
-        """The address that peers use, with the real port."""
+        """The ``host:port`` at which other members and clients reach this member."""
         return self._session.running().address
 
     @property
     def node_id(self) -> str:
-        """This member's id, in hex."""
+        """The unique id of this member in the ring, as a hexadecimal string."""
         return self._session.running().node_id.hex()
 
     def status(self) -> dict[str, Any]:
-        """The state of this member, of its store, and of every member as this one sees it."""
+        """Return a dict with this member's health, its storage, and which members are up or
+        down."""
         return self._session.running().told("status") or status.node_status(
             self._session.running(), self.config
         )
 
     def metrics(self) -> dict[str, Any]:
-        """Latencies, cache hit rate, disk use, replication lag, and the event counters."""
+        """Return a dict of this member's latencies, disk use, replication lag and event
+        counters."""
         return self._session.running().told("metrics") or metrics.node_metrics(
             self._session.running(), self.config
         )
 
     def ring(self) -> dict[str, Any]:
-        """The owners of each partition."""
+        """Return a dict that says which members store each partition of the key space."""
         return owners.ring(self._session.running())
 
     async def _refresh(self) -> None:
@@ -174,16 +176,14 @@ class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
 
 
 async def refresh(node: AsyncNode) -> None:
-    """Make ``status()`` and ``metrics()`` new. Those of a shared member tell its last answer."""
+    """Update ``status()`` and ``metrics()`` of a shared member, which return its last reply."""
     if node.config.shared and node._session.opened:
         await cast("WorkerRuntime", node._session.running()).refresh()
 
 
 class Node(BlockingManagement, Limiting, ThreadHandle):
-    """A member of the ring on a thread of its own, which ``join`` returns. Any thread may use it.
-
-    Args: as for ``join``. Unlike ``AsyncNode``, it joins at once.
-    """
+    """A member of the ring, which stores its share of the data and runs on a background thread. Its
+    methods block and are thread-safe. ``Node(...)`` is the same as ``join(...)``."""
 
     _session: Session | LazySession
 
@@ -226,15 +226,15 @@ class Node(BlockingManagement, Limiting, ThreadHandle):
         return _session(self, seconds, "this member was not started")
 
     def leave(self, *, timeout: float | None = None) -> None:
-        """Leave the ring for good. Return when the others have all that this member owns. Then
-        close it: it serves nothing any more, and its data directory is of no use.
+        """Remove this member from the ring permanently, and wait until the other members have
+        copied its data. Afterwards, close this handle; its data directory can be deleted.
 
         Args:
-            timeout: in seconds; None waits until the change is done.
+            timeout: seconds to wait; None waits until the data is copied.
 
         Raises:
-            ChangeRefused: it is the last member.
-            ChangeTimeout: the change goes on, as long as this member runs.
+            ChangeRefused: this is the ring's last member.
+            ChangeTimeout: the timeout passed. The removal continues while this member runs.
         """
         self._manage(Management.LEAVE, [self.node_id], timeout)
 
@@ -245,28 +245,30 @@ class Node(BlockingManagement, Limiting, ThreadHandle):
 
     @property
     def address(self) -> str:
-        """The address that peers use, with the real port."""
+        """The ``host:port`` at which other members and clients reach this member."""
         return self._running().address
 
     @property
     def node_id(self) -> str:
-        """This member's id, in hex."""
+        """The unique id of this member in the ring, as a hexadecimal string."""
         return self._running().node_id.hex()
 
     def status(self) -> dict[str, Any]:
-        """The state of this member, of its store, and of every member as this one sees it."""
+        """Return a dict with this member's health, its storage, and which members are up or
+        down."""
         if self.config.shared:
             return self._run(calls.ask_status(self._scope))
         return self._session.view(status.node_status, self.config)
 
     def metrics(self) -> dict[str, Any]:
-        """Latencies, cache hit rate, disk use, replication lag, and the event counters."""
+        """Return a dict of this member's latencies, disk use, replication lag and event
+        counters."""
         if self.config.shared:
             return self._run(calls.ask_metrics(self._scope))
         return self._session.view(metrics.node_metrics, self.config)
 
     def ring(self) -> dict[str, Any]:
-        """The owners of each partition."""
+        """Return a dict that says which members store each partition of the key space."""
         return self._session.view(owners.ring)
 
     def _running(self) -> Runtime:
@@ -285,27 +287,26 @@ def join(
     timeout: float = JOIN_SECONDS,
     **overrides: Any,
 ) -> Node:
-    """Make this process a member of the ring, and return when it can serve.
+    """Make this process a member of the ring, and return a ``Node`` once it can serve requests.
 
-    If there is no ring yet, the process with the least address in ``seeds`` founds it. Every other
-    process joins. ``seeds=()`` founds a ring of one.
+    If no ring exists yet, the process whose address sorts first in ``seeds`` creates the ring, and
+    the other processes join it. Without ``seeds``, this process creates a ring of its own.
 
     Args:
-        address: ``host:port`` to bind; port 0 picks a free one.
-        seeds: where to find the ring, the same list everywhere.
-        data_dir: where identity and data are stored; None keeps everything in memory.
+        address: ``host:port`` to listen on; port 0 picks a free port.
+        seeds: addresses of members to contact. Give every member the same list.
+        data_dir: the directory for this member's identity and data; None keeps both in memory.
         cluster: the ring's name.
-        zone: failure domain of this member; replicas go to distinct zones.
-        weight: relative share of the data.
+        zone: this member's failure domain, such as a rack. Replicas go to different zones.
+        weight: this member's share of the data, relative to the other members.
         config: a ``NodeConfig``, or the path of a TOML file.
-        timeout: seconds to wait until this member can serve. While it copies its share of the data,
-            they count from the last progress.
+        timeout: seconds to wait for the join. The timer restarts while copying data makes progress.
         overrides: any other field of ``NodeConfig``, for example ``durability="interval"``,
             ``replace="10.0.0.7:7401"`` or ``wait=False``.
 
     Raises:
-        ConfigError: a setting is wrong; the message names it.
-        JoinError: no ring, another ring, or a refusal; the message says which.
+        ConfigError: a setting is invalid.
+        JoinError: no seed answered, the seed belongs to another ring, or the ring refused the join.
         StorageError: the data directory cannot be used.
     """
     return Node(
@@ -333,7 +334,8 @@ async def join_async(
     timeout: float = JOIN_SECONDS,
     **overrides: Any,
 ) -> AsyncNode:
-    """``join`` for the running asyncio loop."""
+    """Make this process a member of the ring, on the running event loop. Return an ``AsyncNode``
+    once it can serve requests. Arguments and errors are those of ``join``."""
     node = AsyncNode(
         address,
         seeds=seeds,

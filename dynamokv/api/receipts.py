@@ -11,17 +11,18 @@ from dynamokv.classes import ByFields
 V = TypeVar("V")
 
 
+# Not frozen, because that would add a tenth to the cost of a put.
 @dataclass(unsafe_hash=True, slots=True, kw_only=True)
 class Receipt:
-    """How a request was served. Treat it as read-only; a frozen class would add a tenth to the cost
-    of a put."""
+    """The details of a successful read or write: which replicas answered, how long it took, and the
+    ``context`` for the key's next ``put``. Treat a receipt as read-only."""
 
     context: bytes
-    """The version vector of the key as this request saw it, after a write including that write.
-    Opaque; pass it to the next ``put`` of the key."""
+    """An opaque token for the values that this request read or wrote. Pass it to the next ``put``
+    of the key to replace only those values."""
 
     needed: int
-    """Replicas that had to answer."""
+    """The number of replicas that had to answer."""
 
     replicas: tuple[str, ...]
     """Node ids, in hex, of the replicas that had answered when the request was done. If ``sloppy``
@@ -35,30 +36,31 @@ class Receipt:
     """Node ids of the owners that were unreachable. They get this write by hinted handoff."""
 
     epoch: int = 0
-    """The epoch of the topology that the request was served under."""
+    """The version number of the ring's membership when the request was served."""
 
     duration: float = 0.0
     """Seconds from the call to its answer."""
 
     @property
     def acks(self) -> int:
-        """How many replicas had answered."""
+        """The number of replicas that had acknowledged the request when the call returned."""
         return len(self.replicas)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False, repr=False)
 class Entry(ByFields):
-    """A key with all its siblings."""
+    """The result of ``read``: a key's ``value``, all its concurrent ``values`` (siblings), its
+    ``ttl``, and the ``context`` to pass to ``put``."""
 
     values: list[Any]
-    """Every live sibling, newest first, before the resolver."""
+    """All concurrent values of the key, newest first, before the resolver combines them."""
 
     receipt: Receipt
-    """How the read was served."""
+    """Which replicas answered the read."""
 
     ttl: float | None = None
-    """Seconds until ``value`` counts as deleted. With a resolver that merges, the time of the last
-    of ``values``. None if there is no value, or if it never expires."""
+    """Seconds until ``value`` expires; with a merging resolver, until all of ``values`` have
+    expired. None if the key is missing or never expires."""
 
     resolve: Callable[[list[Any], bytes], Any] = field(repr=False)
     default: Any = None
@@ -69,26 +71,27 @@ class Entry(ByFields):
 
     @property
     def exists(self) -> bool:
-        """Whether there is a value."""
+        """Whether the key had a value when it was read: False if missing, deleted or expired."""
         return bool(self.values) and not self.hidden
 
     @property
     def context(self) -> bytes:
-        """Pass it to ``put`` to replace exactly the versions that this read returned."""
+        """An opaque token for the values that this read returned. Pass it to ``put`` or ``delete``
+        as ``context=`` to replace only those values, and to keep concurrent writes."""
         return self.receipt.context
 
     @property
     def value(self) -> Any:
-        """The value, siblings resolved. Raises ``SiblingsError`` if the resolver is ``keep_all``
-        and there are several."""
+        """The key's value, or the caller's ``default`` if the key does not exist. The bucket's
+        resolver combines concurrent values; the resolver ``keep_all`` raises ``SiblingsError``."""
         return self.resolve(self.values, self.context) if self.exists else self.default
 
 
 class BatchResult(dict[str | bytes, V], Generic[V]):
-    """Results by key, for the keys that succeeded. ``errors`` has the others.
+    """The result of a batch call: a dict with an entry for each key that succeeded.
 
     Attributes:
-        errors: for each failed key, the exception that a single call would have raised.
+        errors: a dict from each key that failed to its exception.
     """
 
     def __init__(self) -> None:
@@ -97,10 +100,10 @@ class BatchResult(dict[str | bytes, V], Generic[V]):
 
     @property
     def ok(self) -> bool:
-        """Whether every key succeeded."""
+        """Whether the batch call succeeded for every key, so that ``errors`` is empty."""
         return not self.errors
 
     def raise_for_errors(self) -> None:
-        """Raise the first error, if there is one."""
+        """Raise the exception of the first key that failed. Do nothing if all keys succeeded."""
         for error in self.errors.values():
             raise error

@@ -14,7 +14,6 @@ _blank: Final = object.__new__
 
 
 def error_of(failed: m.Failed) -> errors.DynamoKVError:
-    """The exception for a failed request."""
     quorum: type[errors.QuorumError]
     if failed.code == m.FailedCode.OVERLOADED:
         return errors.Overloaded(failed.detail)
@@ -40,12 +39,12 @@ def put_error(code: int) -> errors.UsageError:
     """The exception for a refused name of a write."""
     if code == m.PutError.SIBLINGS:
         return errors.TooManySiblings(
-            "this key has reached its sibling cap: read() it, merge .values, and put the result "
-            "with the new .context"
+            "this key has too many concurrent values (siblings): read() the key, merge .values, "
+            "and put() the result with the new .context"
         )
     return errors.InvalidContext(
-        "this context was not given by this ring for this key: pass .context of a read() or of "
-        "a receipt, unchanged"
+        "the context is damaged, or belongs to another key or ring: pass read(key).context "
+        "unchanged"
     )
 
 
@@ -75,5 +74,4 @@ def receipt_of(reply: m.PutDone, position: int, duration: float) -> Receipt:
 
 
 def hex_of(ids: list[bytes]) -> tuple[str, ...]:
-    """Node ids in hex, as the public API shows them."""
     return tuple(map(bytes.hex, ids))

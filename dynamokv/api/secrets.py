@@ -11,18 +11,19 @@ from dynamokv.security.secret import SECRET_PREFIX, Secret
 
 
 def new_secret() -> str:
-    """A new secret, for ``secret`` or a ``secret_file``. Keep it as you keep passwords."""
+    """Generate a random secret that encrypts and authenticates a ring's connections. Use the text
+    as the ``secret`` setting or in a ``secret_file``, and protect it like a password."""
     return Secret.new().reveal()
 
 
 def public_key(secret: str | Path) -> str:
-    """The public key of a secret, for a list of authorized keys.
+    """Return the public key that belongs to a secret, to add to a ring's authorized keys.
 
     Args:
-        secret: the text of the secret, or the path of its file.
+        secret: the text that ``new_secret`` returned, or the path of a file with that text.
 
     Raises:
-        ConfigError: it is none, or its file is open to other users.
+        ConfigError: the secret is invalid, or other users can access its file.
     """
     if isinstance(secret, Path) or not secret.strip().lower().startswith(SECRET_PREFIX):
         [first, *_] = read_secrets(Path(secret))

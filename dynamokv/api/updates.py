@@ -39,8 +39,8 @@ def update(options: Writing, key: Key, change: Callable[[Any], Any], default: An
     if iscoroutine(value):
         value.close()
         raise errors.UsageError(
-            "update() does not await its function: nothing was written. read() the key, await what "
-            "is needed, and put() the value with the .context of that read"
+            "update() does not await its function, so nothing was written. For async code, read() "
+            "the key, compute the new value, and put() it with the .context of that read"
         )
     if value is None:
         if default is None and not entry.exists:
@@ -70,9 +70,8 @@ def refuse_change_in_place(value: object, before: bytes | None, serializer: Seri
     encoding was ``before``."""
     if before is not None and _has_changed(value, before, serializer):
         raise errors.UsageError(
-            "the function changed the value in place and returned None: nothing was written. "
-            "Return the value that is to be stored, as in "
-            "update(key, lambda items: [*items, item])"
+            "the function of update() changed the value in place and returned None, so nothing was "
+            "written. Return the new value, as in update(key, lambda items: [*items, item])"
         )
 
 

@@ -41,23 +41,21 @@ class Url(NamedTuple):
 
 
 def from_url(url: str, **settings: Any) -> Client | Node:
-    """A blocking handle that opens at its first use, and again in a forked child.
+    """Return a blocking client or member for a URL, such as ``dynamokv://host:7401``.
 
-    ``start()`` opens it at once. If the opening fails, the call raises what ``connect`` or ``join``
-    raises, and the next call tries again.
-
-    Handles with equal settings share one connection in each process, so a framework may make one
-    for each thread or request. ``close()`` ends only its own handle. The connection closes when all
-    handles that have used it are closed, or when the process ends.
+    The handle connects at its first call, and again in a forked child; ``start()`` connects at
+    once. If connecting fails, the call raises the errors of ``connect`` or ``join``, and the next
+    call retries. Handles with equal settings share one connection per process, so they are cheap to
+    create. The connection closes when all its handles are closed, or when the process exits.
 
     Args:
         url: ``dynamokv://host:port,host:port`` for a client, or ``dynamokv:///absolute/data/dir``
-            for the member that the processes of this host share. Query parameters are the settings
-            of ``connect`` or ``join``, as in ``?cluster=shop&timeout=5``.
-        settings: the same settings as keywords, which override those of the URL.
+            for a member that the processes of this host share. Query parameters are the settings of
+            ``connect`` or ``join``, as in ``?cluster=shop&timeout=5``.
+        settings: further settings as keywords. They override the URL's parameters.
 
     Raises:
-        ConfigError: the URL or a setting is wrong; the message names the cause.
+        ConfigError: the URL or a setting is invalid.
     """
     is_member, found = parse(url)
     if any(name in settings for name in _SECRETS):
@@ -93,7 +91,7 @@ def parse(url: object) -> Url:
     if scheme.lower() != "dynamokv":
         raise ConfigError(f"the URL begins with {scheme}://, which is another protocol: {FORMS}")
     if "#" in url:
-        raise ConfigError("the URL has a '#': write it as %23")
+        raise ConfigError("the dynamokv URL contains '#': write that character as %23")
     if hosts and "@" in hosts + path:
         raise ConfigError("the URL takes no user or password: pass the ring's secret as ?secret=")
     if hosts and path not in ("", "/"):
@@ -105,7 +103,9 @@ def parse(url: object) -> Url:
     for parameter in filter(None, query.split("&")):
         name, value = _parameter(parameter)
         if name in settings:
-            raise ConfigError(f"the URL gives {name} twice: a list has commas between its items")
+            raise ConfigError(
+                f"the URL gives {name} twice: give it once, as a comma-separated list"
+            )
         settings[name] = value
     return Url(not hosts, settings)
 
@@ -127,8 +127,8 @@ def _decoded(text: str) -> str:
 def _without_secret(text: str) -> str:
     if SECRET_PREFIX in text.lower() or "secret=" in text.lower():
         raise ConfigError(
-            "the URL has a secret outside of the parameter secret: '?' comes before the first "
-            "parameter, and '&' before each further one"
+            "the URL has a secret outside of the parameter 'secret': check that '?' precedes the "
+            "first parameter, and that '&' separates the parameters"
         )
     return text
 

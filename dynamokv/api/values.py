@@ -66,7 +66,7 @@ a signal handler raises there (Ctrl-C)."""
 _DEFAULT: Final = bytes.fromhex("ff8e1d6ac35b97f0")
 _DEFAULT_WITH_TUPLES: Final = bytes.fromhex("ff8e1d6ac35b97f1")
 _OWN: Final = bytes.fromhex("ff3ce7904ab21df8")
-"""Marks, which are stored for ever. They are random, so that no value of an earlier version has one
+"""Marks, which are stored forever. They are random, so that no value of an earlier version has one
 by chance. Their first byte starts no CBOR item, so earlier versions refuse a value with this
 header."""
 
@@ -87,7 +87,7 @@ _LARGE_BYTES: Final = 1 << 16
 
 
 def _refuse_tag(*_: Any) -> NoReturn:
-    raise ValueError("a tag that values do not use")
+    raise ValueError("the value contains an unsupported CBOR tag")
 
 
 _REFUSED = dict.fromkeys(_FOREIGN_TAGS, _refuse_tag)
@@ -160,7 +160,7 @@ class Undecoded:
     def dumps(self, value: object, /) -> bytes:
         """The bytes without their mark, which ``encode_value`` adds again."""
         if not isinstance(value, bytes) or not value.startswith(_OWN):
-            raise ValueError("these bytes were not stored by an application's own serializer")
+            raise ValueError("the value was not written by a custom serializer")
         return value[_MARK_BYTES:]
 
     def loads(self, data: bytes, /) -> bytes:
@@ -177,22 +177,20 @@ def encode_value(value: object, serializer: Serializer) -> bytes:
     """
     try:
         data = serializer.dumps(value)
-    except (
-        Exception
-    ) as error:  # an application's serializer may raise anything for a value it does not support
+    except Exception as error:  # an application's serializer may raise anything
         raise SerializationError(
             f"a value of type {_type_name(value)} cannot be stored: {error}; store None, bool, "
             "int, float, str, bytes, list, dict, set, datetime, date, Decimal or UUID, or pass "
             "serializer="
         ) from error
     if type(data) is not bytes:
-        raise SerializationError(f"the serializer returned {_type_name(data)}, bytes are needed")
+        raise SerializationError(f"serializer.dumps() must return bytes, not {_type_name(data)}")
     if serializer is not CBOR and len(data) <= _MARKED_BYTES_MAX:
         return _OWN + data
     if len(data) > limits.VALUE_BYTES_MAX:
         raise ValueTooLarge(
             f"the value has {len(data):,} bytes encoded, the limit is {limits.VALUE_BYTES_MAX:,}: "
-            "keep it in a blob store (files, S3) and put its address here"
+            "keep it in a blob store (files, S3), and store only its location"
         )
     return data
 
@@ -210,7 +208,9 @@ def decode_value(data: bytes, serializer: Serializer) -> Any:
         elif data[:_MARK_BYTES] == _OWN:
             return serializer.loads(data[_MARK_BYTES:])
         elif data.endswith((_DEFAULT, _DEFAULT_WITH_TUPLES)):
-            raise ValueError("it was put with the default serializer")
+            raise ValueError(
+                "the value was written by the default serializer, not by this custom one"
+            )
         return serializer.loads(data)
     except Exception as error:  # as above
         _raise_interrupt(error)
@@ -250,7 +250,9 @@ def _check(value: object, depth: int, shape: list[str]) -> None:
         _check_atom(value)
         return
     if depth == limits.VALUE_DEPTH_MAX:
-        raise ValueError(f"nested deeper than {limits.VALUE_DEPTH_MAX}, or within itself")
+        raise ValueError(
+            f"the value is nested deeper than {limits.VALUE_DEPTH_MAX} levels, or contains itself"
+        )
     if isinstance(value, dict):
         has_subclasses = False
         # cbor2 encodes the underlying dict. The ``items`` of a subclass may have another order
@@ -258,13 +260,13 @@ def _check(value: object, depth: int, shape: list[str]) -> None:
         for key, item in dict.items(value):
             if type(key) not in PLAIN:
                 if not isinstance(key, _atoms()):
-                    raise TypeError(f"a dict key of type {_type_name(key)}")
+                    raise TypeError(f"a dict key of type {_type_name(key)} is not supported")
                 _check(key, depth, shape)
                 has_subclasses |= type(key) not in _atoms()
             if type(item) not in PLAIN:
                 _check(item, depth + 1, shape)
         if has_subclasses and len(set(_loads(_dumps([*dict.keys(value)])))) < dict.__len__(value):
-            raise ValueError("two keys of a dict are equal as their base type")
+            raise ValueError("two keys of a dict would be equal once stored as their base type")
     elif isinstance(value, (list, tuple)):
         shape.append("1" if isinstance(value, tuple) else "0")
         for item in value:
@@ -275,7 +277,7 @@ def _check(value: object, depth: int, shape: list[str]) -> None:
             if type(item) not in PLAIN:
                 _check(item, depth + 1, [])
     else:
-        raise TypeError(f"no encoding for {_type_name(value)}")
+        raise TypeError(f"the default serializer has no encoding for {_type_name(value)}")
 
 
 def _type_name(value: object) -> str:
@@ -289,22 +291,23 @@ def _check_atom(value: object) -> None:
     from decimal import Decimal
 
     if isinstance(value, Decimal) and value.is_nan():
-        raise ValueError("a Decimal that is no number: store None, or float('nan')")
+        raise ValueError("Decimal('NaN') is not supported: store None, or float('nan')")
     if not isinstance(value, datetime.datetime):
         return
     offset = value.utcoffset()
     if offset is None:
-        raise ValueError("a datetime needs a time zone: datetime.now(UTC)")
+        raise ValueError("a datetime needs a time zone: use datetime.now(UTC), for example")
     # Only the offset is stored, not the zone. A time in an hour that its zone skips or repeats is
     # not equal to any time of another zone (PEP 495).
     if value != value.replace(tzinfo=datetime.timezone(offset)):
         raise ValueError(
-            "a datetime in an hour that its time zone skips or repeats: store value.astimezone(UTC)"
+            "the datetime is in an hour that its time zone skips or repeats: "
+            "store value.astimezone(UTC)"
         )
     # RFC 3339 has offsets of whole minutes only, and cbor2 reads just some of the others.
     if (offset.seconds % 60 or offset.microseconds) and not _reads_back(value):
         raise ValueError(
-            f"a datetime whose offset from UTC, {offset.total_seconds():g} s, is not whole "
+            f"the datetime's offset from UTC, {offset.total_seconds():g} s, is not whole "
             "minutes: store value.astimezone(UTC)"
         )
 
@@ -353,5 +356,5 @@ def _load_unmarked(data: bytes) -> object:
         value, last = _load_closed(_PAIR + data + _DEFAULT_ITEM)
         is_ours = last == _DEFAULT and not isinstance(value, _NO_VALUES)
     if not is_ours:
-        raise ValueError("these bytes are not from the default serializer")
+        raise ValueError("the stored value was not written by the default serializer")
     return value

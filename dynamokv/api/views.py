@@ -27,15 +27,15 @@ class _View(BlockingManagement):
         self._scope = handle._scope
 
     def status(self) -> dict[str, Any]:
-        """As ``status()`` of the handle."""
+        """Return the result of ``status()`` on the asyncio member or client."""
         return self._document("status")
 
     def metrics(self) -> dict[str, Any]:
-        """As ``metrics()`` of the handle."""
+        """Return the result of ``metrics()`` on the asyncio member or client."""
         return self._document("metrics")
 
     def ring(self) -> dict[str, Any]:
-        """The owners of each partition."""
+        """Return a dict that says which members store each partition of the key space."""
         return self._document("ring")
 
     def _document(self, name: str) -> dict[str, Any]:
@@ -73,7 +73,7 @@ class ClientView(_View):
         return config
 
     def leave(self, member: str, *, timeout: float | None = None) -> None:
-        """Let a member leave the ring for good, as ``Client.leave`` does."""
+        """Remove a running member from the ring permanently, as ``Client.leave`` does."""
         self._manage(Management.LEAVE, [member], timeout)
 
 
@@ -88,16 +88,16 @@ class NodeView(_View, Limiting):
 
     @property
     def address(self) -> str:
-        """The address that peers use, with the real port."""
+        """The ``host:port`` at which other members and clients reach this member."""
         return str(self._handle.address)
 
     @property
     def node_id(self) -> str:
-        """This member's id, in hex."""
+        """The unique id of this member in the ring, as a hexadecimal string."""
         return str(self._handle.node_id)
 
     def leave(self, *, timeout: float | None = None) -> None:
-        """Leave the ring for good, as ``Node.leave`` does."""
+        """Remove this member from the ring permanently, as ``Node.leave`` does."""
         self._manage(Management.LEAVE, [self.node_id], timeout)
 
     def _limit(

@@ -38,7 +38,7 @@ def no_queue_is_left():
 @pytest.fixture
 def patient(monkeypatch):
     """No caller loses its place, however busy the machine is."""
-    monkeypatch.setattr(atomic_updates, "PATIENCE_SECONDS", 60)
+    monkeypatch.setattr(atomic_updates, "TURN_SECONDS", 60)
 
 
 @pytest.fixture
@@ -82,7 +82,7 @@ def test_what_is_no_plain_function_is_refused(face):
 
     with pytest.raises(dynamokv.UsageError, match="does not await"):
         face.update("key", later)
-    with pytest.raises(dynamokv.UsageError, match="takes a function"):
+    with pytest.raises(dynamokv.UsageError, match="must be a function"):
         face.update("key", 5)
 
 
@@ -124,7 +124,7 @@ def test_update_ends_at_its_timeout_and_backs_off_while_others_win(simulated, fa
         return "never"
 
     began = clock.monotonic()
-    with pytest.raises(dynamokv.Overloaded, match=r"timeout of 0\.5 s was over"):
+    with pytest.raises(dynamokv.Overloaded, match=r"timeout of 0\.5 s passed"):
         face.update("key", beaten, timeout=0.5)
     assert 0.4 < clock.monotonic() - began <= 0.5
     assert other.get("key") == len(times)

@@ -187,7 +187,7 @@ def test_a_stopped_loop_ends_waits_and_refuses_calls(app, own, key):
                 waiting.until(lambda: len(own._session._scheduler.on_close) == 2, "it waits")
                 app.stop()
             assert isinstance(wait.exception(waiting.SECONDS), ClosedError)
-            with pytest.raises(ClosedError, match="does not run") as refused:
+            with pytest.raises(ClosedError, match="has stopped") as refused:
                 kv.put(key, 1)
             assert not isinstance(refused.value, dynamokv.Indeterminate)
         finally:

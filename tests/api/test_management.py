@@ -101,7 +101,7 @@ def test_asyncio_has_the_same_calls() -> None:
 
 @pytest.mark.parametrize("name", ["", "no address", "127.0.0.1"])
 def test_a_wrong_name_is_refused_before_anything_is_sent(name: str, node: dynamokv.Node) -> None:
-    with pytest.raises(dynamokv.UsageError, match="a member must"):
+    with pytest.raises(dynamokv.UsageError, match="member must be"):
         node.remove(name)
     with pytest.raises(dynamokv.UsageError, match="list"):
         node.plan(name)

@@ -14,8 +14,8 @@ import dynamokv
 @pytest.mark.parametrize("keys", ["user", b"user"])
 def test_a_batch_of_one_text_is_refused(keys: str | bytes) -> None:
     with dynamokv.join("127.0.0.1:0") as kv:
-        with pytest.raises(dynamokv.UsageError, match="several keys"):
+        with pytest.raises(dynamokv.UsageError, match="list of keys"):
             kv.batch_get(keys)  # type: ignore[arg-type]
-        with pytest.raises(dynamokv.UsageError, match="several keys"):
+        with pytest.raises(dynamokv.UsageError, match="list of keys"):
             kv.batch_delete(keys)  # type: ignore[arg-type]
         assert kv.batch_get(["user"]) == {"user": None}

@@ -1,7 +1,8 @@
-"""The four faces are one interface: the same names, the same arguments, the same documentation."""
+"""The blocking and asyncio APIs have the same names, arguments and documentation."""
 
 from __future__ import annotations
 
+import ast
 import inspect
 from collections.abc import Callable
 from typing import Any
@@ -11,6 +12,7 @@ import pytest
 import dynamokv
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.blocking import BlockingStore
+from tests.api import generate_blocking
 
 CALLS = (
     "get",
@@ -39,6 +41,14 @@ def parameters(function: Callable[..., Any]) -> list[tuple[str, Any, Any]]:
 
 def public(kind: type) -> set[str]:
     return {name for name in dir(kind) if not name.startswith("_")}
+
+
+@pytest.mark.parametrize("twin", generate_blocking.TWINS, ids=lambda twin: twin[3])
+def test_generated_blocking_classes_are_current(twin) -> None:
+    committed = (generate_blocking.API / twin[2]).read_text("utf-8")
+    # Syntax trees, because the formatter may join lines.
+    trees = {ast.dump(ast.parse(it)) for it in (committed, generate_blocking.generated(*twin))}
+    assert len(trees) == 1, "run python -m tests.api.generate_blocking"
 
 
 @pytest.mark.parametrize("name", [*CALLS, "bucket"])
@@ -115,6 +125,10 @@ def test_only_blocking_faces_are_mappings() -> None:
         assert {"__getitem__", "__setitem__", "__delitem__", "__contains__"} <= set(dir(blocking))
     for asynchronous in ASYNC:
         assert not {"__getitem__", "__setitem__", "__delitem__"} & set(dir(asynchronous))
+
+
+def test_atomic_buckets_have_the_same_methods() -> None:
+    assert public(dynamokv.AsyncAtomicBucket) == public(dynamokv.AtomicBucket) | {"blocking"}
 
 
 @pytest.mark.parametrize("name", ["acquire", "release", "locked"])

@@ -49,7 +49,7 @@ def swallow_requests(kv):
 def test_a_stalled_loop_makes_writes_indeterminate_and_reads_failed(stalled):
     for name, call in CALLS.items():
         expected = dynamokv.Indeterminate if name in WRITES else dynamokv.ReadFailed
-        with pytest.raises(expected, match="own loop"):
+        with pytest.raises(expected, match="event loop"):
             call(stalled, timeout=0.001)
 
 

@@ -93,7 +93,7 @@ def test_a_value_that_is_changed_in_place_has_to_be_returned(
     """It was replaced by None."""
     found = deepcopy(found)
     kv.put(key, found)
-    with pytest.raises(UsageError, match=r"in place .* Return the value"):
+    with pytest.raises(UsageError, match=r"in place .* Return the new value"):
         kv.update(key, change)
     assert kv.read(key).values == [found]
     with pytest.raises(UsageError, match="nothing was written"):

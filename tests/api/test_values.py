@@ -150,7 +150,7 @@ def nested_sets(depth: int, innermost: Any) -> Any:
 
 @pytest.mark.parametrize("wrap", [lambda it: it, lambda it: {"at": [it]}, lambda it: {it}])
 def test_a_datetime_without_a_time_zone_is_told_how_to_get_one(wrap: Any) -> None:
-    with pytest.raises(SerializationError, match=r"needs a time zone: datetime\.now\(UTC\)"):
+    with pytest.raises(SerializationError, match=r"needs a time zone: use datetime\.now\(UTC\)"):
         encode_value(wrap(dt.datetime(2026, 1, 2)), CBOR)
 
 
@@ -222,7 +222,7 @@ def test_what_contains_itself_is_refused(kv: BlockingStore, key: str) -> None:
     loop: dict[str, Any] = {}
     loop["loop"] = loop
     for value in (ring, loop):
-        with pytest.raises(SerializationError, match="within itself"):
+        with pytest.raises(SerializationError, match="contains itself"):
             kv.put(key, value)
 
 

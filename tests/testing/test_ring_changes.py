@@ -85,10 +85,10 @@ def test_a_plan_changes_nothing(ring: Ring) -> None:
 
 
 NONSENSE: list[tuple[Callable[[Any], object], type[Exception], str]] = [
-    (lambda kv: kv.remove("no address"), dynamokv.UsageError, "a member must"),
+    (lambda kv: kv.remove("no address"), dynamokv.UsageError, "member must be"),
     (lambda kv: kv.remove("n1:1", timeout=0), dynamokv.UsageError, "timeout must be"),
-    (lambda kv: kv.plan("n1:1"), dynamokv.UsageError, "members are a list"),
-    (lambda kv: kv.plan(joining=-1), dynamokv.UsageError, "joining must be from 0"),
+    (lambda kv: kv.plan("n1:1"), dynamokv.UsageError, "members must be a list"),
+    (lambda kv: kv.plan(joining=-1), dynamokv.UsageError, "joining must be a number"),
     (lambda kv: kv.recover(["n1:1"], accept_loss=1), dynamokv.UsageError, "accept_loss must be"),
     (lambda kv: kv.remove("n9:1"), dynamokv.ChangeRefused, "no member is called 'n9:1'"),
     (lambda kv: kv.plan(["n9:1"]), dynamokv.ChangeRefused, "no member is called 'n9:1'"),

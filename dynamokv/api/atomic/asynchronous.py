@@ -1,5 +1,4 @@
-"""The asyncio API of an atomic bucket. Its blocking twin is ``atomic_blocking.py``; a test compares
-their signatures."""
+"""The asyncio atomic bucket. After a change, run ``python -m tests.api.generate_blocking``."""
 
 from __future__ import annotations
 
@@ -20,9 +19,9 @@ from dynamokv.api.sessions.session import Access
 
 
 class AsyncAtomicBucket(Handle):
-    """A bucket whose keys are linearizable: each call sees all that was acknowledged before it.
-    There are no siblings, and no consistency levels to choose. A majority of a key's owners
-    decides."""
+    """A namespace of linearizable keys, as returned by ``kv.atomic(name)``: every call sees all
+    writes that were acknowledged before it. Each call needs a majority of the key's replicas.
+    ``ttl`` and ``timeout`` arguments are in seconds; None uses the bucket's default."""
 
     def __init__(self, run: AsyncRun, scope: Scope, session: Access) -> None:
         self._run = run
@@ -31,14 +30,15 @@ class AsyncAtomicBucket(Handle):
 
     @property
     def blocking(self) -> AtomicBucket:
-        """The same calls without ``await``, for ``def`` handlers and other threads. They run on the
-        event loop of this handle, and raise ``UsageError`` on the thread of that loop."""
+        """A blocking version of this object, for ``def`` handlers and other threads: call its
+        methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         view = self._session.for_threads()
         return AtomicBucket(Bucket(view, self._scope)._run, self._scope, view)
 
     async def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
-        """All keys that begin with ``prefix``, as a store lists them. A key that is there from the
-        start to the end is shown once. ``after``, the last key that was shown, continues."""
+        """Iterate over the keys that start with ``prefix``, in a fixed but unsorted order. To
+        resume an iteration, pass the last key that you received as ``after``. Raises ``ReadFailed``
+        or ``Unavailable`` if too few replicas answer."""
         found = Pages(self._scope, prefix, after)
         while not found.over:
             for key in await self._run(found.keys(self._session)):
@@ -47,8 +47,8 @@ class AsyncAtomicBucket(Handle):
     async def items(
         self, prefix: Key = "", *, after: Key | None = None
     ) -> AsyncIterator[tuple[Key, Any]]:
-        """``keys``, each with its value as ``get`` returns it. It is no snapshot: each value is
-        read when its page is."""
+        """Iterate over (key, value) pairs for the keys that start with ``prefix``. Values are read
+        page by page, so the result is not a snapshot. See ``keys`` for ``after`` and errors."""
         found = Pages(self._scope, prefix, after)
         while not found.over:
             page = batches.page_of_items(self._session, self._scope, found)
@@ -56,21 +56,20 @@ class AsyncAtomicBucket(Handle):
                 yield item
 
     async def estimated_count(self) -> int:
-        """The number of keys: exact up to some thousands, and beyond that within a few percent."""
+        """Return the number of keys in this bucket. The count is exact up to about 4,000 keys;
+        above that, it is an estimate within a few percent."""
         return await self._run(listing.estimated_count(self._session, self._scope))
 
-    def __aiter__(self) -> AsyncIterator[Key]:
-        """``keys()``."""
-        return self.keys()
-
     async def get(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
-        """The value of a key, or ``default``."""
+        """Return the current value of ``key``, or ``default`` if the key does not exist. Raises
+        ``ReadFailed`` or ``Unavailable`` unless a majority of the key's replicas answers."""
         return await self._run(calls.get(self._scope, key, default, timeout))
 
     async def read(
         self, key: Key, default: Any = None, *, timeout: float | None = None
     ) -> AtomicEntry[Any]:
-        """The value with its ``version``, for ``compare_and_set``, and its ``ttl``."""
+        """Return an ``AtomicEntry`` with the value of ``key``, its time to live, and the
+        ``version`` to pass to ``compare_and_set``. Arguments and errors are those of ``get``."""
         return await self._run(calls.read(self._scope, key, default, timeout))
 
     async def put(
@@ -82,17 +81,16 @@ class AsyncAtomicBucket(Handle):
         request: Key | None = None,
         timeout: float | None = None,
     ) -> int:
-        """Write a value. Returns its version.
+        """Store ``value`` under ``key``, and return the key's new version number.
 
         Args:
-            ttl: seconds until the value is gone.
-            request: a name for this call, unique for the key. If the call is repeated under it, for
-                example after ``Indeterminate``, it is applied once. The last 64 calls of a key are
-                remembered, for a minute.
+            ttl: seconds until the value expires.
+            request: an idempotency key. If you retry the call with the same ``request``, it is
+                applied only once. Each key remembers its last 64 writes, for one minute.
 
         Raises:
-            Indeterminate: it may or may not take effect.
-            Unavailable: not applied, because no majority of the owners can be reached.
+            Indeterminate: no confirmation arrived in time; the write may still take effect.
+            Unavailable: nothing was written, because a majority of the replicas is unreachable.
         """
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return (await self._run(calls.write(self._scope, key, value, **options))).version
@@ -105,11 +103,8 @@ class AsyncAtomicBucket(Handle):
         request: Key | None = None,
         timeout: float | None = None,
     ) -> bool:
-        """Delete a key. Returns whether a value was deleted.
-
-        Args:
-            version: delete only if the key still has this version, of a ``read`` or a ``put``.
-        """
+        """Delete ``key``, and return whether a value was deleted. If ``version`` is given, delete
+        only if the key still has that version. See ``put`` for ``request`` and errors."""
         options: Any = {"version": version, "request": request, "timeout": timeout}
         return await self._run(calls.delete(self._scope, key, **options))
 
@@ -122,7 +117,8 @@ class AsyncAtomicBucket(Handle):
         request: Key | None = None,
         timeout: float | None = None,
     ) -> bool:
-        """Write a value if there is none. Returns whether it was written."""
+        """Store ``value`` only if ``key`` does not exist, and return whether the value was stored.
+        Options and errors are those of ``put``."""
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return await self.compare_and_set(key, value, 0, **options)
 
@@ -136,15 +132,16 @@ class AsyncAtomicBucket(Handle):
         request: Key | None = None,
         timeout: float | None = None,
     ) -> bool:
-        """Write a value if the key has this ``version`` of a ``read``, or 0 for no value. Returns
-        whether it was written."""
+        """Store ``value`` only if ``key`` still has ``version``, and return whether it was stored.
+        Pass ``read(key).version``, or 0 to require a missing key. See ``put`` for the other options
+        and errors."""
         version = calls.required_version(version)
         options: Any = {"version": version, "ttl": ttl, "request": request, "timeout": timeout}
         return (await self._run(calls.write(self._scope, key, value, **options))).applied
 
     async def pop(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
-        """Delete a key, and return the value that it had, or ``default``. It takes turns and times
-        out as ``update`` does."""
+        """Atomically delete ``key`` and return its value, or ``default`` if the key does not exist.
+        Retries after a conflicting write; ``timeout`` and errors are those of ``update``."""
         steps = updates.pop(self._session.connection, self._scope, key, default, timeout)
         return await run_steps_async(steps, self._run, self._session)
 
@@ -158,8 +155,13 @@ class AsyncAtomicBucket(Handle):
         request: Key | None = None,
         timeout: float | None = None,
     ) -> int:
-        """Add ``delta`` to an integer, or to ``default`` if there is no value. Returns the result.
-        The ``ttl`` counts only if there is no value, so a window of time ends when it should."""
+        """Atomically add ``delta`` to the integer under ``key``, and return the new value. A
+        missing key starts at ``default``. ``ttl`` applies only when the key is created; later
+        increments keep the expiry. See ``put`` for ``request`` and the errors of a write.
+
+        Raises:
+            UsageError: the stored value or the sum is not a 64-bit integer. Nothing was written.
+        """
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return await self._run(calls.increment(self._scope, key, delta, default, **options))
 
@@ -173,15 +175,17 @@ class AsyncAtomicBucket(Handle):
         request: Key | None = None,
         timeout: float | None = None,
     ) -> int:
-        """``incr`` by ``-delta``."""
+        """Atomically subtract ``delta`` from the integer under ``key``, and return the new value,
+        which may be negative. The other arguments and the errors are those of ``incr``."""
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return await self.incr(key, calls.negated(delta), default, **options)
 
     async def touch(
         self, key: Key, ttl: float | None = None, *, timeout: float | None = None
     ) -> bool:
-        """Let a value end ``ttl`` seconds from now, or never without a ``ttl`` here and in the
-        bucket. Returns whether there is a value. Its version stays."""
+        """Make ``key`` expire ``ttl`` seconds from now, and return whether the key exists. If
+        neither the call nor the bucket sets a ``ttl``, the expiry is removed. The key's value and
+        version do not change. Errors are those of ``put``."""
         return await self._run(calls.touch(self._scope, key, ttl, timeout))
 
     async def update(
@@ -193,19 +197,19 @@ class AsyncAtomicBucket(Handle):
         ttl: float | None = None,
         timeout: float | None = None,
     ) -> Any:
-        """Replace a value by ``fn(value)``, and return that. The callers of one handle take turns
-        on a key. If another write comes in between, ``fn`` is called again after a backoff.
+        """Atomically replace the value of ``key`` with ``fn(value)``, and return the new value. If
+        another write changes the key first, ``fn`` is called again after a backoff.
 
         Args:
-            fn: gets the value, or a copy of ``default`` if there is none; not a coroutine function.
-                If it raises an exception, nothing is written.
-            ttl: counts only if there is no value; otherwise the expiry stays.
-            timeout: seconds for the whole call, with all waiting and all attempts.
+            fn: takes the current value, or a copy of ``default`` if the key is missing. It must not
+                be a coroutine function. If it raises an exception, nothing is written.
+            ttl: seconds until the value expires. Applies only when the key is created.
+            timeout: seconds for the whole call, including all retries.
 
         Raises:
-            Overloaded: not applied, because the time was over before an attempt succeeded.
-            UsageError: not applied, because ``fn`` changed the value in place and returned None.
-            Indeterminate, Unavailable: as for ``put``.
+            Overloaded: no attempt succeeded within the timeout. Nothing was written.
+            UsageError: ``fn`` changed the value in place and returned None. Nothing was written.
+            Indeterminate, Unavailable: the write failed, as for ``put``.
         """
         steps = updates.update(
             self._session.connection, self._scope, key, fn, default, ttl, timeout
@@ -215,25 +219,29 @@ class AsyncAtomicBucket(Handle):
     async def batch_get(
         self, keys: Iterable[Key], default: Any = None, *, timeout: float | None = None
     ) -> BatchResult[Any]:
-        """The values of many keys, each read by itself: together they are no snapshot. A key that
-        fails has its error in ``.errors``; the others are not affected."""
+        """Read many keys, and return a dict of their values, with ``default`` for missing keys.
+        This is not a snapshot. If a key fails, its exception is put in the result's ``errors``."""
         return await self._run(batches.batch_get(self._scope, keys, default, timeout))
 
     async def batch_put(
         self, items: Items, *, ttl: float | None = None, timeout: float | None = None
     ) -> BatchResult[int]:
-        """Write many keys, given as a mapping or as pairs, and return their versions. It is no
-        transaction: a key that fails has its error in ``.errors``; the others are not affected."""
+        """Write a mapping or (key, value) pairs, and return a dict with each key's new version.
+        This is not a transaction: if a key fails, its exception is put in the result's
+        ``errors``."""
         return await self._run(batches.batch_put(self._scope, items, ttl, timeout))
 
     async def batch_delete(
         self, keys: Iterable[Key], *, timeout: float | None = None
     ) -> BatchResult[bool]:
-        """Delete many keys, and return for each whether it had a value. It is no transaction: a key
-        that fails has its error in ``.errors``; the others are not affected."""
+        """Delete many keys, and return a dict that says for each key whether it existed. This is
+        not a transaction: if a key fails, its exception is put in the result's ``errors``."""
         return await self._run(batches.batch_delete(self._scope, keys, timeout))
 
     async def clear(self) -> int:
-        """Delete all keys of the bucket, page by page, and return their number. A key that is
-        written meanwhile may stay. After an error, some keys may be deleted: call it again."""
+        """Delete all keys of this bucket, and return how many were deleted. Keys that are written
+        during the call may remain. After an error, call ``clear`` again to delete the rest."""
         return await self._run(batches.clear(self._session, self._scope))
+
+    def __aiter__(self) -> AsyncIterator[Key]:
+        return self.keys()

@@ -28,7 +28,6 @@ _GONE: Final = object()
 def batch_get(
     scope: Scope, keys: Iterable[Key], default: Any, timeout: float | None
 ) -> Call[BatchResult[Any]]:
-    """The values of many keys."""
 
     def get(key: Key, _: bytes, seconds: float | None) -> Call[Any]:
         return atomic_calls.get(scope, key, default, seconds)

@@ -1,5 +1,4 @@
-"""The blocking API of an atomic bucket. Its asyncio twin is ``atomic_async.py``; a test compares
-their signatures."""
+"""The blocking atomic bucket. ``python -m tests.api.generate_blocking`` writes its methods."""
 
 from __future__ import annotations
 
@@ -20,46 +19,48 @@ _MISSING = object()
 
 
 class AtomicBucket(Handle):
-    """A bucket whose keys are linearizable: each call sees all that was acknowledged before it.
-    There are no siblings, and no consistency levels to choose. A majority of a key's owners
-    decides."""
+    """A namespace of linearizable keys, as returned by ``kv.atomic(name)``: every call sees all
+    writes that were acknowledged before it. Each call needs a majority of the key's replicas.
+    ``ttl`` and ``timeout`` arguments are in seconds; None uses the bucket's default."""
 
     def __init__(self, run: Run, scope: Scope, session: Access) -> None:
         self._run = run
         self._scope = scope
         self._session = session
 
+    # --- generated: edit asynchronous.py ----------------------------------------------------------
+
     def keys(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[Key]:
-        """All keys that begin with ``prefix``, as a store lists them. A key that is there from the
-        start to the end is shown once. ``after``, the last key that was shown, continues."""
+        """Iterate over the keys that start with ``prefix``, in a fixed but unsorted order. To
+        resume an iteration, pass the last key that you received as ``after``. Raises ``ReadFailed``
+        or ``Unavailable`` if too few replicas answer."""
         found = Pages(self._scope, prefix, after)
         while not found.over:
             yield from self._run(found.keys(self._session))
 
     def items(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[tuple[Key, Any]]:
-        """``keys``, each with its value as ``get`` returns it. It is no snapshot: each value is
-        read when its page is."""
+        """Iterate over (key, value) pairs for the keys that start with ``prefix``. Values are read
+        page by page, so the result is not a snapshot. See ``keys`` for ``after`` and errors."""
         found = Pages(self._scope, prefix, after)
         while not found.over:
             page = batches.page_of_items(self._session, self._scope, found)
             yield from self._run(page)
 
     def estimated_count(self) -> int:
-        """The number of keys: exact up to some thousands, and beyond that within a few percent."""
+        """Return the number of keys in this bucket. The count is exact up to about 4,000 keys;
+        above that, it is an estimate within a few percent."""
         return self._run(listing.estimated_count(self._session, self._scope))
 
-    def __iter__(self) -> Iterator[Key]:
-        """``keys()``."""
-        return self.keys()
-
     def get(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
-        """The value of a key, or ``default``."""
+        """Return the current value of ``key``, or ``default`` if the key does not exist. Raises
+        ``ReadFailed`` or ``Unavailable`` unless a majority of the key's replicas answers."""
         return self._run(calls.get(self._scope, key, default, timeout))
 
     def read(
         self, key: Key, default: Any = None, *, timeout: float | None = None
     ) -> AtomicEntry[Any]:
-        """The value with its ``version``, for ``compare_and_set``, and its ``ttl``."""
+        """Return an ``AtomicEntry`` with the value of ``key``, its time to live, and the
+        ``version`` to pass to ``compare_and_set``. Arguments and errors are those of ``get``."""
         return self._run(calls.read(self._scope, key, default, timeout))
 
     def put(
@@ -71,17 +72,16 @@ class AtomicBucket(Handle):
         request: Key | None = None,
         timeout: float | None = None,
     ) -> int:
-        """Write a value. Returns its version.
+        """Store ``value`` under ``key``, and return the key's new version number.
 
         Args:
-            ttl: seconds until the value is gone.
-            request: a name for this call, unique for the key. If the call is repeated under it, for
-                example after ``Indeterminate``, it is applied once. The last 64 calls of a key are
-                remembered, for a minute.
+            ttl: seconds until the value expires.
+            request: an idempotency key. If you retry the call with the same ``request``, it is
+                applied only once. Each key remembers its last 64 writes, for one minute.
 
         Raises:
-            Indeterminate: it may or may not take effect.
-            Unavailable: not applied, because no majority of the owners can be reached.
+            Indeterminate: no confirmation arrived in time; the write may still take effect.
+            Unavailable: nothing was written, because a majority of the replicas is unreachable.
         """
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return (self._run(calls.write(self._scope, key, value, **options))).version
@@ -94,11 +94,8 @@ class AtomicBucket(Handle):
         request: Key | None = None,
         timeout: float | None = None,
     ) -> bool:
-        """Delete a key. Returns whether a value was deleted.
-
-        Args:
-            version: delete only if the key still has this version, of a ``read`` or a ``put``.
-        """
+        """Delete ``key``, and return whether a value was deleted. If ``version`` is given, delete
+        only if the key still has that version. See ``put`` for ``request`` and errors."""
         options: Any = {"version": version, "request": request, "timeout": timeout}
         return self._run(calls.delete(self._scope, key, **options))
 
@@ -111,7 +108,8 @@ class AtomicBucket(Handle):
         request: Key | None = None,
         timeout: float | None = None,
     ) -> bool:
-        """Write a value if there is none. Returns whether it was written."""
+        """Store ``value`` only if ``key`` does not exist, and return whether the value was stored.
+        Options and errors are those of ``put``."""
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return self.compare_and_set(key, value, 0, **options)
 
@@ -125,15 +123,16 @@ class AtomicBucket(Handle):
         request: Key | None = None,
         timeout: float | None = None,
     ) -> bool:
-        """Write a value if the key has this ``version`` of a ``read``, or 0 for no value. Returns
-        whether it was written."""
+        """Store ``value`` only if ``key`` still has ``version``, and return whether it was stored.
+        Pass ``read(key).version``, or 0 to require a missing key. See ``put`` for the other options
+        and errors."""
         version = calls.required_version(version)
         options: Any = {"version": version, "ttl": ttl, "request": request, "timeout": timeout}
         return (self._run(calls.write(self._scope, key, value, **options))).applied
 
     def pop(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
-        """Delete a key, and return the value that it had, or ``default``. It takes turns and times
-        out as ``update`` does."""
+        """Atomically delete ``key`` and return its value, or ``default`` if the key does not exist.
+        Retries after a conflicting write; ``timeout`` and errors are those of ``update``."""
         steps = updates.pop(self._session.connection, self._scope, key, default, timeout)
         return run_steps(steps, self._run, self._session)
 
@@ -147,8 +146,13 @@ class AtomicBucket(Handle):
         request: Key | None = None,
         timeout: float | None = None,
     ) -> int:
-        """Add ``delta`` to an integer, or to ``default`` if there is no value. Returns the result.
-        The ``ttl`` counts only if there is no value, so a window of time ends when it should."""
+        """Atomically add ``delta`` to the integer under ``key``, and return the new value. A
+        missing key starts at ``default``. ``ttl`` applies only when the key is created; later
+        increments keep the expiry. See ``put`` for ``request`` and the errors of a write.
+
+        Raises:
+            UsageError: the stored value or the sum is not a 64-bit integer. Nothing was written.
+        """
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return self._run(calls.increment(self._scope, key, delta, default, **options))
 
@@ -162,13 +166,15 @@ class AtomicBucket(Handle):
         request: Key | None = None,
         timeout: float | None = None,
     ) -> int:
-        """``incr`` by ``-delta``."""
+        """Atomically subtract ``delta`` from the integer under ``key``, and return the new value,
+        which may be negative. The other arguments and the errors are those of ``incr``."""
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return self.incr(key, calls.negated(delta), default, **options)
 
     def touch(self, key: Key, ttl: float | None = None, *, timeout: float | None = None) -> bool:
-        """Let a value end ``ttl`` seconds from now, or never without a ``ttl`` here and in the
-        bucket. Returns whether there is a value. Its version stays."""
+        """Make ``key`` expire ``ttl`` seconds from now, and return whether the key exists. If
+        neither the call nor the bucket sets a ``ttl``, the expiry is removed. The key's value and
+        version do not change. Errors are those of ``put``."""
         return self._run(calls.touch(self._scope, key, ttl, timeout))
 
     def update(
@@ -180,19 +186,19 @@ class AtomicBucket(Handle):
         ttl: float | None = None,
         timeout: float | None = None,
     ) -> Any:
-        """Replace a value by ``fn(value)``, and return that. The callers of one handle take turns
-        on a key. If another write comes in between, ``fn`` is called again after a backoff.
+        """Atomically replace the value of ``key`` with ``fn(value)``, and return the new value. If
+        another write changes the key first, ``fn`` is called again after a backoff.
 
         Args:
-            fn: gets the value, or a copy of ``default`` if there is none; not a coroutine function.
-                If it raises an exception, nothing is written.
-            ttl: counts only if there is no value; otherwise the expiry stays.
-            timeout: seconds for the whole call, with all waiting and all attempts.
+            fn: takes the current value, or a copy of ``default`` if the key is missing. It must not
+                be a coroutine function. If it raises an exception, nothing is written.
+            ttl: seconds until the value expires. Applies only when the key is created.
+            timeout: seconds for the whole call, including all retries.
 
         Raises:
-            Overloaded: not applied, because the time was over before an attempt succeeded.
-            UsageError: not applied, because ``fn`` changed the value in place and returned None.
-            Indeterminate, Unavailable: as for ``put``.
+            Overloaded: no attempt succeeded within the timeout. Nothing was written.
+            UsageError: ``fn`` changed the value in place and returned None. Nothing was written.
+            Indeterminate, Unavailable: the write failed, as for ``put``.
         """
         steps = updates.update(
             self._session.connection, self._scope, key, fn, default, ttl, timeout
@@ -202,45 +208,48 @@ class AtomicBucket(Handle):
     def batch_get(
         self, keys: Iterable[Key], default: Any = None, *, timeout: float | None = None
     ) -> BatchResult[Any]:
-        """The values of many keys, each read by itself: together they are no snapshot. A key that
-        fails has its error in ``.errors``; the others are not affected."""
+        """Read many keys, and return a dict of their values, with ``default`` for missing keys.
+        This is not a snapshot. If a key fails, its exception is put in the result's ``errors``."""
         return self._run(batches.batch_get(self._scope, keys, default, timeout))
 
     def batch_put(
         self, items: Items, *, ttl: float | None = None, timeout: float | None = None
     ) -> BatchResult[int]:
-        """Write many keys, given as a mapping or as pairs, and return their versions. It is no
-        transaction: a key that fails has its error in ``.errors``; the others are not affected."""
+        """Write a mapping or (key, value) pairs, and return a dict with each key's new version.
+        This is not a transaction: if a key fails, its exception is put in the result's
+        ``errors``."""
         return self._run(batches.batch_put(self._scope, items, ttl, timeout))
 
     def batch_delete(
         self, keys: Iterable[Key], *, timeout: float | None = None
     ) -> BatchResult[bool]:
-        """Delete many keys, and return for each whether it had a value. It is no transaction: a key
-        that fails has its error in ``.errors``; the others are not affected."""
+        """Delete many keys, and return a dict that says for each key whether it existed. This is
+        not a transaction: if a key fails, its exception is put in the result's ``errors``."""
         return self._run(batches.batch_delete(self._scope, keys, timeout))
 
     def clear(self) -> int:
-        """Delete all keys of the bucket, page by page, and return their number. A key that is
-        written meanwhile may stay. After an error, some keys may be deleted: call it again."""
+        """Delete all keys of this bucket, and return how many were deleted. Keys that are written
+        during the call may remain. After an error, call ``clear`` again to delete the rest."""
         return self._run(batches.clear(self._session, self._scope))
 
+    # --- written by hand --------------------------------------------------------------------------
+
+    def __iter__(self) -> Iterator[Key]:
+        return self.keys()
+
     def __getitem__(self, key: Key) -> Any:
-        """``get``, but raises ``KeyError`` if there is no value."""
         value = self.get(key, _MISSING)
         if value is _MISSING:
             raise KeyError(key)
         return value
 
     def __setitem__(self, key: Key, value: Any) -> None:
-        """``put``. ``bucket[key] += 1`` is two calls, and not atomic: use ``incr``."""
+        """Store a value. ``bucket[key] += 1`` is two calls and is not atomic: use ``incr``."""
         self.put(key, value)
 
     def __delitem__(self, key: Key) -> None:
-        """``delete``, but raises ``KeyError`` if there is no value."""
         if not self.delete(key):
             raise KeyError(key)
 
     def __contains__(self, key: Key) -> bool:
-        """Whether there is a value. It costs one read."""
         return self._run(calls.exists(self._scope, key))

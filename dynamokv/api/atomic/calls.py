@@ -1,4 +1,4 @@
-"""The calls of atomic buckets, each implemented once, like those of ``calls``."""
+"""The calls of atomic buckets, as generators that the blocking and the asyncio API both run."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Run(Protocol):
 
 
 class AsyncRun(Protocol):
-    """The same for asyncio."""
+    """Runs a call of an asyncio store."""
 
     def __call__(self, call: Call[T], /) -> Awaitable[T]:
         """The result, to be awaited."""
@@ -43,12 +43,12 @@ class AsyncRun(Protocol):
 
 
 class AtomicEntry(Generic[T]):
-    """What an atomic key holds.
+    """The result of ``read`` on an atomic bucket: a key's value, version and time to live.
 
     Attributes:
-        value: the value, or the default.
-        version: for ``compare_and_set``; 0 if there is no value.
-        ttl: seconds until the value expires; None if it does not.
+        value: the key's value, or the caller's ``default`` if the key does not exist.
+        version: the number to pass to ``compare_and_set``; 0 if the key does not exist.
+        ttl: seconds until the value expires; None if it never expires.
     """
 
     __slots__ = ("ttl", "value", "version")
@@ -60,7 +60,7 @@ class AtomicEntry(Generic[T]):
 
     @property
     def exists(self) -> bool:
-        """Whether there is a value."""
+        """Whether the key had a value when it was read: False if missing, deleted or expired."""
         return self.version > 0
 
     def __repr__(self) -> str:
@@ -121,7 +121,7 @@ def delete(
 
 
 def touch(scope: Scope, key: Key, ttl: float | None, timeout: float | None) -> Call[bool]:
-    """Whether there is a value, which ends after ``ttl`` seconds now."""
+    """Set the expiry, and return whether the key exists."""
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
     options = (_NO_VALUE, ANY_VERSION, ttl_ms)
     return (yield from ask(scope, key, timeout, Action.TOUCH, *options)).applied
@@ -140,7 +140,7 @@ def increment(
     """The new value."""
     for name, number in (("delta", delta), ("default", default)):
         if type(number) is not int or abs(number) > INTEGER_MAX:
-            raise errors.UsageError(f"{name} must be an integer of 64 bits, not {number!r}")
+            raise errors.UsageError(f"{name} must be a 64-bit integer, not {number!r}")
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
     options = (atomic.increment(delta, default), ANY_VERSION, ttl_ms, True)
     done = yield from ask(scope, key, timeout, Action.INCREMENT, *options, request=request)
@@ -155,7 +155,7 @@ def increment_existing(scope: Scope, key: Key, delta: int) -> Call[int | None]:
             and the coordinator is of an earlier version.
     """
     if type(delta) is not int or abs(delta) > INTEGER_MAX:
-        raise errors.UsageError(f"delta must be an integer of 64 bits, not {delta!r}")
+        raise errors.UsageError(f"delta must be a 64-bit integer, not {delta!r}")
     # An earlier version ignores ANY_VALUE, and counts from the default. It refuses a sum that
     # overflows, so this default keeps it from creating the key.
     overflowing = INTEGER_MAX if delta > 0 else -INTEGER_MAX - 1
@@ -198,16 +198,16 @@ def ask(
 
 
 def _token_of(scope: Scope, request: Key | None) -> bytes:
-    """By which the ring recognises a request that it gets again."""
+    """The idempotency token, by which the ring recognises a retried request."""
     if request is None:
         return atomic.dated_token(scope.clock.wall_ms(), os.urandom(atomic.UNIQUE_BYTES))
     if not isinstance(request, (str, bytes)) or not request:
-        raise errors.UsageError(f"request must be a text that names the call, not {request!r}")
+        raise errors.UsageError(f"request must be a non-empty str or bytes id, not {request!r}")
     return xxh3_128_digest(request.encode() if isinstance(request, str) else request)
 
 
 def negated(delta: int) -> int:
-    """The increment that subtracts ``delta``. What is no integer is left for it to refuse."""
+    """``-delta``. Other types than ``int`` are returned unchanged, for ``increment`` to refuse."""
     return -delta if type(delta) is int else delta
 
 
@@ -219,7 +219,7 @@ def required_version(version: int) -> int:
     """The version of a conditional write. Raises ``UsageError`` for anything else, also None."""
     if type(version) is not int or not 0 <= version < ANY_VERSION:
         raise errors.UsageError(
-            f"version must be that of a read(), or 0 for no value, not {version!r}"
+            f"version must be read(key).version, or 0 for a missing key, not {version!r}"
         )
     return version
 

@@ -1,23 +1,20 @@
-"""Turn taking: the callers of one handle read and then write an atomic key one at a time.
+"""Per-key queues: the callers of one handle read and then write an atomic key one at a time.
 
 Of many concurrent attempts only one can win, so the others would be wasted. Turns only save that
 work: each write still names the version that it replaces. So a race in this file costs an attempt
 and never an update, and no lock is needed that a signal handler or a fork could find taken.
 
+A call that takes turns is a generator of steps: it yields a call to run, or a ``Wait``. The
+generator is always closed, also by a cancellation or Ctrl-C, so that its ``finally`` runs at once.
+
 Rules:
-    - A caller may start from what the caller before it has read or written, but only if that
-      request was sent after its own call began. Then it is as recent as a read of its own.
-    - A caller that keeps the others waiting for ``PATIENCE_SECONDS`` loses its place, and goes on
-      beside them. Its function may be waiting for one of them, or its event loop may have stopped.
-    - A forked child has no queues, because it has none of their threads.
-
-Calls that wait between their requests, for both APIs.
-
-Such a call is a generator of steps: it yields a call to run, or a ``Wait``. However it ends, also
-by a cancellation or Ctrl-C, the generator is closed, so that its ``finally`` runs at once.
-
-Rule: in a simulated ring, a pause passes in virtual time. The wait for a turn lets no virtual time
-pass: the caller ahead does that with its requests, and would otherwise lose its time to the others.
+    - A caller may reuse what the previous caller read or wrote, but only if that request was sent
+      after its own call began. Otherwise the value could be stale.
+    - A caller that keeps the others waiting for ``TURN_SECONDS`` loses its turn, and continues
+      concurrently. Its function may be waiting for another caller, or its loop may have stopped.
+    - A forked child has no queues, because it does not inherit the waiting threads.
+    - In a simulated ring, a pause advances virtual time, but the wait for a turn does not.
+      Otherwise the waiting callers would use up the timeout of the caller ahead.
 """
 
 from __future__ import annotations
@@ -40,7 +37,7 @@ from dynamokv.classes import NamedTuple
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.threads import check_may_wait
 
-PATIENCE_SECONDS: Final = 0.25
+TURN_SECONDS: Final = 0.25
 """Far longer than a write with a quick function takes, and a small part of the default timeout."""
 
 next_number: Final = count().__next__

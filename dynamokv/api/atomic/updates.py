@@ -1,6 +1,6 @@
 """``update`` and ``pop`` of atomic keys: read, then write if the version is still the same.
 
-Each is a generator of ``steps``. Closing it gives up its turn.
+Each is a generator of steps (see ``turns``). Closing the generator ends its turn.
 
 Rules:
     - One deadline covers the wait for a turn, all attempts, and the backoff between them.
@@ -23,7 +23,7 @@ from typing import Any, Final, TypeAlias
 from dynamokv import errors
 from dynamokv.api import updates
 from dynamokv.api.atomic import calls
-from dynamokv.api.atomic.turns import PATIENCE_SECONDS, Steps, Turn, Wait, next_number
+from dynamokv.api.atomic.turns import TURN_SECONDS, Steps, Turn, Wait, next_number
 from dynamokv.api.calls import Key, Scope, milliseconds
 from dynamokv.api.values import PLAIN
 from dynamokv.wire.atomic import Action
@@ -61,7 +61,7 @@ def update(
 ) -> Steps:
     """Replace the value by ``fn(value)``, and return that."""
     if not callable(fn):
-        raise errors.UsageError(f"update() takes a function of the value, not {fn!r}")
+        raise errors.UsageError(f"fn of update() must be a function, not {fn!r}")
 
     def value_of(content: bytes) -> Any:
         return calls.decode(scope, content) if content else _copy_of(default)
@@ -75,8 +75,8 @@ def update(
         elif type(value) not in PLAIN and iscoroutine(value):
             value.close()
             raise errors.UsageError(
-                "update() does not await its function: nothing was written. read() the key, await "
-                "what is needed, and compare_and_set() with the .version of that read"
+                "update() does not await its function, so nothing was written. For async code, "
+                "read() the key, and call compare_and_set() with the .version of that read"
             )
         return calls.encode(scope, value), value
 
@@ -108,7 +108,6 @@ class _Attempts:
         self._turn = Turn(session, scope.name(key))
 
     def run(self, change: Change, ttl_ms: int) -> Steps:
-        """Apply the change, and return its result."""
         scope, key, turn = self._scope, self._key, self._turn
         try:
             seen = None
@@ -143,16 +142,16 @@ class _Attempts:
         """Returns what this caller may start from; None if it has to read."""
         turn = self._turn
         while (ahead := turn.ahead) is not None:
-            patience = PATIENCE_SECONDS
-            while turn.ahead is ahead and patience > 0:
-                wait = self._wait(patience, turn)
+            left = TURN_SECONDS
+            while turn.ahead is ahead and left > 0:
+                wait = self._wait(left, turn)
                 yield wait
-                patience -= wait.seconds
+                left -= wait.seconds
             if turn.ahead is ahead:
                 ahead.leave()
         seen = turn.seen
         if seen is not None and seen.streak >= STREAK_MAX:
-            yield self._wait(min(PAUSE_IN_WRITES * seen.seconds, PATIENCE_SECONDS / 2))
+            yield self._wait(min(PAUSE_IN_WRITES * seen.seconds, TURN_SECONDS / 2))
             return None
         return seen
 
@@ -166,7 +165,7 @@ class _Attempts:
         left = self._deadline - self._now()
         if left <= self._reserve:
             raise errors.Overloaded(
-                f"the timeout of {self._seconds:g} s was over before the key {self._key!r} could "
+                f"the timeout of {self._seconds:g} s passed before the key {self._key!r} could "
                 f"be changed ({self._lost} attempts lost to other writers): nothing was written. "
                 "Pass a longer timeout, make the function quicker, or use incr() for a counter"
             )

@@ -1,4 +1,4 @@
-"""Locks and elections of the asyncio API. Their blocking twins are in ``locks.py``."""
+"""Locks and elections of the asyncio API."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import inspect
 import threading
 import time
 from collections.abc import Coroutine
-from types import TracebackType
 from typing import Any, Protocol
 
 from dynamokv.api.locks.holder import Holder, Store, acquire_seconds, timeout_of
@@ -73,7 +72,9 @@ class AsyncHolder(Holder):
                     except JoinTimeout as error:
                         log.warning("cannot take the lock %r, and will try again: %s", name, error)
         except TimeoutError:
-            raise JoinTimeout(f"no member answered in time for the lock {name!r}") from None
+            raise JoinTimeout(
+                f"cannot acquire the lock {name!r}: no member answered in time"
+            ) from None
         return None if timeout is None else max(0.0, timeout - (time.monotonic() - began))
 
     async def _acquire(self, lease: Lease, timeout: float | None) -> bool:
@@ -99,48 +100,41 @@ class AsyncHolder(Holder):
 
 
 class AsyncLock(AsyncHolder):
-    """A lock with one holder in the whole ring at a time. It is renewed until it is released.
+    """A distributed lock for asyncio, as returned by ``kv.lock(name)``. It has one holder at a time
+    across all processes, is renewed automatically until it is released, and is not reentrant.
 
-    Tasks that share the object wait for each other. It is not reentrant. A holder that is paused
-    or cut off for about ``ttl`` loses the lock: see ``held`` and ``token``.
+    Tasks that share this object wait for each other. A holder that is paused or disconnected for
+    about ``ttl`` seconds loses the lock: check ``held``, and use the fencing ``token``.
     """
 
     async def acquire(
         self, blocking: bool | float | None = True, timeout: float | None = None
     ) -> bool:
-        """Wait for the lock. While the ring is unreachable, keep trying and log a warning.
+        """Wait for the lock, and return True once it is acquired, or False if the timeout passes.
+        While the ring is unreachable, the call retries and logs a warning.
 
         Args:
-            blocking: False tries once. A number in its place is the ``timeout``.
-            timeout: the longest wait in seconds; None for no limit, 0 to try once. The ring always
-                gets one second to reply.
-
-        Returns:
-            True if the lock is held now. False at the timeout: another holder had the lock, or the
-            ring was unreachable, which is logged as a warning.
+            blocking: False makes a single attempt. A number is taken as the ``timeout``.
+            timeout: seconds to wait; None waits without limit, and 0 makes a single attempt. Even
+                with a shorter timeout, the call waits up to one second for the ring's reply.
 
         Raises:
-            UsageError: the caller holds this lock already, and would wait for itself.
-            HandleError: the handle is closed, or was opened before a fork.
+            UsageError: the caller already holds this lock, and would wait forever.
+            HandleError: the store is closed, or was opened before a fork.
         """
         timeout = await self._connect(timeout_of(blocking, timeout))
         return await self._acquire(self._new_lease(timeout), timeout)
 
     async def release(self) -> None:
-        """Let the next holder have the lock. If the ring is unreachable, log a warning and keep
-        trying in the background. A lock that was lost is released with a warning too.
-
-        Raises:
-            UsageError: the lock was not acquired.
-        """
+        """Release the lock. Logs a warning if the lock had already been lost, or if the ring is
+        unreachable; the release is then retried in the background. Raises ``UsageError`` if the
+        lock was not acquired."""
         await self._release(self._to_release(must_be_held=True))
 
     async def locked(self) -> bool:
-        """Whether any holder in the ring has the lock now. ``held`` says whether this object has.
-
-        Raises:
-            ReadFailed, Unavailable: no majority answered.
-        """
+        """Ask the ring whether any process holds this lock. To check this object only, use
+        ``held``. Raises ``ReadFailed`` or ``Unavailable`` unless a majority of the lock's replicas
+        answers."""
         locked: bool = await self._store._run(self._locked())
         return locked
 
@@ -148,47 +142,38 @@ class AsyncLock(AsyncHolder):
         await self.acquire()
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *exception: object) -> None:
         await self._release(self._to_release(must_be_held=False))
 
 
 class AsyncElection(AsyncHolder):
-    """A candidate, which stands within its ``async with`` block. One candidate in the ring is
-    elected at a time: ``held`` says whether it is this one. If it stops, another one follows."""
+    """A candidate in a leader election, as returned by ``kv.elect(name)``. It competes while its
+    ``async with`` block runs, and ``held`` says whether it is the leader. When the leader exits or
+    crashes, another candidate takes over."""
 
     _connecting: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> AsyncElection:
         if self._connecting is not None:
-            raise UsageError("this candidate stands already: call elect() for another one")
+            raise UsageError("this election is already running: call elect() for a new candidate")
         try:
             await self._connect(0)
         except JoinTimeout as error:
-            log.warning("the candidate for %r waits for its ring: %s", self._terms.name, error)
-            self._connecting = asyncio.create_task(self._stand_once_connected())
+            log.warning("the election %r waits for a connection: %s", self._terms.name, error)
+            self._connecting = asyncio.create_task(self._compete_once_connected())
         else:
             await self._acquire(self._new_candidacy(), None)
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *exception: object) -> None:
         connecting, self._connecting = self._connecting, None
         if connecting is not None:
             connecting.cancel()
         await self._release(self._current())
 
-    async def _stand_once_connected(self) -> None:
+    async def _compete_once_connected(self) -> None:
         try:
             await self._connect(None)
             await self._acquire(self._new_candidacy(), None)
         except DynamoKVError as error:
-            log.error("the candidate for %r cannot stand: %s", self._terms.name, error)
+            log.error("cannot take part in the election %r: %s", self._terms.name, error)

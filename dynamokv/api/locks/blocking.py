@@ -1,4 +1,4 @@
-"""Locks and elections of the blocking API. Their asyncio twins are in ``locks_async.py``."""
+"""Locks and elections of the blocking API."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import contextlib
 import inspect
 import threading
 from collections.abc import Callable
-from types import TracebackType
 
 from dynamokv.api.calls import Key
 from dynamokv.api.locks.holder import Holder, Store, acquire_seconds, timeout_of
@@ -26,7 +25,7 @@ class BlockingHolder(Holder):
         self, store: Store, name: Key, ttl: float, on_lost: Callable[[], object] | None
     ) -> None:
         if inspect.iscoroutinefunction(on_lost):
-            raise UsageError("on_lost of a blocking handle cannot be async: pass a plain function")
+            raise UsageError("on_lost of a blocking lock cannot be async: pass a plain function")
         super().__init__(store, name, ttl, on_lost)
 
     def _caller(self) -> object:
@@ -63,46 +62,39 @@ class BlockingHolder(Holder):
 
 
 class Lock(BlockingHolder):
-    """A lock with one holder in the whole ring at a time. It is renewed until it is released.
+    """A distributed lock, as returned by ``kv.lock(name)``. It has one holder at a time across all
+    processes, is renewed automatically until it is released, and is not reentrant.
 
-    Threads that share the object wait for each other. It is not reentrant. A holder that is paused
-    or cut off for about ``ttl`` loses the lock: see ``held`` and ``token``.
+    Threads that share this object wait for each other. A holder that is paused or disconnected for
+    about ``ttl`` seconds loses the lock: check ``held``, and use the fencing ``token``.
     """
 
     def acquire(self, blocking: bool | float | None = True, timeout: float | None = None) -> bool:
-        """Wait for the lock. While the ring is unreachable, keep trying and log a warning.
+        """Wait for the lock, and return True once it is acquired, or False if the timeout passes.
+        While the ring is unreachable, the call retries and logs a warning.
 
         Args:
-            blocking: False tries once. A number in its place is the ``timeout``.
-            timeout: the longest wait in seconds; None for no limit, 0 to try once. The ring always
-                gets one second to reply.
-
-        Returns:
-            True if the lock is held now. False at the timeout: another holder had the lock, or the
-            ring was unreachable, which is logged as a warning.
+            blocking: False makes a single attempt. A number is taken as the ``timeout``.
+            timeout: seconds to wait; None waits without limit, and 0 makes a single attempt. Even
+                with a shorter timeout, the call waits up to one second for the ring's reply.
 
         Raises:
-            UsageError: the caller holds this lock already, and would wait for itself.
-            HandleError: the handle is closed, or was opened before a fork.
+            UsageError: the caller already holds this lock, and would wait forever.
+            HandleError: the store is closed, or was opened before a fork.
         """
         timeout = timeout_of(blocking, timeout)
         return self._acquire(self._new_lease(timeout), timeout)
 
     def release(self) -> None:
-        """Let the next holder have the lock. If the ring is unreachable, log a warning and keep
-        trying in the background. A lock that was lost is released with a warning too.
-
-        Raises:
-            UsageError: the lock was not acquired.
-        """
+        """Release the lock. Logs a warning if the lock had already been lost, or if the ring is
+        unreachable; the release is then retried in the background. Raises ``UsageError`` if the
+        lock was not acquired."""
         self._release(self._to_release(must_be_held=True))
 
     def locked(self) -> bool:
-        """Whether any holder in the ring has the lock now. ``held`` says whether this object has.
-
-        Raises:
-            ReadFailed, Unavailable: no majority answered.
-        """
+        """Ask the ring whether any process holds this lock. To check this object only, use
+        ``held``. Raises ``ReadFailed`` or ``Unavailable`` unless a majority of the lock's replicas
+        answers."""
         locked: bool = self._store._run(self._locked())
         return locked
 
@@ -110,27 +102,18 @@ class Lock(BlockingHolder):
         self.acquire()
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *exception: object) -> None:
         self._release(self._to_release(must_be_held=False))
 
 
 class Election(BlockingHolder):
-    """A candidate, which stands within its ``with`` block. One candidate in the ring is elected
-    at a time: ``held`` says whether it is this one. If it stops, another one follows."""
+    """A candidate in a leader election, as returned by ``kv.elect(name)``. It competes while its
+    ``with`` block runs, and ``held`` says whether it is the leader. When the leader exits or
+    crashes, another candidate takes over."""
 
     def __enter__(self) -> Election:
         self._acquire(self._new_candidacy(), None)
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *exception: object) -> None:
         self._release(self._current())

@@ -64,15 +64,16 @@ class Holder(Handle, abc.ABC):
 
     @property
     def held(self) -> bool:
-        """Whether this object holds the lock or has won the election. It becomes False before
-        another holder can follow. It sends no request, so check it before each step."""
+        """Whether this object holds the lock, or leads the election, right now. It becomes False
+        before another holder can take over. Reading it sends no request, so check it often."""
         lease = self._lease
         return lease is not None and lease.held
 
     @property
     def token(self) -> int:
-        """Fencing token: increases with each new holder; 0 before the first acquisition. Pass it to
-        the protected resource, which can refuse a lower token than it has seen."""
+        """The fencing token: a number that increases with each new holder, or 0 before the first
+        acquisition. Send it with your writes, so that their target can reject an outdated
+        holder."""
         lease = self._lease
         return 0 if lease is None or lease.inherited else lease.token
 
@@ -103,7 +104,7 @@ class Holder(Handle, abc.ABC):
 
     def _new_candidacy(self) -> Candidacy:
         if self._current() is not None:
-            raise UsageError("this candidate stands already: call elect() for another one")
+            raise UsageError("this election is already running: call elect() for a new candidate")
         self._lease = candidacy = self._new(Candidacy)
         candidacy.owner = self._caller()
         return candidacy

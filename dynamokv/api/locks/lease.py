@@ -89,9 +89,9 @@ class Terms(NamedTuple):
 def terms_of(scope: Scope, name: Key, ttl: float) -> Terms:
     """Check the arguments of a lock. Raises ``InvalidKey`` or ``UsageError``."""
     if ttl == math.inf:
-        raise UsageError("ttl must be finite: it is how long the lock outlasts a crashed holder")
+        raise UsageError("a lock's ttl must be finite, or a crashed holder keeps the lock forever")
     if not isinstance(name, (str, bytes)):
-        raise InvalidKey(f"the name of a lock is str or bytes, not {name!r}: pass str(name)")
+        raise InvalidKey(f"a lock's name must be str or bytes, not {name!r}: pass str(name)")
     ttl = milliseconds("ttl", ttl) / 1000
     timeout = min(scope.budget_ms / 1000, max(REPLY_SECONDS, ttl * REQUEST_TIMEOUT))
     scope = scope.atomic(LEASE_BUCKET, ttl, timeout)
@@ -260,7 +260,7 @@ class Lease:
         """``error`` is None if another holder has the lease."""
         self._error = error
         if isinstance(error, UsageError) and self._acquiring is not None:
-            self._give_up(error)
+            self._abort(error)
         elif error and self._active and self._next_warning <= self._now() < self._deadline:
             self._next_warning = self._now() + WARNING_SECONDS
             log.warning("cannot take the lock %r, and will try again: %s", self._name, error)
@@ -273,9 +273,9 @@ class Lease:
             error = None if first.token else first._error
             if error or silent:
                 log.warning(NOT_ACQUIRED, self._name, error or "no reply")
-            self._give_up(False)
+            self._abort(False)
 
-    def _give_up(self, result: DynamoKVError | bool) -> None:
+    def _abort(self, result: DynamoKVError | bool) -> None:
         self.wanted = False
         self._answer(result)
         self._stop(None)
@@ -306,7 +306,9 @@ class Lease:
         self._set_timer(self._end - self._now(), self._expire)
 
     def _expire(self) -> None:
-        self._lose(f"it was not renewed in time ({self._error or 'no reply, or a pause'})")
+        self._lose(
+            f"it was not renewed in time ({self._error or 'no reply, or this process paused'})"
+        )
 
     def _lose(self, reason: str) -> None:
         if self._confirmed is not None:
@@ -428,9 +430,9 @@ class Candidacy(Lease):
     _in_on_lost = False
 
     def loss_handled(self) -> None:
-        """Stand again."""
+        """Compete again."""
         with contextlib.suppress(ClosedError):
-            self.scheduler.post(self._stand_again)
+            self.scheduler.post(self._compete_again)
 
     def _start(self) -> None:
         self._backoff_seconds = (BACKOFF_SECONDS[0], self._ttl * CANDIDATE_PAUSE)
@@ -456,7 +458,7 @@ class Candidacy(Lease):
         self._in_on_lost |= self._confirmed is not None
         super()._lose(reason)
 
-    def _stand_again(self) -> None:
+    def _compete_again(self) -> None:
         self._in_on_lost = False
         self._task.wake()
 

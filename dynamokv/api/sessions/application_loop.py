@@ -1,10 +1,10 @@
 """Calls from other threads into an event loop that the application runs.
 
-Unlike the loop of a ``LoopThread``, it may stop at any time, and it tells no one.
+Unlike the loop of a ``LoopThread``, the application's loop may stop at any time without notice.
 
 Rules:
-    - A waiting thread checks regularly that the loop still runs. It would wait for ever otherwise.
-    - A stopped loop may be run again. So what was posted to it may still happen.
+    - A waiting thread polls whether the loop still runs. Otherwise it could wait forever.
+    - A stopped loop may be run again, so a callback that was posted to it may still run.
     - The loop's own thread never waits, because it would wait for itself.
 """
 
@@ -28,10 +28,10 @@ T = TypeVar("T")
 CHECK_SECONDS: Final = 0.1
 """A waiting thread notices within this time that the loop has stopped."""
 
-STOPPED: Final = "the event loop of this handle does not run any more"
+STOPPED: Final = "the event loop that opened this member or client has stopped"
 ON_THE_LOOP: Final = (
-    "kv.blocking was called on the event loop, where it would wait for itself: in 'async def', "
-    "await the same call of kv. Nothing was applied"
+    "kv.blocking was called on the event loop, where it would deadlock: in 'async def', await the "
+    "same call of kv instead. Nothing was applied"
 )
 
 _tasks: set[asyncio.Task[Any]] = set()

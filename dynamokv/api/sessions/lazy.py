@@ -1,7 +1,7 @@
 """Lazy initialisation: a session that opens at its first use, and again in a forked child.
 
 With ``gunicorn --preload``, the application is imported once, and its workers are forked from that
-process. Frameworks also make their backends anew for each thread or request. So lazy sessions with
+process. Frameworks also make new backends for each thread or request. So lazy sessions with
 equal keys share one connection in each process, and count references to it.
 
 Rules:
@@ -54,7 +54,7 @@ class _Connection:
     def wait(self) -> None:
         """Wait for the attempt of another caller, and raise its error."""
         if not self.attempted.is_set() and self.opener == threading.get_ident():
-            raise UsageError("this handle is just being opened in this process: call later")
+            raise UsageError("this thread is still opening the connection: retry once it is open")
         self.attempted.wait()
         if self.error is not None:
             raise self.error
@@ -155,23 +155,19 @@ class LazySession(BlockingAccess):
 
     @property
     def opened(self) -> bool:
-        """Whether this handle has an open connection in this process."""
         connection = self._connection
         return connection is not None and connection.is_open
 
     @property
     def joining(self) -> Joining | None:
-        """The background join of this process, if there is one."""
         return self._session().joining if self.opened else None
 
     @property
     def thread(self) -> LoopThread | None:
-        """The thread of the connection."""
         return self._session().thread
 
     @property
     def connection(self) -> object:
-        """Equal for the handles that share a connection."""
         return self._session()
 
     def running(self) -> Runtime:
@@ -179,11 +175,9 @@ class LazySession(BlockingAccess):
         return self._session().running()
 
     def scheduler(self) -> Scheduler:
-        """What runs the leases of the process. Raises as ``running`` does."""
         return self._session().scheduler()
 
     def call_all(self, messages: list[Any]) -> list[Any]:
-        """Run requests concurrently, and wait for all of them."""
         try:
             session = self._session()
         except ClosedError as error:
@@ -191,13 +185,10 @@ class LazySession(BlockingAccess):
         return session.call_all(messages)
 
     def view(self, function: Callable[..., T], *arguments: Any) -> T:
-        """Call a function with the runtime on its loop, and wait for the result."""
         return self._session().view(function, *arguments)
 
     def view_join(self, function: Callable[..., T], *arguments: Any) -> T | None:
-        """``view`` with the background join in place of the runtime. None if there is none."""
         return self._session().view_join(function, *arguments)
 
     def run(self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
-        """Run a coroutine function with the runtime on its loop, and wait for the result."""
         return self._session().run(function)

@@ -83,7 +83,7 @@ class Scheduler(abc.ABC):
 
     @abc.abstractmethod
     def call_application(self, action: Action, *, blocks: bool) -> None:
-        """Run a callback of the application, in a place where it may use its handle. ``blocks``:
+        """Run a callback of the application, where it may use its handle. ``blocks``:
         whether its calls are those of the blocking API."""
 
     def may_wait(self) -> bool:
@@ -182,11 +182,9 @@ class LoopScheduler(Scheduler):
                 self._loop.call_soon_threadsafe(action)
 
     def call_later(self, seconds: float, action: Action) -> Timer:
-        """Run an action on the loop after a delay."""
         return self._loop.call_later(seconds, action)
 
     def submit(self, request: m.Message, task: Task) -> None:
-        """Send a request, whose reply resumes the task."""
         self.runtime.calls.submit(request, task)
 
     def call_application(self, action: Action, *, blocks: bool) -> None:
@@ -203,11 +201,9 @@ class LoopScheduler(Scheduler):
             self._loop.call_soon(action)
 
     def serves(self, loop: asyncio.AbstractEventLoop) -> bool:
-        """Whether a task of this loop can wait for the scheduler."""
         return loop is self._loop and not self.closed
 
     def may_wait(self) -> bool:
-        """Whether this thread can wait for the scheduler."""
         return super().may_wait() and (running_loop() is not self._loop or is_beside(self._loop))
 
     def wait(self, future: ThreadFuture, seconds: float | None) -> Any:

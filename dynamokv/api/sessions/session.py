@@ -1,12 +1,9 @@
-"""The session between an API object and its running process: opened once, closed once, refused
-after a fork.
+"""Sessions: the link between an API object and its running member or client.
 
-``request`` and ``requests`` are for the event loop of the runtime, ``call`` and ``call_all`` for
-other threads.
-
-The session of ``kv.blocking``: threads use the runtime of an asyncio handle, on its loop.
-
-It opens nothing of its own, so it ends with that handle.
+A session is opened once, closed once, and refused after a fork. ``request`` and ``requests`` are
+for the runtime's event loop; ``call`` and ``call_all`` are for other threads. ``ViewSession``
+serves ``kv.blocking``: it lets threads use the session of an asyncio handle, and opens nothing
+itself.
 """
 
 from __future__ import annotations
@@ -46,13 +43,13 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 ANSWER_GRACE_SECONDS = 2.0
-"""The loop answers every request by its deadline. A waiting thread allows so much more, and then
-reports that the loop is blocked."""
+"""The loop answers every request by its deadline. A waiting thread allows this much more, and
+then reports that the loop is blocked."""
 
 VIEW_SECONDS = 5.0
 """The same for status, metrics and ring, which the loop answers at once."""
 
-STUCK = "this process's own loop did not answer: is something holding the GIL?"
+STUCK = "this process's event loop did not answer: is other code blocking it, or holding the GIL?"
 
 
 _pid = os.getpid()
@@ -105,7 +102,7 @@ class Access(abc.ABC):
 
     async def requests(self, messages: list[Any]) -> list[Any]:
         """Run requests concurrently. When all are done, the first error is raised."""
-        raise NotImplementedError("only the sessions of asyncio handles are awaited")
+        raise NotImplementedError("this session is blocking, and cannot be awaited")
 
     def for_threads(self) -> ViewAccess:
         """The access of the blocking view of an asyncio handle."""
@@ -190,12 +187,10 @@ class Session(BlockingAccess):
 
     @property
     def opened(self) -> bool:
-        """Whether the runtime is open."""
         return self._runtime is not None
 
     @property
     def is_closed(self) -> bool:
-        """Whether it was closed."""
         return self._closed
 
     @property
@@ -250,7 +245,6 @@ class Session(BlockingAccess):
         raise ClosedError(CLOSED if self._closed else self.hint)
 
     def scheduler(self) -> Scheduler:
-        """What runs the leases of the process. Raises as ``running`` does."""
         _ = self.here() if self.thread is None else self.running()
         assert self._scheduler is not None
         return self._scheduler
@@ -262,7 +256,6 @@ class Session(BlockingAccess):
         return self._scheduler
 
     def for_threads(self) -> ViewAccess:
-        """The access of the blocking view of an asyncio handle."""
         if self.opens_at_first_call and (self.loop is None or not self.loop.alive):
             self.note_loop()
         return ViewSession(self)
@@ -292,7 +285,7 @@ class Session(BlockingAccess):
         return self.running()
 
     async def open_soon(self, seconds: float | None) -> None:
-        """Begin to open the runtime, and wait at most so long. Raises the errors of that time."""
+        """Begin to open the runtime, and wait at most ``seconds``. Raises errors of that time."""
         from dynamokv.runtime.startup.joining import (
             Joining,  # a client need not load a member's modules
         )
@@ -320,7 +313,7 @@ class Session(BlockingAccess):
         else:
             self._scheduler = self._scheduler or LoopScheduler(runtime, self.thread)
             self._scheduler.runtime = runtime
-            self._runtime = runtime  # after the scheduler, because other threads look at it
+            self._runtime = runtime  # after the scheduler, because other threads read it
             if self._again is not None:
                 self._runtime.on_place_lost = self._on_place_lost
         finally:
@@ -357,7 +350,9 @@ class Session(BlockingAccess):
                 return
             if runtime.loop is not asyncio.get_running_loop():
                 self._runtime, self._closed = runtime, False
-                raise UsageError("this handle belongs to another event loop: close it there")
+                raise UsageError(
+                    "this store was opened on another event loop: close it on that loop"
+                )
             self._closing_task = asyncio.create_task(self._close(runtime))
         if self._closing_task is not None and not self._closing_task.done():
             # If this call is cancelled, the closing continues.
@@ -373,7 +368,6 @@ class Session(BlockingAccess):
     # --- on the loop ------------------------------------------------------------------------------
 
     async def request(self, message: Any) -> Any:
-        """Run one request. If it is cancelled, its reply is dropped."""
         runtime = self._runtime
         if runtime is None or _pid != self._pid or not runtime.calls.runs_here():
             try:
@@ -391,7 +385,6 @@ class Session(BlockingAccess):
             raise closed_error(error, [message], [ticket]) from None
 
     async def requests(self, messages: list[Any]) -> list[Any]:
-        """Run requests concurrently. When all are done, the first error is raised."""
         try:
             runtime = self.here()
         except ClosedError as error:
@@ -416,26 +409,24 @@ class Session(BlockingAccess):
         runtime = self.running()
         if asyncio.get_running_loop() is not runtime.loop:
             raise UsageError(
-                "this handle belongs to another event loop: open one on each loop that uses it"
+                "this store was opened on another event loop: open a separate store on each loop"
             )
         return runtime
 
     # --- from another thread ----------------------------------------------------------------------
 
     def call_all(self, messages: list[Any]) -> list[Any]:
-        """Run requests concurrently, and wait for all of them."""
         try:
             runtime, thread = self.running(), self.thread
         except ClosedError as error:
             raise closed_error(error, messages, []) from None
-        assert thread is not None, "only blocking faces call from other threads"
+        assert thread is not None, "only blocking handles call from other threads"
         check_may_wait()
         return call_all_on(thread, runtime, messages)
 
     def view(self, function: Callable[..., T], *arguments: Any) -> T:
-        """Call a function with the runtime on its loop, and wait for the result."""
         runtime, thread = self.running(), self.thread
-        assert thread is not None, "only blocking faces call from other threads"
+        assert thread is not None, "only blocking handles call from other threads"
         try:
             return thread.call(function, runtime, *arguments, seconds=VIEW_SECONDS)
         except TimeoutError:
@@ -455,9 +446,8 @@ class Session(BlockingAccess):
             raise ReadFailed(1, 0, (), STUCK) from None
 
     def run(self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
-        """Run a coroutine function with the runtime on its loop, and wait for the result."""
         runtime, thread = self.running(), self.thread
-        assert thread is not None, "only blocking faces call from other threads"
+        assert thread is not None, "only blocking handles call from other threads"
         return thread.run(partial(function, runtime))
 
 
@@ -518,8 +508,8 @@ def _forget_all(runtime: Runtime, thread_futures: list[ThreadFuture]) -> None:
 
 
 NO_LOOP: Final = (
-    "this client has no event loop yet: 'await kv.start()' when the application starts, as in its "
-    "lifespan. Without asyncio, use dynamokv.connect() or dynamokv.from_url()"
+    "this client has no event loop yet: run 'await kv.start()' in the application's start-up "
+    "code. Without asyncio, use dynamokv.connect() or dynamokv.from_url()"
 )
 
 
@@ -531,7 +521,6 @@ class ViewSession(ViewAccess):
 
     @property
     def opened(self) -> bool:
-        """Whether the handle is open."""
         return self._session.opened
 
     @property
@@ -546,12 +535,10 @@ class ViewSession(ViewAccess):
         return self._session.running()
 
     def scheduler(self) -> Scheduler:
-        """What runs the leases of the process. Raises as ``running`` does."""
         self._loop()
         return self._session.scheduler_for_threads()
 
     def call_all(self, messages: list[Any]) -> list[Any]:
-        """Run requests concurrently, and wait for all of them."""
         try:
             loop, runtime = self._loop(), self._session.running()
         except ClosedError as error:
@@ -562,7 +549,6 @@ class ViewSession(ViewAccess):
     def await_on_loop(
         self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None
     ) -> T:
-        """Run a coroutine function of the handle, and wait for its result."""
         return self._loop().run(function, seconds)
 
     def _loop(self) -> ApplicationLoop:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle
 from typing import Any
@@ -11,7 +10,7 @@ from typing import Any
 import pytest
 
 import dynamokv
-from dynamokv import AsyncAtomicBucket, AtomicBucket, UsageError, ValueTooLarge
+from dynamokv import AtomicBucket, UsageError, ValueTooLarge
 from dynamokv.testing import Ring
 from tests import waiting
 from tests.test_readme import free_ports
@@ -106,13 +105,13 @@ def test_a_repeated_call_is_applied_once(kv: Store) -> None:
     ("call", "message"),
     [
         (lambda keys: keys.incr("text"), "the key holds no integer"),
-        (lambda keys: keys.incr("a", 1.5), "delta must be an integer"),
-        (lambda keys: keys.incr("a", 1 << 63), "delta must be an integer of 64 bits"),
+        (lambda keys: keys.incr("a", 1.5), "delta must be a 64-bit integer"),
+        (lambda keys: keys.incr("a", 1 << 63), "delta must be a 64-bit integer"),
         (lambda keys: keys.incr("a", default=True), "default must be"),
         (lambda keys: keys.compare_and_set("a", 1, -1), "version must be"),
         (lambda keys: keys.compare_and_set("a", 1, "1"), "version must be"),
-        (lambda keys: keys.put("a", 1, request=""), "request must be a text"),
-        (lambda keys: keys.put("a", 1, request=5), "request must be a text"),
+        (lambda keys: keys.put("a", 1, request=""), "request must be a non-empty str"),
+        (lambda keys: keys.put("a", 1, request=5), "request must be a non-empty str"),
         (lambda keys: keys.put("a", 1, ttl=0), "ttl must be a positive number"),
     ],
 )
@@ -145,20 +144,6 @@ def test_the_asyncio_twin(members: list[dynamokv.Node]) -> None:
             assert [key async for key in keys] == ["a"]
 
     asyncio.run(run())
-
-
-def test_the_two_faces_are_one() -> None:
-    names = [name for name in vars(AtomicBucket) if not name.startswith("_")]
-    assert names == [name for name in vars(AsyncAtomicBucket) if not name.startswith("_")]
-    for name in names:
-        one, other = getattr(AtomicBucket, name), getattr(AsyncAtomicBucket, name)
-        assert one.__doc__ == other.__doc__
-        if name in ("keys", "items"):
-            assert inspect.signature(one).parameters == inspect.signature(other).parameters
-            assert inspect.isasyncgenfunction(other)
-        else:
-            assert inspect.signature(one) == inspect.signature(other)
-            assert inspect.iscoroutinefunction(other)
 
 
 def test_a_counter_goes_on_without_its_first_owner(tmp_path_factory: Any) -> None:

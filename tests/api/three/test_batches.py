@@ -74,9 +74,9 @@ def test_items_that_are_none(kv: Store, items: Any) -> None:
 
 @pytest.mark.parametrize("keys", [7, None, "abc", b"abc"])
 def test_keys_that_are_none(kv: Store, keys: Any) -> None:
-    with pytest.raises(UsageError, match="several keys"):
+    with pytest.raises(UsageError, match="list of keys"):
         kv.batch_get(keys)
-    with pytest.raises(UsageError, match="several keys"):
+    with pytest.raises(UsageError, match="list of keys"):
         kv.batch_delete(keys)
 
 
