@@ -30,7 +30,8 @@ def spelled(text: str, *, port_zero: bool = False, keep_localhost: bool = False)
     """The canonical spelling of an address: lower case, no final dot, IP addresses as in RFC 5952,
     IPv6 hosts in brackets, and 127.0.0.1 for ``localhost`` unless ``keep_localhost``.
 
-    Raises: ValueError: the text is not an address; the message begins with "must be".
+    Raises:
+        ValueError: the text is not an address; the message begins with "must be".
     """
     if "/" in text:
         address = text.rpartition("://")[2].partition("/")[0]

@@ -93,4 +93,4 @@ def check_program(code: str, name: str, cwd: Path) -> None:
     run = run_python(str(script), cwd=cwd)
     assert run.returncode == 0, run.stderr
     assert run.stdout.splitlines() == promised
-    assert run.stderr == ""
+    assert run.stderr == "", run.stderr

@@ -340,7 +340,8 @@ def _external_settings(source: str | Path | None) -> dict[str, Given]:
 def setting(name: str, source: str | Path | None = None) -> Any:
     """One setting from the environment or the TOML file, converted. Returns None if it is not set.
 
-    Raises: ConfigError: the value is invalid, or the file cannot be read.
+    Raises:
+        ConfigError: the value is invalid, or the file cannot be read.
     """
     given = _external_settings(source).get(name)
     try:

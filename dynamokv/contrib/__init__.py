@@ -1,1 +1,1 @@
-"""Backends for web frameworks. Each needs the extra of its name, and nothing else imports it."""
+"""Optional integrations: Flask, FastAPI, Django, Prometheus, and probes for ASGI and WSGI."""

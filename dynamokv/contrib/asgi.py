@@ -8,7 +8,7 @@ Starlette application.
     app = FastAPI(lifespan=lifespan(shared=True, data_dir="ring"))  # request.app.state.kv
     app.mount("/ring", Monitor())
 
-Tests open no member: within ``using(kv)``, all applications take that store.
+In tests, ``using(kv)`` makes applications use an existing store instead of starting a member.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ Receive: TypeAlias = Callable[[], Awaitable[Message]]
 Send: TypeAlias = Callable[[Message], Awaitable[None]]
 
 _given: Final[list[Any]] = []
-"""Stores that tests have put in the place of members."""
+"""Stores that were passed to ``using``, the innermost last."""
 
-NO_STORE: Final = "the application has no app.state.kv: give it the lifespan, or Monitor a store"
+NO_STORE: Final = "app.state.kv is not set: give the application lifespan(...), or use Monitor(kv)"
 
 
 class Monitor:
-    """An ASGI application with the paths of ``web``, to mount or to serve on a port of its own.
+    """An ASGI application that serves ``/livez``, ``/readyz``, ``/metrics`` and a status page.
 
     Args:
         store: a member, or a client, whose metrics are those of the whole ring. Default: the store
@@ -112,7 +112,7 @@ def lifespan(
 
     Args:
         address, settings: as for ``join_async``.
-        startup_wait: in seconds. None keeps the port shut until the member has joined.
+        startup_wait: in seconds. None keeps the port closed until the member has joined.
 
     Raises:
         ConfigError, JoinError, StorageError: as ``join_async`` does, within ``startup_wait``.
@@ -139,14 +139,14 @@ def lifespan(
 
 @contextmanager
 def using(kv: Any) -> Iterator[None]:
-    """Within it, applications that start take this store, and open none: for tests.
+    """For tests: applications that start inside this block use ``kv`` instead of a new member.
 
     Args:
         kv: ``dynamokv_node`` of the pytest plug-in, or any other store for asyncio.
     """
     awaited = getattr(kv, "asynchronous", kv)
     if isinstance(awaited, BlockingStore):
-        raise UsageError("an application awaits its store: pass dynamokv_node, or an AsyncNode")
+        raise UsageError("using() needs an asyncio store: pass dynamokv_node, or an AsyncNode")
     _given.append(awaited)
     try:
         yield

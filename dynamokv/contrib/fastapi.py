@@ -12,7 +12,7 @@
     def b(kv: BlockingKV) -> int:
         return kv.atomic("hits").incr("b")
 
-Both dependencies are coroutine functions, because FastAPI would run plain ones in its thread pool.
+Both dependencies are coroutine functions, because FastAPI runs plain functions in its thread pool.
 """
 
 from __future__ import annotations
@@ -49,12 +49,12 @@ async def get_kv(connection: HTTPConnection) -> AsyncStore:
     if name := _def_handler(connection):
         raise UsageError(
             f"{name}() is a 'def' handler, which cannot await the calls of KV, so they would do "
-            "nothing: take BlockingKV, or write 'async def'. To pass the asyncio handle on, as to "
-            "a background task, take request.app.state.kv"
+            "nothing: use BlockingKV, or write 'async def'. To pass the asyncio handle to a "
+            "background task, use request.app.state.kv"
         )
     if isinstance(store, BlockingStore):
         raise UsageError(
-            "app.state.kv is a blocking handle, which cannot be awaited: take BlockingKV in a "
+            "app.state.kv is a blocking handle, which cannot be awaited: use BlockingKV in a "
             "'def' handler, or open an asyncio handle in the lifespan"
         )
     return store
@@ -101,7 +101,7 @@ def _store(connection: HTTPConnection) -> AsyncStore | BlockingStore:
 
 
 def _candidates(connection: HTTPConnection) -> Iterator[object]:
-    """The places where an application may keep its store, the nearest first."""
+    """The objects that may be the application's store, in order of precedence."""
     yield getattr(connection.app.state, "kv", None)
     yield getattr(connection.state, "kv", None)  # from a lifespan that yields {"kv": ...}
     # A mounted application replaces ``scope["app"]``, but the router stays that of the outermost.

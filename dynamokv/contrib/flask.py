@@ -5,15 +5,14 @@
     kv = dynamokv.join(shared=True, data_dir="ring")
     app.session_interface = Sessions(kv)
 
-This module knows Flask: cookies, headers and value types, which are those of its own sessions.
+This module handles cookies, headers and value types, exactly as Flask's own sessions do.
 ``flask_store.py`` decides what happens when requests of one browser overlap.
 
-Rules:
-    - The cookie has a random id only, and an id that the browser made up is never adopted.
-    - ``clear()``, ``renew()`` and a change of user give a new id. An id from before a login may be
-      known to an attacker (session fixation).
-    - A session that cannot be read raises the error when it is used. It never looks empty, because
-      the application would then replace the cookie, and the user would be logged out for good.
+- The cookie has a random id only, and an id that the browser made up is never adopted.
+- ``clear()``, ``renew()`` and a change of user give a new id. An id from before a login may be
+  known to an attacker (session fixation).
+- A session that cannot be read raises the error when it is used. It never looks empty, because the
+  application would then replace the cookie, and the user would be permanently logged out.
 """
 
 from __future__ import annotations
@@ -33,8 +32,7 @@ from flask.sessions import (
 
 from dynamokv import errors
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.contrib.flask_edits import Edit, Entries
-from dynamokv.contrib.flask_store import Record, SessionStore
+from dynamokv.contrib.flask_store import Edit, Entries, Record, SessionStore
 
 FLASK_LOGIN_USER: Final = "_user_id"
 FLASK_LOGIN_FRESH: Final = "_fresh"
@@ -62,11 +60,11 @@ class Session(SecureCookieSession):
         self._just_ended = self._replaced = False
 
     def renew(self) -> None:
-        """Move the session to a new id when the request ends. Call it at a login."""
+        """Give the session a new id when the request ends. Call this at each login."""
         self._renewed = self.modified = self.accessed = True
 
     def clear(self) -> None:
-        """Remove all entries and end the id. Entries that are set afterwards get a new id."""
+        """Remove all entries, and invalidate the id. Entries set afterwards get a new id."""
         super().clear()
         self._cleared = True
         self.renew()
@@ -81,8 +79,8 @@ class Session(SecureCookieSession):
 
 
 class _UnreadSession(SessionMixin):
-    """Stands for a session that could not be read. Each use raises the error of that read, so pages
-    that need no session go on working, and the application's error handlers see the error."""
+    """A placeholder for a session that could not be read. Each use raises the read's error, so
+    pages that need no session keep working, and the application's error handlers see the error."""
 
     def __init__(self, error: errors.DynamoKVError) -> None:
         self._error = error
@@ -97,10 +95,10 @@ class Sessions(SessionInterface):
     """Keeps the sessions of an application in a ring: ``app.session_interface = Sessions(kv)``.
 
     Args:
-        kv: a blocking handle, such as a ``Node`` or a ``Client``. The first request uses it first.
+        kv: a blocking handle, such as a ``Node`` or a ``Client``. It is not used before a request.
         bucket: the name of the atomic bucket that holds the sessions.
-        login_keys: entries that say who is logged in. When one of them is set, changed or removed,
-            the session gets a new id. Flask-Login's entry always counts.
+        login_keys: entries that identify the logged-in user. When one of these entries is set,
+            changed or removed, the session gets a new id. Flask-Login's entry always counts.
 
     Raises:
         UsageError: ``kv`` is an asyncio handle, or ``login_keys`` is a single string.
@@ -118,7 +116,7 @@ class Sessions(SessionInterface):
                 "dynamokv.join() or dynamokv.connect()"
             )
         if isinstance(login_keys, str):
-            raise errors.UsageError(f"login_keys is a list of names: write [{login_keys!r}]")
+            raise errors.UsageError(f"login_keys must be a list: write [{login_keys!r}]")
         self._kv = kv
         self._bucket = bucket
         self._login_keys = (FLASK_LOGIN_USER, *login_keys)

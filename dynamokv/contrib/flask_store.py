@@ -1,28 +1,114 @@
 """Sessions as atomic keys, changed by compare-and-set. Format: ``docs/formats/flask-session.md``.
 
-Rules:
-    - An id is live, and then ended for good. Only a new random id is ever written without a version
-      of a live record, so no slow or repeated write can bring a session back.
-    - An ended id leaves a tombstone, which tells slow requests how it ended and what replaced it.
-      The id of the successor is never sent to them: an attacker may know the old id.
-    - A successor is stored before its predecessor ends. A failure in between logs no user out.
-    - A session of format 1 stays in its ordinary bucket, where instances of an earlier release use
-      it during an upgrade. Its atomic key holds the changes made here, and its tombstone.
+- An id is live until it ends, and never becomes live again. Only a new random id is ever written
+  without a version of a live record, so no slow or repeated write can bring a session back.
+- An ended id leaves a tombstone, which tells slow requests how it ended and what replaced it. The
+  id of the successor is never sent to them: an attacker may know the old id.
+- A successor is stored before its predecessor ends. A failure in between logs no user out.
+- A session of format 1 stays in its ordinary bucket, where instances of an earlier release use it
+  during an upgrade. Its atomic key holds the changes made here, and its tombstone.
+
+A save is a three-way merge: the changes of one request are applied to what is stored now.
+
+- The unit is the entry. Two values of one entry are never mixed, because half of one user's record
+  and half of another's is worse than either. Flashed messages are the one exception.
+- A removal wins over a concurrent change. Otherwise a request that refreshes a token would undo the
+  logout that removed it.
 """
 
 from __future__ import annotations
 
+import json
 import math
 import re
 import secrets
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from dynamokv import errors
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.contrib.flask_edits import Edit, Entries
 from dynamokv.logs import get_logger
+
+Entries: TypeAlias = dict[str, Any]
+"""The entries of a session by name, each in its stored form (``docs/formats/flask-session.md``)."""
+
+FLASHES: Final = "_flashes"
+"""The entry in which Flask queues flashed messages."""
+
+
+@dataclass(frozen=True, slots=True)
+class Edit:
+    """What one request did to its session.
+
+    Attributes:
+        before: the entries that it read.
+        after: the entries that it left.
+        renewed: it wants a new id.
+        cleared: it called ``clear()``, which also removes entries that it has not read.
+        remembered: it logged a user in by a "remember me" cookie, without any act of that user.
+    """
+
+    before: Entries
+    after: Entries
+    renewed: bool = False
+    cleared: bool = False
+    remembered: bool = False
+
+    @property
+    def written(self) -> Entries:
+        """The entries that the request added or changed."""
+        return {name: value for name, value in self.after.items() if self.before.get(name) != value}
+
+    @property
+    def removed(self) -> set[str]:
+        """The names of the entries that the request removed."""
+        return self.before.keys() - self.after.keys()
+
+    def applied_to(self, current: Entries, *, overwrite: bool = True) -> Entries:
+        """``current`` with the changes of the request.
+
+        Args:
+            overwrite: whether to change an entry that another request has changed meanwhile.
+        """
+        merged = dict(current)
+        for name in (*self.written, *self.removed):
+            read, left, held = self.before.get(name), self.after.get(name), current.get(name)
+            if held == read:
+                merged[name] = left
+            elif name == FLASHES and not any(isinstance(one, list) for one in (read, left, held)):
+                merged[name] = _merge_flashes(read, left, held)
+            elif overwrite and held is not None:
+                merged[name] = left
+        return {name: value for name, value in merged.items() if value is not None}
+
+    def survivors(self, current: Entries) -> Entries:
+        """The entries that the request may take into a session of its own, after another request
+        has ended the one that it read. ``current`` is the content of the successor.
+
+        Nothing is copied from the successor, since this request may be an attacker's who knows the
+        old id. And no entry that the successor has lost comes back.
+        """
+        written = self.written
+        return {
+            name: value
+            for name, value in self.after.items()
+            if name not in self.before
+            or current.get(name) == value
+            or (name in written and name in current)
+        }
+
+
+def _merge_flashes(*texts: str | None) -> str | None:
+    """The stored messages, without those that the request has shown, and with its new ones."""
+    read, left, held = (json.loads(text or "[]") for text in texts)
+    for message in read:
+        if message in left:
+            left.remove(message)
+        elif message in held:
+            held.remove(message)
+    return json.dumps(held + left, separators=(",", ":")) if held or left else None
+
 
 _log = get_logger(__name__)
 
@@ -35,11 +121,11 @@ ID_PREFIX: Final = "v2."
 WELL_FORMED_ID: Final = re.compile(r"(v2\.)?[A-Za-z0-9_-]{1,128}")
 
 ATTEMPTS_MAX: Final = 200
-"""Of one save. An attempt fails only if another request of the same browser has succeeded, and
-browsers send about a hundred requests at once at most."""
+"""Compare-and-set attempts of one save. An attempt fails only if another request of the same
+browser has succeeded, and browsers send about a hundred requests at once at most."""
 
 HANDOVER_SECONDS: Final = 5.0
-"""For so long after an id has ended, requests that carry it are taken to have left the browser
+"""For this long after an id has ended, requests that carry it are assumed to have left the browser
 before the new cookie arrived. A longer time would hold up a browser that never got that cookie."""
 
 REFRESH_SECONDS_MIN: Final = 1.0
@@ -51,7 +137,7 @@ class Ending(StrEnum):
     """How an id ended."""
 
     RENEWED = "renewed"
-    """The session goes on under a new id."""
+    """The session continues under a new id."""
     CLEARED = "cleared"
     """A logout or ``clear()``: the content is gone on purpose."""
     EMPTIED = "emptied"
@@ -102,7 +188,7 @@ class SessionStore:
         stored = found.value
         if not isinstance(stored, dict) or stored.get("format") != FORMAT:
             raise errors.SerializationError(
-                "the stored value is no Flask session that this release can read: upgrade "
+                "the stored value is not a Flask session that this release can read: upgrade "
                 "dynamokv, or give Sessions a bucket that nothing else writes to"
             )
         version, left = found.version, found.ttl or 0.0
@@ -154,7 +240,8 @@ class SessionStore:
             except _Conflict:
                 continue
         raise errors.Overloaded(
-            f"the session was not saved: other requests changed it first, {ATTEMPTS_MAX} times"
+            "the session was not saved: concurrent requests changed it during each of "
+            f"{ATTEMPTS_MAX} attempts; retry the request"
         )
 
     def _follow_renewals(self, id: str) -> Record:
@@ -233,7 +320,11 @@ class SessionStore:
                 if not successor:
                     raise
                 # The id has ended, so the browser must get the new one in any case.
-                _log.warning("an ended session stays valid at earlier releases: %s", error)
+                _log.warning(
+                    "could not delete an ended session of format 1, so instances that run an "
+                    "earlier release still accept it: %s",
+                    error,
+                )
         return successor
 
     def _tombstone_ttl(self, id: str) -> float:
@@ -241,8 +332,8 @@ class SessionStore:
         return self._ttl if id.startswith(ID_PREFIX) else 2 * self._ttl
 
     def _replace(self, record: Record, fields: dict[str, Any], ttl: float) -> None:
-        """Compare and set. A write with an unknown outcome is repeated once under its name, since
-        the browser would lose its session if the id had ended without a new cookie."""
+        """Compare and set. A write with an unknown outcome is retried once, idempotently, since the
+        browser would lose its session if the id had ended without a new cookie."""
         arguments = (record.id, {"format": FORMAT, **fields}, record.version)
         options: Any = {"ttl": ttl, "request": secrets.token_bytes(16)}
         try:

@@ -45,16 +45,16 @@ GAUGES: Final = {
         "storage_used_ratio",
         "Share of the space on its volume that the store uses.",
     ),
-    "loop_lag": ("event_loop_lag_seconds", "How late the event loop is."),
-    "in_flight": ("requests_in_flight", "Requests under way."),
-    "in_flight_bytes": ("in_flight_bytes", "Memory that requests under way hold."),
-    "calls_waiting": ("calls_waiting", "Calls of this process that wait for their turn."),
+    "loop_lag": ("event_loop_lag_seconds", "Delay of callbacks on the member's event loop."),
+    "in_flight": ("requests_in_flight", "Requests in flight."),
+    "in_flight_bytes": ("in_flight_bytes", "Bytes held by requests in flight."),
+    "calls_waiting": ("calls_waiting", "Calls queued in this process."),
     "background_bytes_per_second": (
         "background_limit_bytes_per_second",
-        "What repair and transfers may move now.",
+        "Current rate limit of repair and data transfers.",
     ),
-    "hinted_keys": ("hinted_keys", "Writes kept for members that are away."),
-    "hinted_bytes": ("hinted_bytes", "Size of the writes kept for members that are away."),
+    "hinted_keys": ("hinted_keys", "Hints: writes stored for members that are down."),
+    "hinted_bytes": ("hinted_bytes", "Size of the hints stored for members that are down."),
 }
 """Figures of ``metrics()``: their names here, and help texts."""
 
@@ -73,12 +73,12 @@ class Collector:
         self._ring = RingMetrics()
 
     def describe(self) -> Iterator[Metric]:
-        """Nothing, so that registering it does not ask the member."""
+        """Return no metrics, so that registering the collector does not query the member."""
         return iter(())
 
     def collect(self) -> Iterator[Metric]:
-        """All metrics, as of now. While no member can be asked, only ``ready``: an error would take
-        the application's own metrics with it."""
+        """The current metrics. If no member answers, returns only ``ready``, because an exception
+        would fail the scrape of the application's own metrics too."""
         try:
             status = self._store.status()
             if is_client(self._store):
@@ -107,7 +107,7 @@ def families(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> Iterator[
         sum(member.get("joining", False) for member in status["members"].values()),
     )
     members = GaugeMetricFamily(
-        f"{PREFIX}members", "Members of the ring, as this one sees them.", labels=["state"]
+        f"{PREFIX}members", "Members of the ring, as this member sees them.", labels=["state"]
     )
     found = [member["state"] for member in status["members"].values()]
     for state in STATES:
@@ -126,7 +126,7 @@ def families(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> Iterator[
     )
     yield CounterMetricFamily(
         f"{PREFIX}request_seconds",
-        "Sum of the latencies of these requests.",
+        "Total latency of the requests that this member answered.",
         metrics.get("request_seconds", 0.0),
     )
     events = CounterMetricFamily(

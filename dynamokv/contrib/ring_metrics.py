@@ -38,7 +38,7 @@ def is_client(store: object) -> bool:
 
 
 class RingMetrics:
-    """Reads the metrics of all members through a client, and combines them into those of one."""
+    """Reads the metrics of all members through a client, and combines them into one set."""
 
     def __init__(self) -> None:
         self._last: dict[str, dict[str, Any]] = {}

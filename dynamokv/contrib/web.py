@@ -1,5 +1,4 @@
-"""What a member answers to HTTP: probes, metrics and a live page. ``asgi`` and ``wsgi`` connect it
-to a server.
+"""HTTP responses for probes, metrics and the live page, shared by ``asgi`` and ``wsgi``.
 
 ==============  ==============================================================================
 ``/livez``      200 while the process answers, also while it joins; 503 if its join has failed
@@ -9,8 +8,7 @@ to a server.
 ``/``           a page that shows all this
 ==============  ==============================================================================
 
-Rule: nothing here writes, and nothing needs a secret. The page shows addresses and sizes, but no
-key and no value.
+All paths are read-only and need no login. They show addresses and sizes, but no keys or values.
 """
 
 from __future__ import annotations
@@ -39,7 +37,7 @@ SHOWN: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 class Response(NamedTuple):
-    """An answer."""
+    """An HTTP response. ``kind`` is its content type."""
 
     status: int
     kind: str
@@ -47,19 +45,19 @@ class Response(NamedTuple):
 
     @property
     def headers(self) -> list[tuple[str, str]]:
-        """Its HTTP headers."""
+        """The HTTP headers, which forbid caching."""
         return [("Content-Type", self.kind), ("Cache-Control", "no-store")]
 
 
 def liveness(store: object) -> Response:
-    """The answer for ``/livez``. It asks the member nothing, so it never waits for it."""
+    """The answer for ``/livez``. Sends no request to the member, so it never blocks."""
     if (error := join_error(store)) is not None:
         return _json(503, {"live": False, "reason": f"this member could not join: {error}"})
     return _json(200, {"live": True})
 
 
 def answer(path: str, found: Mapping[str, Any]) -> Response:
-    """The answer for a path of ``SHOWN``, made of what its methods have returned."""
+    """The answer for a path of ``SHOWN``, built from the results of the path's methods."""
     if path == "/readyz":
         status = found["status"]
         ready = status["healthy"]
@@ -96,7 +94,7 @@ def page_without_slash(mount: bytes) -> Response:
 
 def absent(path: str) -> Response:
     """The answer for any other path."""
-    return _json(404, f"{path} is none of {', '.join(SHOWN)}")
+    return _json(404, f"unknown path {path}: use one of {', '.join(SHOWN)}")
 
 
 def _json(status: int, content: Any) -> Response:

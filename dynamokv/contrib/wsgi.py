@@ -1,5 +1,5 @@
-"""Probes, metrics and a live page as a WSGI application, and a member that lets its server answer
-them while it joins.
+"""Probes, metrics and a live page as a WSGI application, and a join that runs in the background, so
+that the server can answer probes meanwhile.
 
 ::
 
@@ -23,7 +23,7 @@ from dynamokv.errors import DynamoKVError
 
 
 class Monitor:
-    """A WSGI application with the paths of ``web``.
+    """A WSGI application that serves ``/livez``, ``/readyz``, ``/metrics`` and a status page.
 
     Args:
         store: a ``Node``, or a ``Client``, whose metrics are those of the whole ring.
@@ -66,10 +66,10 @@ def join_in_background(
     startup_wait: float | None = STARTUP_WAIT_SECONDS,
     **settings: Any,
 ) -> Node:
-    """``dynamokv.join`` for the import of an application: it does not hold up the server for long.
+    """Like ``dynamokv.join``, but blocks for at most ``startup_wait`` seconds.
 
-    It returns when the member has joined, or after ``startup_wait``. The member then goes on
-    joining in the background: ``/readyz`` says what it waits for, and calls raise ``Unavailable``.
+    If the member has not joined by then, it keeps joining in the background. Until the join
+    completes, ``/readyz`` reports what the member waits for, and calls raise ``Unavailable``.
 
     Args:
         address, settings: as for ``join``.

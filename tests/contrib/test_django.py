@@ -1,19 +1,35 @@
-"""The cache for Django, beyond what Django's own tests look at (``test_django_suite.py``)."""
+"""The cache for Django: our own tests, and Django's tests of caches and sessions.
+
+Django's tests are in its source distribution, which pip downloads once into pytest's cache.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import json
 import socket
-from collections import UserDict
+import subprocess
+import sys
+import tarfile
+from collections import Counter, UserDict
 from collections.abc import Callable, Iterator
-from typing import Any
+from multiprocessing import get_context
+from multiprocessing.queues import Queue
+from multiprocessing.synchronize import Barrier, Event
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final
 
+import django
 import pytest
 
 import dynamokv
 from dynamokv.contrib.django import DynamoCache
 from dynamokv.protocol.atomic import operation
 from dynamokv.wire import atomic
+from tests import waiting
+from tests.chaos.ring import Ring
+from tests.documents import ROOT, clean_environment
 
 node_of_the_application: dynamokv.Node | None = None
 """Named by its dotted path, as in the settings of a project."""
@@ -100,12 +116,12 @@ def test_a_url_or_options_name_the_member_of_a_directory(tmp_path):
         ("host:1", {"timeout": "soon"}, "timeout must be"),
         ("host:1", {"timeout": -1}, "timeout must be"),
         ("host:1", {"IGNORE_EXCEPTIONS": "some"}, "IGNORE_EXCEPTIONS must be true or false"),
-        ("host:1", {"shared": True}, "a member takes OPTIONS\\['seeds'"),
+        ("host:1", {"shared": True}, "LOCATION to OPTIONS\\['seeds'"),
         ("", {"shared": False, "data_dir": "ring"}, "shared must be True or 'attach'"),
         ("", {"shared": True, "data_dri": "ring"}, "did you mean data_dir"),
         ("", {"shared": True, "address": "10.0.0.1:7401"}, "secret"),
         ("dynamokv://host:1?clutser=a", {}, "did you mean cluster"),
-        ("host:1", {"store": "a.b", "cluster": "c"}, "connects to nothing: remove LOCATION, clus"),
+        ("host:1", {"store": "a.b", "cluster": "c"}, "settings: remove LOCATION, cluster"),
     ],
 )
 def test_wrong_settings_are_refused_at_once(location: str, options: Any, text: str) -> None:
@@ -128,7 +144,7 @@ def test_a_member_lends_its_handle(
     path = f"{__name__}.node_of_the_application"
     cache = DynamoCache("", {"OPTIONS": {"store": path if by_path else node}})
     if by_path:
-        with pytest.raises(dynamokv.ConfigError, match="not None: open it before the first use"):
+        with pytest.raises(dynamokv.ConfigError, match="not None: open the handle before"):
             cache.get("key")
         monkeypatch.setitem(globals(), "node_of_the_application", node)
     cache.set("lent", by_path)
@@ -308,3 +324,115 @@ def test_the_async_methods(opened: Open) -> None:
         assert await cache.aadd("b", 1)
 
     asyncio.run(main())
+
+
+WORKERS: Final = 2
+MORE: Final = 50
+"""Increments between two events."""
+
+
+def work(addresses: list[str], begin: Barrier, over: Event, done: Queue[Any]) -> None:
+    """Increment one key, and add one key after the other, until the test is over."""
+    cache = DynamoCache(addresses, {})
+    counted: list[int] = []
+    added: list[bool] = []
+    try:
+        cache.get("count")
+        begin.wait(waiting.SECONDS)
+        while not over.is_set():
+            counted.append(cache.incr("count"))
+            added.append(cache.add(f"once-{len(added)}", "mine"))
+    finally:
+        done.put((counted, added))
+
+
+def test_no_increment_is_lost_while_a_member_restarts(ring: Ring) -> None:
+    cache = DynamoCache(ring.seeds, {})
+    cache.set("count", 0, None)
+    context = get_context("spawn")
+    begin, over, done = context.Barrier(WORKERS + 1), context.Event(), context.Queue()
+    workers = [
+        context.Process(target=work, args=(ring.seeds, begin, over, done), daemon=True)
+        for _ in range(WORKERS)
+    ]
+    for worker in workers:
+        worker.start()
+
+    def wait_for_more() -> None:
+        goal = cache.get("count") + MORE
+        waiting.until(lambda: cache.get("count") >= goal, f"{MORE} more increments")
+
+    try:
+        begin.wait(waiting.SECONDS)
+        wait_for_more()
+        ring.members[1].kill()
+        wait_for_more()
+        ring.members[1].restart()
+        waiting.until(ring.linked, "the member is back")
+        wait_for_more()
+    finally:
+        over.set()
+        found = [done.get(timeout=waiting.SECONDS) for _ in workers]
+        for worker in workers:
+            worker.join()
+    assert [worker.exitcode for worker in workers] == [0] * WORKERS
+    counted = [number for numbers, _ in found for number in numbers]
+    assert sorted(counted) == [*range(1, cache.get("count") + 1)]
+    winners = Counter(turn for _, added in found for turn, mine in enumerate(added) if mine)
+    assert winners == Counter(range(max(len(added) for _, added in found)))
+
+
+FOLDER: Final = ROOT / ".pytest_cache" / f"django-{django.__version__}"
+
+NOT_FOR_US: Final = {
+    "Caches.test_cull": "a ring has no number of entries at which it drops some",
+    "Caches.test_cull_delete_when_store_empty": "the same",
+    "Caches.test_zero_cull": "the same",
+}
+"""Tests that do not apply, and why. Django's tests skip themselves without the caches for them."""
+
+NO_INDEX: Final = "(from versions: none)"
+"""What pip says if it has found no index, or nothing there."""
+
+
+@pytest.fixture(scope="module")
+def django_tests() -> Path:
+    """The folder ``tests`` of the source distribution of the installed Django."""
+    if not FOLDER.exists():
+        FOLDER.parent.mkdir(exist_ok=True)
+        with TemporaryDirectory(dir=FOLDER.parent) as folder:
+            unpacked = download(Path(folder))
+            if not FOLDER.exists():  # another process may have been faster
+                unpacked.rename(FOLDER)
+    return FOLDER
+
+
+def download(folder: Path) -> Path:
+    """Let pip get the source distribution, and unpack the tests that are needed."""
+    wanted = f"django=={django.__version__}"
+    options = ["--quiet", "--no-deps", "--no-binary", "django", "--dest", str(folder)]
+    command = [sys.executable, "-m", "pip", "download", *options, wanted]
+    ended = subprocess.run(command, capture_output=True, text=True, check=False)
+    if NO_INDEX in ended.stderr:
+        pytest.skip(f"pip reaches no package index with the sources of {wanted}")
+    assert ended.returncode == 0, ended.stderr
+    (archive,) = folder.glob("*.tar.gz")
+    with tarfile.open(archive) as found:
+        top = found.getnames()[0].partition("/")[0]
+        ours = tuple(f"{top}/tests/{name}/" for name in ("cache", "sessions_tests"))
+        found.extractall(folder, [it for it in found if it.name.startswith(ours)], filter="data")
+    return folder / top / "tests"
+
+
+@pytest.mark.timeout(180)  # the first run waits for an index
+def test_djangos_own_tests_pass(django_tests: Path, ring: Ring) -> None:
+    module = "tests.contrib.django_suite"
+    ended = subprocess.run(
+        [sys.executable, "-m", module, str(django_tests), ",".join(ring.seeds)],
+        cwd=ROOT, env=clean_environment(), capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    assert ended.returncode == 0, ended.stderr
+    outcome = json.loads(ended.stdout)
+    assert not outcome["failed"], "\n".join(outcome["failed"].values())
+    assert outcome["skipped"].keys() == NOT_FOR_US.keys()
+    assert outcome["run"] > 100

@@ -162,7 +162,7 @@ def test_a_held_lock_refuses_others_until_its_key_is_deleted(cache):
         second = cache.lock("lock", blocking_timeout=0.01)
         assert (first.owned(), second.owned(), second.locked()) == (True, False, True)
         assert not second.acquire(blocking=False)
-        with pytest.raises(LockError, match="not acquired in time"), second:
+        with pytest.raises(LockError, match="timed out waiting for the lock"), second:
             pass
         with pytest.raises(LockError, match="it was not acquired"):
             second.release()

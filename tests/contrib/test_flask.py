@@ -22,6 +22,7 @@ from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.contrib import flask_store
 from dynamokv.contrib.flask import Sessions
 from dynamokv.testing import Ring
+from tests.contrib import flask_logouts
 from tests.contrib.browser import LIFETIME_SECONDS, Browser, application
 
 BUCKET = "flask-sessions"
@@ -135,7 +136,7 @@ def test_a_made_up_cookie_begins_a_new_session(browser, cookie):
 def test_unsuitable_arguments_are_refused(ring):
     with pytest.raises(dynamokv.UsageError, match="asyncio"):
         Sessions(dynamokv.AsyncNode.__new__(dynamokv.AsyncNode))
-    with pytest.raises(dynamokv.UsageError, match="list of names"):
+    with pytest.raises(dynamokv.UsageError, match="must be a list"):
         Sessions(ring[0], login_keys="user")
 
 
@@ -490,7 +491,7 @@ def test_the_new_id_is_sent_although_the_old_bucket_fails(browser, old_bucket, m
     earlier = browser.copy()
     browser.request(renew)
     assert (browser.entries(), earlier.entries()) == (OLD, {})
-    assert "stays valid" in caplog.text
+    assert "still accept it" in caplog.text
 
 
 def test_records_are_written_and_read_as_in_the_golden_file(ring, browser):
@@ -504,3 +505,8 @@ def test_records_are_written_and_read_as_in_the_golden_file(ring, browser):
     assert records.get("format-1") == {**golden["ended"], "successor": browser.id}
     assert records.get(browser.id) == golden["live"]
     assert browser.entries() == {"user": "ada", "pair": (1, b"\xff")}
+
+
+@pytest.mark.timeout(180)
+def test_logouts_beside_other_requests_hold_and_lose_no_entry():
+    assert flask_logouts.run(logouts=6, workers=1) == (0, 0)

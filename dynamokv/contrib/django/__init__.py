@@ -3,8 +3,8 @@
 As an entry of ``INSTALLED_APPS``, this package starts the member with the web application.
 """
 
+from dynamokv.contrib.django.apps import start
 from dynamokv.contrib.django.cache import BUCKET, DynamoCache
 from dynamokv.contrib.django.locks import CacheLock, LockError, LockNotOwnedError
-from dynamokv.contrib.django.startup import start
 
 __all__ = ["BUCKET", "CacheLock", "DynamoCache", "LockError", "LockNotOwnedError", "start"]

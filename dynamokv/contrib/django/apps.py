@@ -1,10 +1,54 @@
-"""The entry of ``INSTALLED_APPS``. Django finds it by the name of this module."""
+"""The entry of ``INSTALLED_APPS``, which starts the member together with the web application.
+
+Rules:
+    - The member starts before the first request. Otherwise an idle host would be missing from the
+      ring, and the other hosts would wait for it.
+    - A process serves requests if it builds Django's WSGI or ASGI handler. That is true of every
+      server, and not of commands, scripts, or the reloader of ``runserver``. Django sends no signal
+      for it, so the method that loads the middleware is wrapped.
+"""
 
 from __future__ import annotations
 
-from django.apps import AppConfig
+from functools import cache, wraps
+from typing import Any
 
-from dynamokv.contrib.django.startup import start_with_the_application
+from django.apps import AppConfig
+from django.core.cache import caches
+from django.core.handlers.asgi import ASGIHandler
+from django.core.handlers.wsgi import WSGIHandler
+from django.utils.module_loading import import_string
+
+from dynamokv.contrib.django.cache import DynamoCache
+
+
+def start() -> None:
+    """Start the members, or connect the clients, of all dynamokv caches in ``CACHES``, without
+    waiting for the ring. Web servers do this automatically; a Celery worker may call ``start()``.
+
+    Raises:
+        ConfigError: a setting of a cache is wrong; the message names it.
+    """
+    for alias, settings in caches.settings.items():
+        backend = import_string(settings["BACKEND"])
+        if isinstance(backend, type) and issubclass(backend, DynamoCache):
+            caches[alias]._source.start()
+
+
+@cache
+def start_with_the_application() -> None:
+    """From now on, building a WSGI or ASGI application calls ``start``."""
+    for handler in (WSGIHandler, ASGIHandler):
+        handler.load_middleware = _starting(handler.load_middleware)
+
+
+def _starting(load_middleware: Any) -> Any:
+    @wraps(load_middleware)
+    def start_and_load(*arguments: Any, **options: Any) -> None:
+        start()  # first, because a middleware may use the cache while it is loaded
+        load_middleware(*arguments, **options)
+
+    return start_and_load
 
 
 class DynamoKVConfig(AppConfig):  # type: ignore[misc]  # Django has no annotations
@@ -14,5 +58,5 @@ class DynamoKVConfig(AppConfig):  # type: ignore[misc]  # Django has no annotati
     label = "dynamokv"
 
     def ready(self) -> None:
-        """Django calls it in every process, also in those that must not run the member."""
+        """Django calls this in every process, including those that must not run the member."""
         start_with_the_application()

@@ -61,8 +61,8 @@ _next_warning: Final[dict[type, float]] = {}
 
 
 class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
-    """The backend. It has the methods of all Django caches, and ``lock``, ``ttl``, ``keys``,
-    ``iter_keys`` and ``delete_pattern`` of django-redis.
+    """A Django cache backend that stores its entries in a ring. It has the methods of all Django
+    caches, and ``lock``, ``ttl``, ``keys``, ``iter_keys`` and ``delete_pattern`` of django-redis.
 
     Args:
         location: a URL as for ``dynamokv.from_url``, or addresses of members, as a list or as text.
@@ -99,7 +99,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         return self._ignores_errors or process.migrates()
 
     def _ignores(self, error: DynamoKVError, key: object = None) -> bool:
-        """Whether a call goes on as if the cache were empty. Wrong calls always raise."""
+        """Whether a call continues as if the cache were empty. Wrong calls always raise."""
         if isinstance(error, UsageError) and not isinstance(error, ValueTooLarge):
             return False
         return sessions.is_copy(key) if sessions.is_session(key) else self._ignores_all()
@@ -119,14 +119,14 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         return _fitted(name, limits.KEY_BYTES_MAX)
 
     def get_backend_timeout(self, timeout: Any = DEFAULT_TIMEOUT) -> float | None:
-        """Seconds to live; None: for ever, and 0: not at all."""
+        """The time to live in seconds. None means no expiry, and 0 means expire immediately."""
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
         return None if seconds is None else max(0, seconds)
 
     def add(
         self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool | None:
-        """Write a value if there is none. Returns whether it was written."""
+        """Write a value if the key does not exist. Returns whether the value was written."""
         name, data = self._key(key, version), self._dump(value)
         ttl = self.get_backend_timeout(timeout)
         with self._ignoring(key):
@@ -172,14 +172,14 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def touch(
         self, key: str, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool | None:
-        """Change when a value expires. Returns whether there is one."""
+        """Set a new expiry for a key. Returns whether the key exists."""
         name, ttl = self._key(key, version), self.get_backend_timeout(timeout)
         with self._ignoring(key):
             return self._bucket.delete(name) if ttl == 0 else self._bucket.touch(name, ttl)
         return None
 
     def delete(self, key: str, version: int | None = None) -> bool | None:
-        """Delete a key. Returns whether there was a value."""
+        """Delete a key. Returns whether the key existed."""
         name = self._key(key, version)
         if sessions.is_session(key):
             return self._bucket.delete(name)
@@ -188,7 +188,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         return None
 
     def has_key(self, key: str, version: int | None = None) -> bool | None:
-        """Whether there is a value."""
+        """Whether the key exists."""
         with self._ignoring(key):
             return self._key(key, version) in self._bucket
         return None
@@ -221,7 +221,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         return self._encoding.load(bucket.update(name, added, default=_MISSING))
 
     def get_many(self, keys: Iterable[str], version: int | None = None) -> dict[str, Any]:
-        """The values of those keys that have one."""
+        """A dict with the values of those keys that exist."""
         names: dict[Key, str] = {self._key(key, version): key for key in keys}
         values: dict[str, Any] = {}
         with self._ignoring():
@@ -262,7 +262,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     # What django-redis adds.
 
     def ttl(self, key: str, version: int | None = None) -> int | None:
-        """Whole seconds until a value expires: 0 if there is none, None if it never does."""
+        """Whole seconds until a key expires: 0 for a missing key, None for no expiry."""
         with self._ignoring():
             entry = self._bucket.read(self._key(key, version))
             if not entry.exists:
@@ -281,7 +281,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def iter_keys(
         self, search: str, itersize: int | None = None, version: int | None = None
     ) -> Iterator[str]:
-        """``keys``, fetched while they are used. ``itersize`` has no effect."""
+        """Like ``keys``, but fetches the keys page by page. ``itersize`` has no effect."""
         wanted = self._pattern(search, self.key_prefix, version)
         before_key = self.make_key("", version=version)
         with self._ignoring():
@@ -342,27 +342,27 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     # Django's own versions of these make one call after the other, so that increments get lost.
 
     async def aincr(self, key: str, delta: int = 1, version: int | None = None) -> Any:
-        """``incr``."""
+        """Async version of ``incr``."""
         return await sync_to_async(self.incr)(key, delta, version)
 
     async def aget_many(self, keys: Iterable[str], version: int | None = None) -> dict[str, Any]:
-        """``get_many``."""
+        """Async version of ``get_many``."""
         return await sync_to_async(self.get_many)(keys, version)
 
     async def aset_many(
         self, data: Mapping[str, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[str]:
-        """``set_many``."""
+        """Async version of ``set_many``."""
         return await sync_to_async(self.set_many)(data, timeout, version)
 
     async def adelete_many(self, keys: Iterable[str], version: int | None = None) -> None:
-        """``delete_many``."""
+        """Async version of ``delete_many``."""
         await sync_to_async(self.delete_many)(keys, version)
 
 
 class _Encoding:
-    """The serializer of a cache. What it returns as an integer is stored as one, and read without
-    it.
+    """The serializer of a cache. Integers that ``dumps`` returns are stored unencoded, and are read
+    back without ``loads``.
 
     Args:
         serializer: an object with ``dumps`` and ``loads``, its class, or the dotted path of either.
@@ -385,11 +385,11 @@ class _Encoding:
         return type(self.dump(0)) is int
 
     def dump(self, value: Any) -> Any:
-        """What is stored."""
+        """Encode a value for storage."""
         return self._serializer.dumps(value)
 
     def load(self, data: Any) -> Any:
-        """The value."""
+        """Decode a stored value."""
         return data if type(data) is int else self._serializer.loads(data)
 
 
@@ -418,4 +418,4 @@ def _warn(error: DynamoKVError) -> None:
     now = time.monotonic()
     if now >= _next_warning.get(type(error), now):
         _next_warning[type(error)] = now + WARNING_SECONDS
-        log.warning("the cache ignores %s: %s", type(error).__name__, error)
+        log.warning("the cache ignores %s, and acts as if empty: %s", type(error).__name__, error)

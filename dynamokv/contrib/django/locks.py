@@ -3,10 +3,9 @@
 The lock is a key of the cache that holds a random token. Unlike ``kv.lock``, it is not renewed: it
 expires after its ``timeout``, as code that was written for Redis expects.
 
-Rules:
-    - A release or an extension names the version at which it saw its own token. So a holder whose
-      lock has expired cannot change the lock of the next one.
-    - Errors of the ring are always raised. An ignored one would look like another holder.
+- A release or an extension names the version at which it saw its own token. So a holder whose lock
+  has expired cannot change the lock of the next one.
+- Errors of the ring are always raised. An ignored error would look like another holder.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ class LockNotOwnedError(LockError):
 
 
 class CacheLock:
-    """What ``DynamoCache.lock`` returns; the arguments are described there. It is not reentrant."""
+    """A lock from ``DynamoCache.lock``, which describes the arguments. Not reentrant."""
 
     def __init__(
         self,
@@ -64,8 +63,8 @@ class CacheLock:
         blocking_timeout: float | None = None,
         token: str | bytes | None = None,
     ) -> bool:
-        """Take the lock, and return whether that succeeded. The arguments replace those of the
-        lock; ``token`` replaces the random one."""
+        """Take the lock, and return whether that succeeded. The arguments override those given to
+        ``cache.lock``; ``token`` is used instead of a random token."""
         sleep = self.sleep if sleep is None else sleep
         blocking = self.blocking if blocking is None else blocking
         seconds = self.blocking_timeout if blocking_timeout is None else blocking_timeout
@@ -111,7 +110,7 @@ class CacheLock:
                 return True
 
     def reacquire(self) -> bool:
-        """Let the whole ``timeout`` begin again. Returns and raises as ``extend`` does."""
+        """Reset the lock's expiry to ``timeout``. Returns and raises as ``extend`` does."""
         return self.extend(self.timeout or 0, replace_ttl=True)
 
     def locked(self) -> bool:
@@ -124,7 +123,7 @@ class CacheLock:
 
     def __enter__(self) -> Self:
         if not self.acquire():
-            raise LockError(f"the lock {self.name!r} was not acquired in time: it has a holder")
+            raise LockError(f"timed out waiting for the lock {self.name!r}, which is still held")
         return self
 
     def __exit__(self, *error: object) -> None:

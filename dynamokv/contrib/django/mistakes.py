@@ -1,4 +1,4 @@
-"""Settings that were left from another cache backend or put in the wrong place.
+"""Detect configuration mistakes: options of other cache backends, and misplaced options.
 
 The library's own messages know nothing of Django. They would answer ``TIMEOUT`` with "did you mean
 request_timeout?", and a Redis URL with the advice to connect to that port.
@@ -32,12 +32,11 @@ REPLACEMENTS: Final = {
     "SOCKET_TIMEOUT": "'request_timeout' limits a call",
     "SOCKET_CONNECT_TIMEOUT": "'timeout' limits the wait for the ring",
 }
-"""For options of other backends."""
+"""Advice for the options of other cache backends."""
 
 
 def check(location: object, params: Mapping[str, Any]) -> None:
-    """Raise ``ConfigError`` for such a setting of a cache. One that merely has no effect is
-    logged."""
+    """Raise ``ConfigError`` for a wrong cache setting. Log a setting that has no effect."""
     _check_location(location)
     for name in params.get("OPTIONS") or {}:
         if name not in OF_THE_RING and name not in OF_THE_BACKEND and (cure := _cure(str(name))):
@@ -61,7 +60,7 @@ def _check_location(location: object) -> None:
 
 
 def _cure(name: str) -> str | None:
-    """What to do with an unknown option. None leaves it to the library, which knows its typos."""
+    """Advice for an unknown option, or None to let the library suggest a spelling."""
     if name in OF_DJANGO:
         return "it belongs beside OPTIONS, not inside"
     if name.lower() in OF_THE_RING:

@@ -34,7 +34,7 @@ class Pattern:
                 parts.append(b"")
             else:
                 parts[-1] += _one_byte(token)
-        # Each inner part takes its first match for good, so that many stars take linear time.
+        # Each inner part is an atomic group (no backtracking), so that many stars take linear time.
         inner = b"".join(b"(?>.*?%b)" % part for part in parts[1:-1])
         last = b".*" + parts[-1] if len(parts) > 1 else b""
         self._expression = re.compile(parts[0] + inner + last, re.DOTALL)

@@ -27,8 +27,8 @@ def _runs_commands(program: str) -> bool:
 
 
 def runs_tests() -> bool:
-    """Whether it runs Django tests. That is known before any application is loaded, because
-    ``ready()`` and the imports of test modules may use the cache already."""
+    """Whether this process runs Django tests. The answer must be known before any application is
+    loaded, because ``ready()`` and the imports of test modules may use the cache already."""
     if command() in ("test", "testserver"):
         return True
     if "pytest_django.plugin" in sys.modules and settings.configured:

@@ -2,13 +2,12 @@
 
 The engines are recognised by the prefixes of their keys, so projects keep Django's own.
 
-Rules:
-    - The engine ``cache`` takes any error of ``get`` for "no such session", and the middleware then
-      deletes the cookie: a logout for good. So ``get`` returns an ``UnreadSession``, which raises
-      the error later, where the engine does not catch it.
-    - The engine ``cached_db`` has each session in the database too. So errors of reading and
-      writing the copy are always ignored.
-    - A failed ``delete`` is never ignored. The session would outlive its logout.
+- The engine ``cache`` treats any error of ``get`` as "no such session", and the middleware then
+  deletes the cookie: a permanent logout. So ``get`` returns an ``UnreadSession``, which raises the
+  error later, where the engine does not catch it.
+- The engine ``cached_db`` has each session in the database too. So errors of reading and writing
+  the copy are always ignored.
+- A failed ``delete`` is never ignored. The session would outlive its logout.
 """
 
 from __future__ import annotations

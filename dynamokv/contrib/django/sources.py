@@ -39,25 +39,25 @@ from dynamokv.logs import get_logger
 log = get_logger("dynamokv.django")
 
 JOIN_SECONDS: Final = 3600.0
-"""One attempt to start the member. It is long, because the other hosts may be deployed much later,
-and need this one to found the ring."""
+"""Timeout of one attempt to start the member. The timeout is long, because the other hosts may be
+deployed much later, and need this member to found the ring."""
 
 RETRY_SECONDS: Final = 2.0
 """Pause after an attempt to start the member has failed, for example at a port that is taken."""
 
 ATTACH_SECONDS: Final = 2.5
-"""How long a command looks for the member of its host, and then for the seeds. Either answers in
+"""How long a command waits for the member of its host, and then for the seeds. Either answers in
 milliseconds if it runs."""
 
 GRACE_SECONDS: Final = 1.0
-"""A call waits so much longer than ``timeout``, so that it gets the attempt's own, exact error."""
+"""A call waits this much longer than ``timeout``, to get the attempt's own, exact error."""
 
 FORK_SECONDS: Final = 3.0
-"""A fork waits until a store is open, or has been opening for so long. By then the opening only
+"""A fork waits until a store is open, or has been opening for this long. By then the opening only
 waits for peers, and holds no lock that the child would inherit (``gunicorn --preload``)."""
 
 TEST_PARTITIONS: Final = 8
-"""Of the ring of a test process. Few of them make it start fast, and ``clear()`` too."""
+"""Partitions of a test process's ring. With few partitions, start-up and ``clear()`` are fast."""
 
 MEMBER_OPTIONS: Final = frozenset({"shared", "data_dir", "address", "seeds"})
 
@@ -68,7 +68,7 @@ STILL_OPENING: Final = (
 
 ONLY_SERVERS: Final = (
     "a command, script or Celery worker needs the web server of its host to be running (on a "
-    "laptop: 'manage.py runserver'), because only that starts the member. Attaching to it: "
+    "laptop: 'manage.py runserver'), because only the server starts the member. Cannot attach: "
 )
 
 
@@ -89,7 +89,7 @@ class Source(ABC):
             self._start()
 
     def store(self, hurried: Callable[[], bool]) -> BlockingStore:
-        """The store. Raises why it cannot be opened; the next call tries again.
+        """The store. Raises the error of the opening if it failed; the next call retries.
 
         Args:
             hurried: whether the caller would ignore that error. Then it waits for the first attempt
@@ -136,8 +136,8 @@ class Lent(Source):
         found = self._found()
         if not isinstance(found, BlockingStore):
             raise ConfigError(
-                "OPTIONS['store'] must be what dynamokv.join() or connect() returned, or the "
-                f"dotted path of it, not {found!r}: open it before the first use of the cache"
+                "OPTIONS['store'] must be a handle from dynamokv.join() or connect(), or its "
+                f"dotted path, not {found!r}: open the handle before the first use of the cache"
             )
         return found
 
@@ -236,7 +236,7 @@ class _Attempt:
     """Opens a store on a thread of its own.
 
     Args:
-        repeats: it goes on after an error, because the ring needs this member even if no call does.
+        repeats: retry after an error, because the ring needs this member even if no call does.
 
     Attributes:
         store: the store, once it is open.
@@ -288,7 +288,7 @@ class _Attempt:
                 if not self._repeats or isinstance(error, HandleError):
                     break
                 if repr(error) != repr(last):
-                    log.error("the member cannot start, and is tried again: %s", error)
+                    log.error("the member failed to start, retrying: %s", error)
                 time.sleep(RETRY_SECONDS)
         _under_way.discard(self)
         self._ended.set()
@@ -337,7 +337,7 @@ def _new_source(location: Any, options: dict[str, Any], live_in_tests: bool) -> 
         store = options.pop("store")
         if location or options:
             others = ", ".join(["LOCATION"] * bool(location) + [*options])
-            raise ConfigError(f"a cache with OPTIONS['store'] connects to nothing: remove {others}")
+            raise ConfigError(f"OPTIONS['store'] replaces all connection settings: remove {others}")
         return Lent(store, live_in_tests)
     timeout = options.pop("timeout", None)
     config: ClientConfig | NodeConfig
@@ -348,7 +348,10 @@ def _new_source(location: Any, options: dict[str, Any], live_in_tests: bool) -> 
         nodes = {"nodes": location} if location else {}
         config = ClientConfig.load(options.pop("config", None), **options | nodes)
     elif location:
-        raise ConfigError("addresses in LOCATION make a client; a member takes OPTIONS['seeds']")
+        raise ConfigError(
+            "LOCATION configures a client, but OPTIONS configure a member: move the addresses "
+            "from LOCATION to OPTIONS['seeds']"
+        )
     else:
         config = NodeConfig.load(options.pop("config", None), **{"shared": True} | options)
     if isinstance(config, NodeConfig) and not config.shared:
