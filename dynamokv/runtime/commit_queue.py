@@ -6,9 +6,7 @@ share the next fsync. This gives two views of the store (``ports.Reader``):
 ``visible``  what the engine has applied, at the durability that this node promises. Reads use it.
 ``newest``   the same, with the writes that are staged or queued on top. Writes build on it.
 
-Knows: the queued batches, and the effects that wait for their outcome. Must not know: threads,
-event loops, disk latency. These belong to the derived classes: the real ``committer`` has a thread,
-the simulator a virtual disk.
+Subclasses run the blocking work: ``committer`` on a thread, the simulator on a virtual disk.
 
 Rules:
     - Rows reach the engine in the order in which the core staged them, whatever the order of its
@@ -17,7 +15,7 @@ Rules:
       the engine refused it.
     - Only one job runs at a time. A batch that needs no fsync is applied directly, if no job is
       running and the engine is not congested.
-    - If the engine raises anything, the write has failed, but the node lives.
+    - If the engine raises anything, the write has failed, but the node keeps running.
     - The change listener gets the changes of a batch when it was applied, before any effect is
       released. It never gets the changes of a refused batch.
     - A row that a write builds on is read once, and kept for the change listener until its batch
@@ -148,7 +146,7 @@ class CommitQueue:
         return self.engine.scan(start, end)
 
     def scan_readable(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The same, without the ranges that the engine has quarantined."""
+        """``scan_visible`` without the ranges that the engine has quarantined."""
         scans = []
         for bad, following in sorted(self.quarantined()):
             if start < bad < end:
@@ -316,7 +314,9 @@ def text_of(error: Exception) -> str:
     """The text of an engine's error. An error that is no ``StorageError`` is a bug of the engine,
     and is logged."""
     if not isinstance(error, StorageError):
-        log.error("the storage engine raised something that is no StorageError", exc_info=error)
+        log.error(
+            "the storage engine raised an exception that is not a StorageError", exc_info=error
+        )
     return f"{type(error).__name__}: {error}"[:ERROR_TEXT_MAX]
 
 

@@ -30,7 +30,7 @@ from dynamokv.types import Durability
 log = get_logger("dynamokv.storage")
 
 ANSWER_BYTES_MAX: Final = 4096
-"""A pipe takes so many bytes in one piece. No error text is longer."""
+"""A pipe takes this many bytes in one piece. No error text is longer."""
 
 
 class _Pipe:

@@ -8,8 +8,6 @@ Rules:
     - If a message cannot be sent, the core gets ``Undelivered`` at once.
     - The cluster tag of a frame is checked before the frame is decoded. A malformed frame is
       counted and dropped; it never stops the node.
-
-Interfaces of the executor: to the core, to the write path, and to the owner of the process.
 """
 
 from __future__ import annotations
@@ -99,7 +97,7 @@ class Listener(Protocol):
         ...
 
     def on_join_failed(self, reason: int, text: str) -> None:
-        """The ring refused this process for good."""
+        """The ring refused this process permanently."""
         ...
 
     def describe(self) -> bytes:
@@ -122,7 +120,7 @@ and the address of a member may have another process."""
 _OF_CLIENTS: Final = having(Trait.OPEN_TO_CLIENTS) | {m.Stamp}
 """What the key of a client may send. Changes of the ring need the key of a member."""
 
-_NEEDS_MEMBER_KEY: Final = "the key of a client may not change the ring: use that of a member"
+_NEEDS_MEMBER_KEY: Final = "a client key may not change the members of the ring: use a member key"
 
 _NO_FRAME: Final[tuple[list[Message], bytes]] = ([], b"")
 
@@ -200,7 +198,9 @@ class Executor:
             self._failed(error, "a request")
             # Its effects are lost, but the core may have kept the request, and continue it later.
             code = m.FailedCode.INDETERMINATE if is_write(message) else m.FailedCode.UNAVAILABLE
-            failed = m.Failed.because(ticket, code, "internal error, see the log")
+            failed = m.Failed.because(
+                ticket, code, "the request failed with an internal error of dynamokv: see the log"
+            )
             self.listener.on_reply(ticket, failed)
             return
         if effects:
@@ -218,7 +218,9 @@ class Executor:
     def _failed(self, error: Exception, what: str) -> None:
         self._on_bug(error)
         self.counters["internal_errors"] += 1
-        log.error("internal error at %s; please report it", what, exc_info=error)
+        log.error(
+            "internal error while handling %s; please report it as a bug", what, exc_info=error
+        )
 
     def perform(self, effects: list[Effect]) -> None:
         """Carry out effects, in order. Writes are queued first: a reply may start another step, or
@@ -333,7 +335,10 @@ class Executor:
         self.counters["wrong_cluster"] += 1
         state = self.core.state
         cluster = state.topology.cluster if state.topology is not None else state.settings.cluster
-        log.error("refused a frame of another ring than %r", cluster)
+        log.error(
+            "refused a message from a process of another ring (this ring is %r): check its seeds",
+            cluster,
+        )
         head = frames.head(frames.NO_TAG, self._sender)
         message = m.WrongCluster(cluster)
         self.transport.send(source, frames.encode_frame(head, [message]))

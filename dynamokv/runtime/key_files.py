@@ -2,9 +2,9 @@
 
 Rules:
     - A file of secrets that belongs to this user must be closed to all others, as for SSH. Files of
-      another user, or on a read-only file system, come from a platform that decides about that.
-    - If a changed file cannot be used, the keys before it stay. The log repeats why, and
-      ``status()`` says it. The member goes on, because all of them may read the same file.
+      another user, or on a read-only file system, come from a platform that sets their permissions.
+    - If a changed file is invalid, the previous keys stay in use, and the log and ``status()``
+      report the error. The member keeps running, because all members may read the same file.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from dynamokv.security.secret import Secret
 
 log = get_logger("dynamokv.runtime")
 
-LOOK_SECONDS: Final = 1.0
-"""Time between two looks at the files."""
+POLL_SECONDS: Final = 1.0
+"""Interval at which the files are read again."""
 
 REMIND_SECONDS: Final = 60.0
-"""The log repeats so often that a file cannot be used."""
+"""The error about an invalid file is logged again at this interval."""
 
 SECRETS_MAX: Final = 8
 """Secrets of one process. More than two are a mistake, and each is tried at every connection."""
@@ -55,23 +55,23 @@ class Keys:
         """Read the files again while this process runs."""
         if self._config.secret_file is None and self._config.authorized_keys is None:
             return
-        looks: set[asyncio.Task[None]] = set()
+        polls: set[asyncio.Task[None]] = set()
 
-        def look() -> None:
-            if not looks:
-                task = runtime.loop.create_task(self._look(runtime))
-                looks.add(task)
-                task.add_done_callback(looks.discard)
+        def poll() -> None:
+            if not polls:
+                task = runtime.loop.create_task(self._reload(runtime))
+                polls.add(task)
+                task.add_done_callback(polls.discard)
 
-        runtime.background.every("keys", LOOK_SECONDS, look)
+        runtime.background.every("keys", POLL_SECONDS, poll)
 
-    async def _look(self, runtime: Runtime) -> None:
+    async def _reload(self, runtime: Runtime) -> None:
         try:
             found = await in_thread("dynamokv-keys", self._read)
         except ConfigError as error:
             now = runtime.loop.time()
             if str(error) != runtime.keys_error or now >= self._remind_at:
-                log.error("the keys stay as they are: %s", error)
+                log.error("a key file is invalid, so the keys stay as they are: %s", error)
                 self._remind_at = now + REMIND_SECONDS
             runtime.keys_error = str(error)
             return
@@ -82,9 +82,12 @@ class Keys:
         secrets, authorized = found
         self.ring.adopt([KeyPair(secret) for secret in secrets], authorized)
         runtime.transport.keys_changed()
-        log.warning("the keys have changed: %d may connect", len(self.ring.roles))
+        log.warning("the key files have changed: %d keys may connect now", len(self.ring.roles))
         if runtime.committer is not None and self.ring.serves_revoked_key:
-            log.error("this member serves with a key that was removed: restart it")
+            log.error(
+                "this member's own key is no longer authorized: restart the member with a valid "
+                "secret"
+            )
 
     def _read(self) -> tuple[tuple[Secret, ...], dict[bytes, Role] | None]:
         config = self._config
@@ -132,8 +135,8 @@ def read_secrets(file: Path) -> tuple[Secret, ...]:
             raise ConfigError(f"secret_file {file}, line {number} {reason}") from None
     if not 0 < len(found) <= SECRETS_MAX:
         raise ConfigError(
-            f"secret_file {file} has {len(found)} secrets, not 1 to {SECRETS_MAX}: write what "
-            "'python -m dynamokv keygen' prints into it"
+            f"secret_file {file} has {len(found)} secrets, but must have 1 to {SECRETS_MAX}: "
+            "write the output of 'python -m dynamokv keygen' into the file"
         )
     return tuple(dict.fromkeys(found))
 
@@ -155,4 +158,4 @@ def _text_of(setting: str, file: Path, *, private: bool = False) -> str:
     except OSError as error:
         raise ConfigError(f"{setting} {file} cannot be read: {error.strerror}") from None
     except UnicodeDecodeError:
-        raise ConfigError(f"{setting} {file} is not text in UTF-8") from None
+        raise ConfigError(f"{setting} {file} is not UTF-8 text") from None

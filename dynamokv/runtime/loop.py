@@ -33,10 +33,9 @@ if TYPE_CHECKING:
 
 log = get_logger("dynamokv.runtime")
 
-HANDOVER_LOOKS: Final = 200
-HANDOVER_LOOK_SECONDS: Final = 0.005
-"""A member that closes looks so often, and with this pause, whether its requests are finished. It
-does not wait for those that take longer."""
+HANDOVER_POLLS: Final = 200
+HANDOVER_POLL_SECONDS: Final = 0.005
+"""On close, poll for unfinished requests this many times, at this interval."""
 
 
 class Runtime:
@@ -44,8 +43,8 @@ class Runtime:
 
     Attributes:
         member: the core, of a member only.
-        on_place_lost: called if the ring has given up this member while it was away.
-        keys_error: why a changed file of keys is not used; empty if it is.
+        on_place_lost: called if the ring has removed this member while it was away.
+        keys_error: why a changed key file was rejected; empty if there is no error.
     """
 
     def __init__(
@@ -95,7 +94,7 @@ class Runtime:
         return self.state.node_id
 
     def told(self, part: str) -> dict[str, Any] | None:
-        """What the member that this process shares told about itself; None if it shares none."""
+        """The shared member's last status or metrics reply; None without a shared member."""
         return None
 
     # --- life -------------------------------------------------------------------------------------
@@ -130,7 +129,7 @@ class Runtime:
             self.executor.step(e.Stop())
             self.flush()
             await self._drain(self.committer, deadline)
-        self.startup.give_up()
+        self.startup.abort()
         self.transport.close_sockets()
         await self._in_thread(self._end, deadline)
 
@@ -139,10 +138,10 @@ class Runtime:
         handover = self.member.handover
         self.executor.perform(handover.begin())
         self.flush()
-        for _ in range(HANDOVER_LOOKS):
+        for _ in range(HANDOVER_POLLS):
             if handover.look() or self.loop.time() > deadline:
                 return
-            await asyncio.sleep(HANDOVER_LOOK_SECONDS)
+            await asyncio.sleep(HANDOVER_POLL_SECONDS)
 
     async def _drain(self, committer: Committer, deadline: float) -> None:
         with contextlib.suppress(TimeoutError):
@@ -206,7 +205,7 @@ class Runtime:
     def on_drained(self) -> None:
         """A socket has no more frames for now."""
         if not self.startup.over:
-            self.startup.look()
+            self.startup.recheck()
         if self.executor.pending:
             self.flush()
 
@@ -215,7 +214,7 @@ class Runtime:
         if self.closed:
             return
         self.executor.step(e.PeerUp(peer) if up else e.PeerDown(peer))
-        self.startup.look()
+        self.startup.recheck()
         self.flush()
 
     # --- inside -----------------------------------------------------------------------------------

@@ -4,7 +4,7 @@ replication lag, queues and counters.
 The simulated ring of ``dynamokv.testing`` calls ``metrics_of`` too, so that its members report the
 same names as real ones.
 
-The answer to a client's ``StatusRequest``: a member's status and metrics, encoded.
+``document`` encodes a member's status and metrics as the reply to a ``StatusRequest``.
 """
 
 from __future__ import annotations

@@ -70,7 +70,7 @@ class Allowance:
         self._tokens = [self._full(rate) for rate in limit[:2]]
 
     def wait(self, now: float, *wanted: int) -> float:
-        """Seconds until so many calls and bytes are allowed; 0 if they are now."""
+        """Seconds until this many calls and bytes are allowed; 0 if they are now."""
         passed, self._at = max(0.0, now - self._at), now
         longest = 0.0
         for at, rate in enumerate(self.limit[:2]):
@@ -81,7 +81,7 @@ class Allowance:
         return longest
 
     def take(self, *used: int) -> None:
-        """Take tokens. There may be fewer than that."""
+        """Take tokens. The balance may become negative."""
         self._tokens = [tokens - part for tokens, part in zip(self._tokens, used, strict=True)]
 
     def _full(self, rate: float | None) -> float:
@@ -89,7 +89,7 @@ class Allowance:
 
 
 class RateLimits:
-    """A core whose requests are limited. It stands between the executor and the core of a member.
+    """A core whose requests are limited. It sits between the executor and the core of a member.
 
     Args:
         client_of: what a client is counted by, for the route of its connection.
@@ -114,7 +114,7 @@ class RateLimits:
         each_client: RateLimit | None,
         buckets: Mapping[str, RateLimit],
     ) -> None:
-        """Set all limits. Those that stay the same go on as they are."""
+        """Set all limits. An unchanged limit keeps its tokens."""
         now = self._clock.monotonic()
 
         def allowance(limit: RateLimit, before: Allowance | None) -> Allowance:
@@ -243,7 +243,9 @@ def changed(
 ) -> NodeConfig:
     """The configuration with another rate limit."""
     if bucket is not None and each_client:
-        raise UsageError("a rate limit is for a bucket or for each client, not for both")
+        raise UsageError(
+            "a rate limit is for a bucket or for each client: pass bucket or each_client, not both"
+        )
     change: dict[str, Any] = {"client_rate_limit" if each_client else "rate_limit": limit}
     if bucket is not None:
         others = {name: known for name, known in config.bucket_rate_limits if name != bucket}

@@ -4,10 +4,8 @@ and the state of trees, hints and the store.
 The simulated ring of ``dynamokv.testing`` calls ``status_of`` too, so that its members report the
 same names as real ones.
 
-The health of a ring in one word, from a member's status: the same for the command, the page and
-the metrics.
-
-It only reads fields that members of earlier releases report too.
+``health`` sums a status up for the command line, the status page and the metrics. It reads only
+fields that members of earlier releases report too.
 """
 
 from __future__ import annotations
@@ -54,8 +52,8 @@ def members(state: NodeState) -> dict[str, dict[str, Any]]:
 
 def _joining(topology: RingRecord, filling: Collection[NodeId]) -> set[NodeId]:
     """The new members that still copy their share. The record does not mark them, but it has the
-    members in join order. When one goes, old members take partitions too: then only a member that
-    owns nothing yet is known to be new."""
+    members in join order. When a member leaves, old members take partitions too: then only a member
+    that owns nothing yet is known to be new."""
     if not filling:
         return set()
     empty = set(filling).difference(*topology.owners)
@@ -117,7 +115,7 @@ def node_status(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
 
 
 def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[dict[str, Any], list[int]]:
-    """The same, with the consistency levels that this member can reach now."""
+    """The status, and the consistency levels that this member can reach now."""
     assert runtime.committer is not None, "only members have a status of their own"
     core = runtime.member
     found, levels = status_of(
@@ -140,7 +138,7 @@ def _why_not_ready(core: Node, config: NodeConfig, phase: str, levels: list[int]
     if config.consistency in levels:
         return ""
     down = [it["address"] for it in members(core.state).values() if it["state"] != "up"]
-    text = f"too few owners of some keys can be reached: {', '.join(down)} cannot"
+    text = f"too few owners of some keys are reachable: {', '.join(down)} cannot be reached"
     full = ", ".join(sorted(map(core.state.address_of, core.state.full)))
     cause = why_undecidable(core.state) or (full and f"the disk refuses writes at {full}")
     return f"{text}; {cause}" if cause else text

@@ -262,18 +262,18 @@ async def in_thread(
     job: Callable[[], T],
     abandoned: Callable[[T], None] = lambda _: None,
     *,
-    patience: float = 0.0,
+    cleanup_seconds: float = 0.0,
 ) -> T:
     """Run a blocking job in a thread of its own, and wait for its result.
 
     If this call is cancelled, the job continues, and ``abandoned`` gets its result. The
-    cancellation waits for that, for up to ``patience`` seconds.
+    cancellation waits for that, for up to ``cleanup_seconds`` seconds.
     """
     loop = asyncio.get_running_loop()
     done: asyncio.Future[T] = loop.create_future()
     abandoned_done = asyncio.Event()
 
-    def give_up(result: T) -> None:
+    def clean_up(result: T) -> None:
         try:
             abandoned(result)
         finally:
@@ -283,7 +283,7 @@ async def in_thread(
     def settle(result: T | None, error: BaseException | None) -> None:
         if done.done():
             if error is None:
-                _start("dynamokv-abandoned", lambda: give_up(result))  # type: ignore[arg-type]
+                _start("dynamokv-abandoned", lambda: clean_up(result))  # type: ignore[arg-type]
             else:
                 abandoned_done.set()
         elif error is not None:
@@ -310,10 +310,10 @@ async def in_thread(
     except asyncio.CancelledError:
         if done.done() and not done.cancelled() and done.exception() is None:
             # The result arrived at the moment of the cancellation.
-            _start("dynamokv-abandoned", lambda: give_up(done.result()))
-        if patience:
+            _start("dynamokv-abandoned", lambda: clean_up(done.result()))
+        if cleanup_seconds:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(patience):
+                async with asyncio.timeout(cleanup_seconds):
                     await abandoned_done.wait()
         raise
 

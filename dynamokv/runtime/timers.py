@@ -1,14 +1,12 @@
-"""Periodic background jobs of one node, in one registry.
+"""Timers on the event loop: one for the deadlines of the core, and periodic background jobs.
 
-A job that raises is logged, counted, and runs again at its next turn. ``healthy`` is false while
-the last run of any job failed. No periodic task exists outside of the registry, so ``stop`` ends
-all of them.
-
-One timer for all deadlines of a core: it fires at the earliest one.
-
-Most requests have a deadline some milliseconds away, and are answered before. The next deadline of
-the background jobs is much later, so its own timer stays armed meanwhile. Otherwise each lone
-request would cancel it and arm it again, which costs as much as a message.
+Rules:
+    - ``Timer`` keeps a late deadline armed while an earlier one is pending. Most requests are
+      answered within milliseconds. Otherwise each of them would cancel and re-arm the timer of the
+      next background job, which costs as much as a message.
+    - A ``Background`` job that raises is logged, counted, and runs again at its next turn.
+      ``healthy`` is False while the last run of any job has failed.
+    - Every periodic task is registered in ``Background``, so ``stop`` ends all of them.
 """
 
 from __future__ import annotations
@@ -36,7 +34,7 @@ class Timer:
         self._armed: list[tuple[float, asyncio.TimerHandle]] = []
 
     def within(self, seconds: float) -> None:
-        """Fire in at most so many seconds."""
+        """Fire in at most this many seconds."""
         at, armed = self._loop.time() + max(seconds, FINEST_SECONDS), self._armed
         if armed:
             earliest, timer = armed[-1]

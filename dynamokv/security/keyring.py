@@ -3,14 +3,14 @@
 There are two ways to set them up:
 
 - Every member and client has the same secret, which admits it as a member.
-- Each process has a secret of its own, and a list of authorized keys tells members and clients
-  apart.
+- Each process has a secret of its own, and a list of authorized keys gives each key the role of a
+  member or a client.
 
 Rules:
     - A process that connects proves its own key, and requires the key of a member. So both sides
       know each other.
-    - During a rotation there are two secrets. The first one is served, and both are admitted and
-      tried.
+    - During a rotation there are two secrets. A member listens with the first, admits both, and
+      tries both when it connects.
     - Keys change while the process runs, except for the one that it serves.
 """
 
@@ -124,11 +124,16 @@ def read_authorized(text: str) -> dict[bytes, Role]:
         except ValueError:
             raise ValueError(f"line {number} begins with neither 'member' nor 'client'") from None
         if len(words) < 2 or not words[1].lower().startswith(PUBLIC_PREFIX):
-            raise ValueError(f"line {number} has no public key: it begins with {PUBLIC_PREFIX!r}")
+            raise ValueError(
+                f"line {number} has no public key after its role: a public key begins with "
+                f"{PUBLIC_PREFIX!r}"
+            )
         try:
             found[z85.encode(decoded(words[1], PUBLIC_PREFIX))] = role
         except ValueError as error:
             raise ValueError(f"line {number}: the public key {error}") from None
     if Role.MEMBER not in found.values():
-        raise ValueError("it names no member")
+        raise ValueError(
+            "the list names no member: add a line 'member <public key>' for each member"
+        )
     return found

@@ -3,9 +3,9 @@
 A secret is 32 random bytes. Members and clients derive the key pair of their connections from it.
 
 Rules:
-    - Only texts of ``python -m dynamokv keygen`` are accepted. A word that a person chose, or a
+    - Only the output of ``python -m dynamokv keygen`` is accepted. A word that a person chose, or a
       mistyped path, could be guessed from a recorded handshake. A checksum finds typing errors.
-    - The text survives letter case, blanks around it, and 0 for O or 1 for L.
+    - Parsing ignores letter case and surrounding blanks, and reads 0 as O and 1 as L.
     - No error, ``repr`` or log line contains a secret.
 """
 
@@ -30,7 +30,7 @@ _LETTERS: Final = 56
 
 
 class Secret:
-    """One secret. Its text is only in ``reveal()``."""
+    """A secret key of a ring. Its ``repr`` hides the key; only ``reveal()`` returns the text."""
 
     __slots__ = ("_key",)
 
@@ -44,7 +44,12 @@ class Secret:
 
     @classmethod
     def parse(cls, text: str) -> Secret:
-        """The secret of a text. Raises ``ValueError``, whose message does not repeat the text."""
+        """Parse a secret as ``keygen`` prints it.
+
+        Raises:
+            ValueError: the text is not a valid secret. The message never contains the text, and has
+                no subject: the caller puts the setting's name in front of it.
+        """
         word = text.strip()
         if word.lower().startswith(PUBLIC_PREFIX):
             raise ValueError("is a public key: pass the secret that keygen printed before it")
@@ -57,7 +62,7 @@ class Secret:
         return encoded(self._key, SECRET_PREFIX)
 
     def derived(self, purpose: bytes) -> bytes:
-        """32 bytes for one purpose, which tell nothing about the secret."""
+        """32 bytes for one purpose, which reveal nothing about the secret."""
         from hashlib import blake2b  # only processes with keys pay for it
 
         return blake2b(self._key, digest_size=KEY_BYTES, person=purpose).digest()

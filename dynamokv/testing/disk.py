@@ -6,10 +6,9 @@ chosen call, and then shows which data a restart may find.
     with pytest.raises(Crash):
         work(disk)
     for loss, found in disk.survivors(10):
-        ...  # open it again, and look
+        ...  # open the store again, and check it
 
-Knows: the file system calls, and the results that the operating system returns. Must not know: the
-contents of files. ``disk_image`` has the durable changes, ``disk_loss`` the data that survives,
+``disk_image`` has the durable changes, ``disk_loss`` the data that survives,
 ``disk_faults`` the calls that fail.
 
 Rules:
@@ -49,7 +48,7 @@ _PARTIAL: Final = frozenset({Operation.APPEND, Operation.SYNC})
 
 
 class SimulatedDisk:
-    """``ports.FileSystem``. Set the attributes to make it fail.
+    """A ``ports.FileSystem`` in memory. Set its attributes to inject faults.
 
     Attributes:
         crash_at: number of the call at which the process ends. All later calls raise ``Crash`` too,
@@ -108,7 +107,7 @@ class SimulatedDisk:
             return sorted(self.image.directory(path).visible)
 
     def read(self, path: Path) -> bytes:
-        """The whole file."""
+        """Return the content of a file."""
         with _TrackedCall(self, Operation.READ, path, _size_of(self.image, path)):
             return bytes(self.image.file(path).visible)
 
@@ -159,7 +158,7 @@ class SimulatedDisk:
             self.image.sync_dir(self.image.directory(path))
 
     def link(self, source: Path, target: Path) -> None:
-        """A second name for the same file."""
+        """Create ``target`` as a hard link to ``source``."""
         with _TrackedCall(self, Operation.LINK, target):
             linked = self.image.find(source)
             if linked is None:
@@ -180,19 +179,21 @@ class SimulatedDisk:
         return bool(fails or self.tracing or self.on_call is not ignore)
 
     def survivor(self, loss: Loss) -> SimulatedDisk:
-        """The disk that the next process finds after this loss: the same size, no faults."""
+        """Return the disk that the next process finds after ``loss``. The new disk has the same
+        capacity, and no faults."""
         image = survivor(self.image, loss, self.sector_bytes)
         disk = SimulatedDisk(sector_bytes=self.sector_bytes, image=image, tracing=self.tracing)
         disk.capacity_bytes, disk.full_error = self.capacity_bytes, self.full_error
         return disk
 
     def survivors(self, limit: int) -> Iterator[tuple[Loss, SimulatedDisk]]:
-        """So many disks that the next process may find, the most revealing ones first."""
+        """Yield ``limit`` pairs of a loss and the disk that survives it, the most revealing losses
+        first."""
         for loss in islice(losses(), limit):
             yield loss, self.survivor(loss)
 
     def contents(self) -> dict[Path, bytes]:
-        """All files, as a process sees them."""
+        """Return the content of each file by its path, including unsynced changes."""
         return {path: bytes(inode.visible) for path, inode in self.image.files()}
 
     def used_bytes(self) -> int:
@@ -319,7 +320,7 @@ class SimulatedReadFile(_File):
     """``ports.ReadFile``. It stays readable when its name is removed."""
 
     def read_at(self, offset: int, size_bytes: int) -> bytes:
-        """So many bytes from this offset, or fewer at the end of the file."""
+        """Read ``size_bytes`` bytes at ``offset``, or fewer at the end of the file."""
         self._check()
         if not self._disk.is_watched:  # two of three calls are these
             self._disk.calls += 1
@@ -328,7 +329,7 @@ class SimulatedReadFile(_File):
             return bytes(self.inode.visible[offset : offset + size_bytes])
 
     def close(self) -> None:
-        """A second call does nothing."""
+        """Close the file. A second call does nothing."""
         if not self.closed:
             self._close()
 
@@ -383,7 +384,7 @@ def flip_any(disk: SimulatedDisk, rng: random.Random) -> tuple[Path, int]:
             disk.flip(path, bit)
             return path, bit
         bit -= size
-    raise AssertionError("a bit beyond the last file")
+    raise AssertionError("the chosen bit lies beyond the last file of the disk")
 
 
 def ignore(call: Call) -> None:

@@ -1,8 +1,4 @@
-"""Faults of a simulated disk, as data: which calls fail, and how.
-
-Knows: calls, and to which of them a fault applies. Must not know: files, bytes, the effect of a
-call.
-"""
+"""Faults of a simulated disk, as data: which calls fail, and how."""
 
 from __future__ import annotations
 

@@ -1,8 +1,5 @@
 """The state of a simulated disk, kept twice: as processes see it, and as it is durable.
 
-Knows: files without names, directories, and the changes that no sync has made durable yet. Must not
-know: the callers, the faults, and which changes survive a crash (``disk_loss``).
-
 Invariants:
 
 - ``visible`` is ``durable`` plus all changes, in order. Only a failed sync breaks this for a file,
@@ -160,7 +157,10 @@ class Image:
 
     def _walk(self, path: Path, names: tuple[str, ...]) -> Directory:
         if not path.is_absolute():
-            raise ValueError(f"{path} is relative: a simulated disk has no current directory")
+            raise ValueError(
+                f"the path {path} is relative, and a simulated disk has no current directory: "
+                "pass an absolute path"
+            )
         node: Node | None = self.root
         for name in names:
             if not isinstance(node, Directory):

@@ -1,8 +1,7 @@
 """Crash simulation: the data that survives on a simulated disk after its process has ended, or its
 power has failed.
 
-Knows: which unsynced changes may survive without which others. Must not know: the process that made
-them. It follows "All File Systems Are Not Created Equal" (Pillai et al., OSDI 2014): contents and
+The model follows "All File Systems Are Not Created Equal" (Pillai et al., OSDI 2014): contents and
 names are lost independently, a write tears between sectors, and a file system guarantees no order
 of its own.
 
@@ -11,7 +10,8 @@ Rules:
 - Synced changes survive everything.
 - Each file and each directory is independent. A name may survive without the content of its file,
   and the other way round.
-- A step of names is atomic. If it changes two directories, it needs the earlier steps of both.
+- A change of names, such as a rename, is atomic. If it changes two directories, it needs the
+  earlier steps of both.
 """
 
 from __future__ import annotations

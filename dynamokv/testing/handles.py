@@ -4,7 +4,7 @@ A ``SimulatedNode`` replaces a ``dynamokv.Node``, and its ``.asynchronous`` an `
 ``SimulatedClient`` replaces a ``Client``, and its ``.asynchronous`` a ``DistributedKVStore``. They
 share the base classes and calls of the real ones, so an application under test accepts them.
 
-The object of a node stays valid when its process is restarted.
+A member's object stays valid when its process is restarted.
 """
 
 from __future__ import annotations
@@ -43,12 +43,12 @@ class Participant:
 
     @property
     def name(self) -> str:
-        """Its name in the ring: ``n1`` or ``c1``, for example."""
+        """The name in the simulated ring, such as ``n1`` for a member or ``c1`` for a client."""
         return self.session.machine.name
 
     @property
     def address(self) -> str:
-        """The address that peers use."""
+        """The simulated ``host:port`` address, such as ``n1:1``."""
         return self.session.machine.address
 
     def __repr__(self) -> str:
@@ -101,7 +101,7 @@ class _Member(Participant, Limiting):
 
     @property
     def config(self) -> NodeConfig:
-        """Its settings, which both faces share."""
+        """The member's settings."""
         config: NodeConfig = self.session.config
         return config
 
@@ -120,11 +120,11 @@ class _Member(Participant, Limiting):
         return self.session.running().state.node_id.hex()
 
     def ring(self) -> dict[str, Any]:
-        """The owners of each partition."""
+        """Return the owners of each partition, as ``Node.ring`` does."""
         return owners.ring(self.session.running())
 
     def status(self) -> dict[str, Any]:
-        """The state of this member, of its store, and of every member as this one sees it."""
+        """Return this member's state and its view of the ring, as ``Node.status`` does."""
         return self._status()[0]
 
     def _status(self) -> tuple[dict[str, Any], list[int]]:
@@ -143,7 +143,7 @@ class _Member(Participant, Limiting):
         return {**found, "keys_error": ""}, levels
 
     def metrics(self) -> dict[str, Any]:
-        """The metrics of a real member. Durations are in virtual time."""
+        """Return the same metrics as ``Node.metrics``. Durations are in virtual time."""
         session = self.session
         process = session.running()
         core: Any = process.core
@@ -167,15 +167,16 @@ class _Member(Participant, Limiting):
 
 
 class AsyncSimulatedNode(_Member, _AsyncChanges, AsyncClosing):
-    """A member for asyncio applications. Virtual time passes while a task waits for it."""
+    """A simulated ``AsyncNode``. Virtual time passes while a task awaits one of its calls."""
 
     @property
     def blocking(self) -> NodeView:
-        """The same calls for threads. They raise ``UsageError`` where an event loop runs."""
+        """This handle's blocking API, for threads. Its calls raise ``UsageError`` on a thread that
+        runs an event loop."""
         return NodeView(self)
 
     async def start(self) -> Self:
-        """Has no effect: the member is started already."""
+        """Return this member, which is started already. Raises ``ClosedError`` if it is down."""
         self.session.running()
         return self
 
@@ -184,12 +185,14 @@ class AsyncSimulatedNode(_Member, _AsyncChanges, AsyncClosing):
         self.session.stop()
 
     async def leave(self, *, timeout: float | None = None) -> None:
-        """Leave the ring for good, as ``AsyncNode.leave`` does."""
+        """Leave the ring permanently, as ``AsyncNode.leave`` does. The default ``timeout`` is 60 s
+        of virtual time."""
         await self._manage(Management.LEAVE, [self.node_id], timeout)
 
 
 class SimulatedNode(_Member, _BlockingChanges, Closing):
-    """A member. ``asynchronous`` is the same member for asyncio applications."""
+    """A member of a simulated ring, with the API of ``Node``. Its attribute ``asynchronous`` is the
+    same member with the API of ``AsyncNode``."""
 
     def __init__(self, session: SimulatedSession, scope: Scope, config: NodeConfig) -> None:
         super().__init__(session, scope, config)
@@ -203,7 +206,8 @@ class SimulatedNode(_Member, _BlockingChanges, Closing):
         self.session.stop()
 
     def leave(self, *, timeout: float | None = None) -> None:
-        """Leave the ring for good, as ``Node.leave`` does."""
+        """Leave the ring permanently, as ``Node.leave`` does. The default ``timeout`` is 60 s of
+        virtual time."""
         self._manage(Management.LEAVE, [self.node_id], timeout)
 
 
@@ -214,62 +218,66 @@ class _Client(Participant):
 
 
 class AsyncSimulatedClient(_Client, _AsyncChanges, AsyncClosing):
-    """A client for asyncio applications. Virtual time passes while a task waits for it."""
+    """A simulated ``DistributedKVStore``. Virtual time passes while a task awaits one of its
+    calls."""
 
     @property
     def blocking(self) -> ClientView:
-        """The same calls for threads. They raise ``UsageError`` where an event loop runs."""
+        """This handle's blocking API, for threads. Its calls raise ``UsageError`` on a thread that
+        runs an event loop."""
         return ClientView(self)
 
     async def start(self) -> Self:
-        """Has no effect: the client is connected already."""
+        """Return this client, which is connected already. Raises ``ClosedError`` if it is
+        closed."""
         self.session.running()
         return self
 
     async def aclose(self) -> None:
-        """Close the client for good."""
+        """Close the client. It cannot be restarted."""
         self.session.stop()
 
     async def leave(self, member: str, *, timeout: float | None = None) -> None:
-        """Let a member leave the ring for good, as ``DistributedKVStore.leave`` does."""
+        """Let a member leave the ring permanently, as ``DistributedKVStore.leave`` does."""
         await self._manage(Management.LEAVE, [member], timeout)
 
     async def ring(self) -> dict[str, Any]:
-        """The owners of each partition, as this client knows them."""
+        """Return the owners of each partition, as ``Client.ring`` does."""
         return owners.ring(self.session.running())
 
     async def status(self) -> dict[str, Any]:
-        """The status of any member that answers."""
+        """Return the status of any member that answers."""
         return await self._run(calls.ask_status(self._scope))
 
     async def metrics(self) -> dict[str, Any]:
-        """The metrics of any member that answers."""
+        """Return the metrics of any member that answers."""
         return await self._run(calls.ask_metrics(self._scope))
 
 
 class SimulatedClient(_Client, _BlockingChanges, Closing):
-    """A client. ``asynchronous`` is the same client for asyncio applications."""
+    """A client of a simulated ring, with the API of ``Client``. Its attribute ``asynchronous`` is
+    the same client with the API of ``DistributedKVStore``."""
 
     def __init__(self, session: SimulatedSession, scope: Scope, config: ClientConfig) -> None:
         super().__init__(session, scope, config)
         self.asynchronous = AsyncSimulatedClient(session, scope, config)
 
     def close(self) -> None:
-        """Close the client for good."""
+        """Close the client. It cannot be restarted."""
         self.session.stop()
 
     def leave(self, member: str, *, timeout: float | None = None) -> None:
-        """Let a member leave the ring for good, as ``Client.leave`` does."""
+        """Let a member leave the ring permanently, as ``Client.leave`` does."""
         self._manage(Management.LEAVE, [member], timeout)
 
     def ring(self) -> dict[str, Any]:
-        """The owners of each partition, as this client knows them."""
+        """Return the owners of each partition, as ``Client.ring`` does."""
         return owners.ring(self.session.running())
 
     def status(self) -> dict[str, Any]:
-        """The status of any member that answers."""
+        """Return the status of any member that answers."""
         return self._run(calls.ask_status(self._scope))
 
     def metrics(self) -> dict[str, Any]:
-        """The metrics of any member that answers."""
+        """Return the metrics of any member that answers."""
         return self._run(calls.ask_metrics(self._scope))

@@ -152,7 +152,7 @@ def dynamokv_ring(request: pytest.FixtureRequest, dynamokv_seed: int) -> Iterato
 
 @pytest.fixture
 def dynamokv_node(dynamokv_ring: RingFactory) -> SimulatedNode:
-    """The only member of a ring: for tests of code that needs a store and no faults."""
+    """The only member of a simulated ring, for tests that need a store but no faults."""
     return dynamokv_ring(1)[0]
 
 

@@ -7,20 +7,10 @@ demand.
         ring["n2"].put("cart", ["milk"], consistency="ONE")
         ring.heal()
 
-Knows: the public API, the simulated cluster, and common mistakes of tests. Must not know: how a
-call is made, or how a fault is simulated.
-
 Rules:
     - The same seed gives the same run. Nothing depends on the clock or the load of this machine.
     - Time passes only during a wait: for a call, or in ``advance``, ``heal`` and ``restart``.
-    - A mistake of a test is a ``UsageError`` that says what to write.
-
-Look-up of the members and clients of a simulated ring: by object, name or number.
-
-Settings of a simulated ring: the configuration of its members, and the speed of its network and
-disks.
-
-Knows: which settings of ``NodeConfig`` apply in a simulation, and where each of them belongs.
+    - A mistake in a test raises a ``UsageError`` that says what to write instead.
 """
 
 from __future__ import annotations
@@ -46,7 +36,8 @@ HEAL_SECONDS: Final = 60.0
 
 
 class Ring(Closing):
-    """Members ``n1``, ``n2``, ... of one ring, each on a machine of its own.
+    """A simulated ring in virtual time. Its members ``n1``, ``n2``, ... each have a simulated
+    machine.
 
     Args:
         members: number of members.
@@ -55,15 +46,18 @@ class Ring(Closing):
             ``durability="interval"``. The environment and configuration files have no effect.
 
     Attributes:
-        seed: as given.
+        seed: the seed that was passed in.
         cluster: the underlying simulation, for faults that this class does not offer. It may change
             with any version.
+
+    Raises:
+        UsageError: ``members``, ``seed`` or a setting is invalid.
     """
 
     def __init__(self, members: int = 3, *, seed: int = 0, **settings: Any) -> None:
         config = config_of(settings)
-        names = [f"n{number + 1}" for number in range(checked_count(members))]
-        self.seed = checked_seed(seed)
+        names = [f"n{number + 1}" for number in range(_checked_count(members))]
+        self.seed = _checked_seed(seed)
         self.cluster = cluster = Cluster(seed)
         cluster.network.latency.set(*LATENCY_NS)
         self._run = run = Run(cluster)
@@ -80,12 +74,13 @@ class Ring(Closing):
 
     @property
     def nodes(self) -> tuple[SimulatedNode, ...]:
-        """The members. One that has left, or was removed, is none any more."""
+        """The current members, including those that are down, but not those that have left or were
+        removed."""
         return self._participants.nodes
 
     def __getitem__(self, which: int | str) -> SimulatedNode:
-        """A member by its number, from 0, or by its name. Raises ``UsageError`` if there is
-        none."""
+        """Return a member by its index, from 0, or by its name, such as ``"n1"``. Raises
+        ``UsageError`` if there is no such member."""
         return self._participants.node(which)
 
     def __iter__(self) -> Iterator[SimulatedNode]:
@@ -97,16 +92,16 @@ class Ring(Closing):
     def client(
         self, nodes: Iterable[Which] | None = None, *, timeout: float = 10.0, **settings: Any
     ) -> SimulatedClient:
-        """A connected client, as from ``dynamokv.connect`` or ``DistributedKVStore``. The first one
-        is named ``c1``.
+        """Return a new, connected client, like ``dynamokv.connect``. Clients are named ``c1``,
+        ``c2``, ...
 
         Args:
             nodes: the members that it connects to first; by default all.
-            timeout: seconds of virtual time to find the ring.
+            timeout: how long the client may take to connect, in seconds of virtual time.
             settings: any other field of ``ClientConfig``.
 
         Raises:
-            JoinTimeout: none of these members answered.
+            JoinTimeout: no member in ``nodes`` answered.
         """
         seconds = calls.milliseconds("timeout", timeout) / 1000
         known = [
@@ -129,15 +124,18 @@ class Ring(Closing):
         return client
 
     def add(self) -> SimulatedNode:
-        """Let a new member join, with the settings of the others. Return it when it serves, with
-        its share of the data. To let one go, call its ``leave()``.
+        """Add a member with the settings of the other members. ``member.leave()`` takes it out
+        again.
+
+        Returns:
+            The new member, once it has copied its share of the data and serves requests.
 
         Raises:
-            JoinTimeout: the ring did not take it within ``HEAL_SECONDS``.
+            JoinTimeout: the member has not joined within 60 s of virtual time.
         """
         with self._run.busy():
             participants = self._participants
-            checked_count(len(self) + 1)
+            _checked_count(len(self) + 1)
             name = f"n{len(participants.started) + 1}"
             seeds = [node.address for node in self.nodes]
             node = self._start(machine_of(self.cluster, name, self._config), seeds)
@@ -150,12 +148,17 @@ class Ring(Closing):
     # --- faults -----------------------------------------------------------------------------------
 
     def partition(self, *groups: Iterable[Which]) -> None:
-        """Partition the network: no message gets from one group to another. This replaces the last
-        partition. Members and clients in no group reach all others. A single group is cut off from
-        all other members.
+        """Partition the network, so that no message passes between the groups.
 
-        Members need about a second to notice (``advance(2)``). Until then they wait for answers
-        that never arrive.
+        The new partition replaces any earlier one. Members need about a second to detect it
+        (``advance(2)``); until then, they wait for replies that never arrive.
+
+        Args:
+            groups: lists of members and clients, as objects, names or indexes. A single group is
+                cut off from all other members. A process that is in no group reaches all groups.
+
+        Raises:
+            UsageError: a group is empty, or a member is unknown or listed twice.
         """
         sides = self._participants.sides(groups)
         with self._run.busy():
@@ -167,12 +170,22 @@ class Ring(Closing):
             self._run.note("ring", f"partition {_shown(sides)}")
 
     def crash(self, node: Which, *, power: bool = True) -> None:
-        """Cut the power of a member's machine: writes that its ``durability`` had not made safe are
-        lost. With ``power=False`` only the process is killed, which loses no acknowledged write."""
+        """Crash a member. ``restart`` or ``heal`` starts it again.
+
+        Args:
+            node: the member, as an object, a name or an index.
+            power: True cuts the machine's power, which loses writes that were not synced to disk.
+                False only kills the process, which loses no acknowledged write.
+
+        Raises:
+            UsageError: the member is unknown, or is down already.
+        """
         session = self._participants.member(node)
         with self._run.busy():
             if session.state == "down":
-                raise UsageError(f"{session.name} is down already: ring.restart() starts it")
+                raise UsageError(
+                    f"{session.name} is down already: ring.restart({session.name!r}) starts it"
+                )
             if power:
                 with self._run.silently():
                     self.cluster.power_cut(session.process)
@@ -182,8 +195,16 @@ class Ring(Closing):
             self._run.note(session.name, "lost its power" if power else "was killed")
 
     def restart(self, node: Which) -> None:
-        """Start a member on the contents of its disk, and wait until it serves. A running one is
-        first stopped cleanly."""
+        """Start a member from its disk, and wait until it serves requests.
+
+        Args:
+            node: the member, as an object, a name or an index. A running member is stopped cleanly
+                first.
+
+        Raises:
+            JoinTimeout: the member is not ready within 60 s of virtual time.
+            JoinRefused: the member has left the ring, or was removed.
+        """
         session = self._participants.member(node)
         with self._run.busy():
             session.stop()
@@ -192,8 +213,16 @@ class Ring(Closing):
             self._run.until(self._participants.all_linked, LINKS_GRACE_SECONDS)
 
     def pause(self, node: Which) -> None:
-        """Suspend a process, as by SIGSTOP or on a swapping machine. Its messages wait. After about
-        a second the other members count it as down."""
+        """Freeze a member's process, as SIGSTOP does. Messages to the member wait until ``resume``,
+        and after about a second the other members consider it down.
+
+        Args:
+            node: the member, as an object, a name or an index.
+
+        Raises:
+            UsageError: the member is unknown, or is paused already.
+            ClosedError: the member is down.
+        """
         session = self._participants.member(node)
         with self._run.busy():
             session.running()
@@ -201,21 +230,29 @@ class Ring(Closing):
             self._run.note(session.name, "paused")
 
     def resume(self, node: Which) -> None:
-        """Continue a paused process, which then handles all waiting messages."""
+        """Continue a paused member, which then handles all waiting messages.
+
+        Args:
+            node: the member, as an object, a name or an index.
+
+        Raises:
+            UsageError: the member is unknown, or is not paused.
+        """
         session = self._participants.member(node)
         with self._run.busy():
             if session.state != "paused":
-                raise UsageError(f"{session.name} is not paused, it is {session.state}")
+                raise UsageError(f"cannot resume {session.name}: it is {session.state}, not paused")
             self.cluster.resume(session.process)
             self._run.note(session.name, "resumed")
 
     def heal(self) -> None:
-        """End all faults: no partition, no pause, every member started. Then wait until all
-        processes reach each other. From then on reads see what their level promises. Replicas that
-        missed writes are repaired as in production, not by this method.
+        """End the partition, resume paused members, start stopped members, and wait until all
+        processes reach each other.
+
+        This does not repair data. Replicas that missed writes catch up later, as in production.
 
         Raises:
-            JoinTimeout: not all were up within ``HEAL_SECONDS``.
+            JoinTimeout: some member is not up within 60 s of virtual time.
         """
         with self._run.busy():
             self._run.note("ring", "heal")
@@ -237,14 +274,19 @@ class Ring(Closing):
         return self._run.seconds
 
     def advance(self, seconds: float) -> None:
-        """Let virtual time pass, with all its events: links break, values expire, disks sync."""
+        """Let ``seconds`` of virtual time pass: values expire, disks sync, and faults are detected.
+
+        Raises:
+            UsageError: ``seconds`` is not a positive number.
+        """
         with self._run.busy():
-            self.cluster.run(checked_seconds(seconds))
+            self.cluster.run(_checked_seconds(seconds))
 
     # --- what it looks like -----------------------------------------------------------------------
 
     def status(self) -> dict[str, Any]:
-        """The seed, the time, and the state of all members and clients, as plain data."""
+        """Return the state of the simulation as a dict with the keys ``seed``, ``seconds``,
+        ``partition``, ``nodes`` and ``clients``."""
         return {
             "seed": self.seed,
             "seconds": self.seconds,
@@ -257,8 +299,8 @@ class Ring(Closing):
         }
 
     def story(self) -> list[str]:
-        """The state of all members and clients, and the last events, as text. Each event is a line
-        that begins with its time in seconds."""
+        """Return lines of text for a test report: the state of all members and clients, then the
+        last 40 calls and faults, each with its virtual time in seconds."""
         participants = self._participants.members_and_clients
         states = [f"{participant.name} {participant.session.state}" for participant in participants]
         if self._sides:
@@ -267,7 +309,8 @@ class Ring(Closing):
         return [head, *self._run.log]
 
     def close(self) -> None:
-        """Stop all processes. The ring, its members and its clients cannot be used any more."""
+        """Stop all processes. Afterwards, calls on the ring, its members and its clients raise
+        ``ClosedError``."""
         with self._run.lock:
             for session in self._participants.sessions:
                 session.stop()
@@ -283,7 +326,10 @@ class Ring(Closing):
 
     def _wait_until_linked(self) -> None:
         if not self._run.until(self._participants.all_linked, HEAL_SECONDS):
-            raise JoinTimeout(f"not all are up after {HEAL_SECONDS} s: {self.status()['nodes']}")
+            raise JoinTimeout(
+                f"the simulated ring is not connected after {HEAL_SECONDS:g} s of virtual time: "
+                f"{self.status()['nodes']}"
+            )
 
 
 RingFactory: TypeAlias = Callable[..., Ring]
@@ -314,7 +360,7 @@ class Participants:
 
     @property
     def nodes(self) -> tuple[SimulatedNode, ...]:
-        """The members, also those that are down or still joining."""
+        """The members, including those that are down or still joining."""
         states = [node.session.process.state for node in self.started]
         topologies = [state.topology for state in states if state.topology is not None]
         if not topologies:
@@ -366,7 +412,9 @@ class Participants:
         """The session of a member."""
         participant = self.find(which)
         if isinstance(participant, SimulatedClient):
-            raise UsageError(f"{participant.name} is a client, and this is for members: {self}")
+            raise UsageError(
+                f"{participant.name} is a client, but this call needs a member: {self}"
+            )
         return participant.session
 
     def sides(self, groups: tuple[Iterable[Which], ...]) -> list[list[str]]:
@@ -377,12 +425,15 @@ class Participants:
             sides.append([node.name for node in self.nodes if node.name not in sides[0]])
         if not sides or not all(sides):
             raise UsageError(
-                f"a partition has groups of one or more, as ['n1'], ['n2', 'n3']; not {sides}"
+                "partition() needs at least two non-empty sides, such as ['n1'], ['n2', 'n3'], "
+                f"not {sides}"
             )
         listed = [name for side in sides for name in side]
         twice = sorted({name for name in listed if listed.count(name) > 1})
         if twice:
-            raise UsageError(f"{', '.join(twice)} cannot be on two sides, or twice on one: {sides}")
+            raise UsageError(
+                f"{', '.join(twice)} is listed more than once in the groups of partition(): {sides}"
+            )
         return sides
 
     def all_linked(self) -> bool:
@@ -401,21 +452,23 @@ class Participants:
 
     def _names(self, group: Iterable[Which]) -> list[str]:
         if isinstance(group, (str, bytes, Participant)) or not isinstance(group, Iterable):
-            raise UsageError(f"a group is a list: ring.partition([{group!r}], [...])")
+            raise UsageError(
+                f"each group of partition() must be a list: ring.partition([{group!r}], [...])"
+            )
         return [self.find(which).name for which in group]
 
     def __str__(self) -> str:
-        return "there are " + ", ".join(
+        return "its members and clients are " + ", ".join(
             participant.name for participant in self.members_and_clients
         )
 
 
 LATENCY_NS: Final = (100_000, 5_000_000, 4)
-"""Of a message, as in a local network: 0.1 ms to 5 ms, and mostly below one. So each seed has its
-own order of events."""
+"""Latency of a message, as in a local network: 0.1 ms to 5 ms, and mostly below one. So each seed
+has its own order of events."""
 
 COMMIT_NS: Final = (100_000, 10_000_000, 4)
-"""Of an fsync, with the same distribution."""
+"""Latency of an fsync, with the same distribution."""
 
 PARTITIONS: Final = 32
 """The default. Anti-entropy compares every partition each minute, which is most of the work of an
@@ -427,28 +480,25 @@ _OURS: Final = frozenset(
 """Settings of a member's environment, which the simulation provides."""
 
 
-def checked_count(members: object) -> int:
-    """The number of members. Raises ``UsageError`` if it is invalid."""
+def _checked_count(members: object) -> int:
     if isinstance(members, bool) or not isinstance(members, int):
-        raise UsageError(f"a ring has a number of members, not {members!r}")
+        raise UsageError(f"members must be an integer, the number of members, not {members!r}")
     if not 1 <= members <= limits.MEMBERS_MAX:
-        raise UsageError(f"a ring has 1 to {limits.MEMBERS_MAX:,} members, not {members}")
+        raise UsageError(f"members must be from 1 to {limits.MEMBERS_MAX:,}, not {members}")
     return members
 
 
-def checked_seed(seed: object) -> int:
-    """A seed. Raises ``UsageError`` if it is no integer."""
+def _checked_seed(seed: object) -> int:
     if isinstance(seed, bool) or not isinstance(seed, int):
-        raise UsageError(f"a seed is a whole number, not {seed!r}")
+        raise UsageError(f"seed must be an integer, not {seed!r}")
     return seed
 
 
-def checked_seconds(seconds: object) -> float:
-    """A duration. Raises ``UsageError`` if it is invalid."""
+def _checked_seconds(seconds: object) -> float:
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
-        raise UsageError(f"a positive number of seconds is needed, not {seconds!r}")
+        raise UsageError(f"advance() needs a positive number of seconds, not {seconds!r}")
     if not 0 < seconds < limits.DURATION_MS_MAX / 1000:
-        raise UsageError(f"a positive number of seconds is needed, not {seconds!r}")
+        raise UsageError(f"advance() needs a positive number of seconds, not {seconds!r}")
     return seconds
 
 
@@ -456,7 +506,10 @@ def config_of(settings: dict[str, Any]) -> NodeConfig:
     """The configuration of all members. Raises ``ConfigError`` as ``dynamokv.join`` does."""
     ours = sorted(_OURS & settings.keys())
     if ours:
-        raise ConfigError(f"{', '.join(ours)} is not for a simulated ring, which runs nowhere")
+        raise ConfigError(
+            f"{', '.join(ours)} cannot be set for a simulated ring, which provides its own "
+            "network and disks"
+        )
     return NodeConfig.load(NodeConfig(partitions=PARTITIONS), **settings)
 
 

@@ -1,28 +1,16 @@
-"""The session of a simulated process: a call waits by letting virtual time pass until its answer
-arrives.
+"""Sessions of simulated processes: calls, leases and management calls that wait in virtual time.
 
-Knows: ``Access``, which all API classes use, and the cluster. So the calls, their checks and their
+The API classes use these sessions in place of real ones. So the calls, their checks and their
 errors are those of production, and only the waiting differs.
 
 Rules:
-    - A call ends with its time budget. The core answers every request by then, unless its process
-      is paused.
-
-The scheduler of a simulated process: locks and elections are renewed in virtual time.
-
-Rules:
+    - Time passes only while a caller waits, and only one thread at a time lets it pass. Other
+      threads are served in no deterministic order, so a repeatable test uses one thread.
+    - A call ends with its timeout. The core answers every request by then, unless its process is
+      paused.
     - The timers of a lease belong to its process. They wait while it is paused, and end with it.
     - ``on_lost`` runs between two events of the simulation, so it may make calls of its own.
-    - A caller that waits for a lock lets other threads and tasks run, which may release it.
-
-The run of a simulated ring: its cluster, its virtual time, and a log of its events.
-
-Rules:
-    - Time only passes while a caller waits.
-    - Only one thread at a time lets time pass. Other threads are served, but their order is not
-      deterministic, so a repeatable test uses one thread.
-
-Management calls run the steps of ``runtime.management`` in virtual time.
+    - A caller that waits for a lock lets other threads and tasks run, which may release the lock.
 """
 
 from __future__ import annotations
@@ -96,7 +84,7 @@ class Run:
     def check_open(self) -> None:
         """Raises ``ClosedError`` if the ring is closed."""
         if self.closed:
-            raise ClosedError("this ring was closed: make a new one")
+            raise ClosedError("this simulated ring was closed: create a new Ring")
 
     @property
     def seconds(self) -> float:
@@ -289,7 +277,7 @@ class SimulatedSession(Access):
         """Wait until the process can serve.
 
         Raises:
-            JoinTimeout: it cannot, after so many seconds of virtual time.
+            JoinTimeout: it is not ready after ``seconds`` of virtual time.
             JoinRefused: the ring refused it.
         """
         process = self.process
@@ -297,7 +285,7 @@ class SimulatedSession(Access):
             self.stop()
             raise JoinTimeout(f"{self.name} found no ring within {seconds} s of virtual time")
         if not process.alive:
-            raise JoinRefused(f"{self.name}: {'; '.join(process.refused)}")
+            raise JoinRefused(f"the ring refused {self.name}: {'; '.join(process.refused)}")
         # As in production, a call right after the start should find its peers.
         self.run.until(lambda: self.linked, LINKS_GRACE_SECONDS)
         self.run.note(self.name, "serves")
@@ -438,7 +426,7 @@ class RequestsInFlight:
     def _error(self) -> DynamoKVError:
         name = self._session.name
         if not self._is_down:
-            detail = f"{name} did not answer: it was paused meanwhile"
+            detail = f"{name} did not answer: it was paused during the request"
             return error_without_answer(self._messages, detail)
         detail = f"{name} went down while the request was under way"
         if any(map(is_write, self._messages)):

@@ -60,7 +60,7 @@ the application allocates meanwhile."""
 
 
 def start_context(sockets_max: int) -> zmq.Context[zmq.Socket[bytes]]:
-    """A private context for so many sockets, with its threads.
+    """A private context for this many sockets, with its threads.
 
     Raises:
         ResourceExhausted: there are too few descriptors or threads, or there is too little memory.
@@ -83,7 +83,7 @@ def bind(socket: zmq.Socket[bytes], endpoint: str) -> None:
 
 
 def _call_with(descriptors: int, call: Callable[[], Any]) -> Any:
-    """Run the call with so many descriptors free, and some to spare."""
+    """Run the call with this many descriptors free, and some to spare."""
     needed = descriptors + SPARE
     taken = resources.take(needed)
     if len(taken) < needed:
@@ -118,4 +118,4 @@ def _try_threads_and_memory() -> None:
         ended = [over.acquire(timeout=THREAD_SECONDS) for over in started]
     if not all(ended):
         # If Python has no memory for a thread, it drops the thread and only prints an error.
-        raise ResourceExhausted("out of memory: a thread could not begin its work")
+        raise ResourceExhausted("out of memory: a thread for ZeroMQ could not be started")

@@ -32,7 +32,7 @@ CLIENTS_MAX: Final = 10_000
 """Connections whose keys are remembered."""
 
 ADDRESSES_LOGGED_MAX: Final = 1000
-"""The log names each address once, and no more than these."""
+"""The log names each refused address once, and at most this many addresses."""
 
 _QUESTION_PARTS: Final = 9
 """Route, delimiter, version, request id, domain, address, identity, mechanism, and the key."""
@@ -110,7 +110,11 @@ class KeyHandler(Watched):
             address = question[5].decode(errors="replace")
             if address not in self._logged and len(self._logged) < ADDRESSES_LOGGED_MAX:
                 self._logged.add(address)
-                log.warning("refused the key of a process at %s, which may try again", address)
+                log.warning(
+                    "refused a connection from %s: its key is unknown (further refusals of this "
+                    "address are not logged)",
+                    address,
+                )
         code, text = (b"200", b"OK") if admitted else (b"400", b"unknown key")
         user = key.encode() if admitted else b""
         self.socket.send_multipart([route, delimiter, version, id, code, text, user, b""], NOBLOCK)

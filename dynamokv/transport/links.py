@@ -1,8 +1,5 @@
 """Links: one ROUTER socket that receives the frames of all peers, and for each peer a DEALER socket
 that is connected to one of the peer's IP addresses.
-
-Knows: how a socket is drained, how a host name is resolved, and when a link works. Must not know:
-which peers there are, and what a frame contains.
 """
 
 from __future__ import annotations
@@ -35,18 +32,18 @@ RETRY_SECONDS = 0.1
 """Minimum time between two reconnects that are triggered by frames of the peer."""
 
 ATTEMPT_SECONDS = 5.0
-"""If a host has several IP addresses, each has so long to connect, unless libzmq reports a failure
-before. Above the sum of libzmq's own timeouts."""
+"""If a host has several IP addresses, each has this long to connect, unless libzmq reports a
+failure before. Above the sum of libzmq's own timeouts."""
 
 ROUND_SECONDS = 1.0
 """Pause after all IP addresses of a peer have failed, before the first one is tried again."""
 
 REFUSED_SECONDS = 0.25
 REFUSED_SECONDS_MAX = 5.0
-"""Pause after a refused handshake. It doubles with each refusal."""
+"""Exponential backoff after a refused handshake."""
 
 REFUSALS_MIN = 3
-"""So many refusals in a row are no coincidence."""
+"""After this many refused handshakes in a row, the keys count as wrong."""
 
 SEEKING_SECONDS = 2.0
 SETTLED_SECONDS = 30.0
@@ -59,7 +56,7 @@ socket."""
 
 
 LOCAL: Final = "ipc:"
-"""Before the path of a local socket, where others have a host and a port."""
+"""Prefix of an address that is the path of a local socket."""
 
 
 local_sockets: Final[set[str]] = set()
@@ -314,7 +311,7 @@ class Link:
         return self._refusals >= REFUSALS_MIN
 
     def on_new_keys(self) -> None:
-        """Connect anew if the peer's key, or the own one, is not valid any more."""
+        """Reconnect if the peer's key, or the own one, is not valid any more."""
         self._doors_tried = self._refusals = 0
         if self.connection is not None and self.connection.door not in self.transport.doors:
             self._connect(self._number)

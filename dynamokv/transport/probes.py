@@ -1,12 +1,9 @@
-"""Why a peer refuses the handshake: its greeting says whether it has keys.
+"""Probes by plain TCP connections, for what libzmq does not report.
 
-libzmq only reports that a connection closed during the handshake. A proxy whose server is not
-running yet looks the same. So the peer is asked again, by a plain connection.
-
-Vacancy: whether the host of a peer refuses connections at the peer's port.
-
-A host refuses them when the process has ended, while a network cut lets them time out. libzmq
-reports both alike, so this check uses a plain socket.
+- ``why_refused``: libzmq reports only that a connection closed during the handshake, and a proxy
+  whose server is not running yet looks the same. The peer's greeting shows whether it has keys.
+- ``VacancyWatch``: a host refuses connections after the peer's process has ended, while a network
+  partition lets them time out. libzmq reports both alike.
 """
 
 from __future__ import annotations
@@ -37,14 +34,14 @@ async def why_refused(peers: list[tuple[str, int]], *, has_keys: bool) -> str:
             return f"the member at {number}:{port} needs keys: pass its secret, or secret_file"
         if mechanism == "CURVE":
             return (
-                f"the member at {number}:{port} refuses the keys of this process: it has another "
-                "secret, or a list of authorized keys without this one. If there is a list, this "
-                "process needs it too (authorized_keys)"
+                f"the member at {number}:{port} refuses the keys of this process: the member has "
+                "a different secret, or its authorized_keys do not list this process. If the "
+                "member uses authorized_keys, this process needs that file too"
             )
         if mechanism == "NULL" and has_keys:
             return (
-                f"the member at {number}:{port} has no keys, and this process has: give it the "
-                "same secret, or remove that of this process"
+                f"the member at {number}:{port} has no keys, and this process has a secret: give "
+                "that member the same secret, or remove the secret of this process"
             )
     return ""
 

@@ -52,7 +52,7 @@ class Reserve:
         self._listening.register(descriptor, select.POLLIN)
 
     def spend(self, count: int, now: float) -> bool:
-        """Make sure that so many descriptors are free. Returns False if some are missing and the
+        """Make sure that this many descriptors are free. Returns False if some are missing and the
         reserve is empty."""
         free = resources.take(count)
         missing = count - len(free)

@@ -1,17 +1,13 @@
-"""A ZeroMQ socket on an asyncio loop: it is drained whenever its descriptor signals.
+"""ZeroMQ sockets: their limits and timeouts, and how they are drained on an asyncio loop.
 
 Rules:
     - The descriptor of a ZeroMQ socket is edge-triggered and only signals that something changed.
       So the socket is drained until no message is left. The number of messages at once is bounded;
       the rest follows in the next round of the loop.
     - libzmq is asked once for each message whether more waits, before the message is handled. A
-      later arrival signals again. Each question costs several times what it costs to receive.
+      later arrival signals again. Each such check costs several times as much as receiving.
     - The loop stops watching the descriptor before the socket is closed, because another file may
       get its number.
-
-The limits and timeouts of all sockets.
-
-Rules:
     - Only ZMTP 3 is accepted. Older versions need no greeting, so libzmq would take any bytes for a
       peer and its messages. Setting a ZAP domain makes libzmq refuse them.
 """
@@ -30,7 +26,7 @@ if TYPE_CHECKING:
 
 HEARTBEAT_MS = 300
 HEARTBEAT_TIMEOUT_MS = 1500
-"""If nothing complete arrives for so long after a heartbeat, the link is closed. A frozen peer is
+"""If nothing complete arrives for this long after a heartbeat, the link is closed. A frozen peer is
 noticed within two seconds. On a saturated link, a lost packet may delay traffic by more than one
 second."""
 

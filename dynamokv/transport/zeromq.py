@@ -4,7 +4,7 @@ socket for each peer.
 Rules:
     - All sockets are used on the loop's thread only. The context is private to the transport, and
       ends with it.
-    - Sockets are drained as ``watched.py`` describes, also after a send. A slow timer checks every
+    - Sockets are drained as ``sockets.py`` describes, also after a send. A slow timer checks every
       socket as well, in case a signal was lost all the same.
     - Sends never block. A peer without a working connection, or with a full queue, is unreachable
       at once. The option ``IMMEDIATE`` keeps frames from queueing up for an absent peer.
@@ -98,7 +98,7 @@ class ZeroMQTransport:
         # every link with it.
         self._context.setsockopt(zmq.RCVHWM, 0)
         # The finalizer refers to them too, because a context that is collected before its sockets
-        # waits for them for ever.
+        # waits for them forever.
         self.sockets: set[zmq.Socket[bytes]] = set()
         self._lost = weakref.finalize(self, _close_lost, self._context, self.sockets, os.getpid())
         self._lost.atexit = False
@@ -170,7 +170,8 @@ class ZeroMQTransport:
                 raise  # the opener of this transport makes it a ``ResourceExhausted``
             if error.errno == zmq.EADDRINUSE:
                 raise AddressInUse(
-                    f"{address} is in use: stop what listens there, or choose another port"
+                    f"{address} is in use: stop the process that listens there, or choose another "
+                    "port"
                 ) from None
             raise ConfigError(f"cannot listen at {address}: {error.strerror}") from None
         self.reserve.begin()

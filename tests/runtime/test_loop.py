@@ -143,7 +143,7 @@ async def test_a_member_binds_a_name_and_is_found_by_it(monkeypatch: pytest.Monk
     monkeypatch.setattr(socket, "getaddrinfo", here)
     config = NodeConfig(address="b.test:0", insecure=True)
     with pytest.raises(
-        JoinTimeout, match=r"cannot listen at b\.test:0: its host was not looked up"
+        JoinTimeout, match=r"cannot listen at b\.test:0: the DNS look-up of its host did not"
     ):
         await open_node(config, 0.1)
     answers.set()
@@ -159,7 +159,7 @@ async def test_who_waits_says_so_once_and_never_after_it_gave_up(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def said(patience: float, timeout: float) -> list[str]:
-        monkeypatch.setattr(readiness, "PATIENCE_SECONDS", patience)
+        monkeypatch.setattr(readiness, "WARN_AFTER_SECONDS", patience)
         caplog.clear()
         with pytest.raises(JoinTimeout):
             await open_node(NodeConfig(seeds=(UNUSED, "127.0.0.1:2")), timeout)

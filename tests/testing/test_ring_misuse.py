@@ -18,31 +18,34 @@ def ring() -> Iterator[Ring]:
 
 
 NONSENSE: list[tuple[Callable[[Any], object], str]] = [
-    (lambda ring: ring["n4"], "no member 'n4' in this ring: there are n1, n2, n3"),
+    (
+        lambda ring: ring["n4"],
+        "no member 'n4' in this ring: its members and clients are n1, n2, n3",
+    ),
     (lambda ring: ring[3], "no member 3"),
     (lambda ring: ring[None], "no member None"),
-    (lambda ring: ring.partition(), "a partition has groups"),
-    (lambda ring: ring.partition([], ["n1"]), "a partition has groups"),
-    (lambda ring: ring.partition(["n1", "n2", "n3"]), "a partition has groups"),
-    (lambda ring: ring.partition("n1", "n2"), r"a group is a list: ring.partition\(\['n1'\]"),
-    (lambda ring: ring.partition(ring[0], ring[1]), "a group is a list"),
-    (lambda ring: ring.partition(0, 1), "a group is a list"),
-    (lambda ring: ring.partition(["n1"], ["n1", "n2"]), "n1 cannot be on two sides"),
-    (lambda ring: ring.partition(["n1", ring[0]]), "n1 cannot be on two sides, or twice on one"),
+    (lambda ring: ring.partition(), "needs at least two non-empty sides"),
+    (lambda ring: ring.partition([], ["n1"]), "needs at least two non-empty sides"),
+    (lambda ring: ring.partition(["n1", "n2", "n3"]), "needs at least two non-empty sides"),
+    (lambda ring: ring.partition("n1", "n2"), r"must be a list: ring.partition\(\['n1'\]"),
+    (lambda ring: ring.partition(ring[0], ring[1]), "must be a list"),
+    (lambda ring: ring.partition(0, 1), "must be a list"),
+    (lambda ring: ring.partition(["n1"], ["n1", "n2"]), "n1 is listed more than once"),
+    (lambda ring: ring.partition(["n1", ring[0]]), "n1 is listed more than once"),
     (lambda ring: ring.partition(["n1"], ["other"]), "no member 'other'"),
     (lambda ring: ring.crash("n9"), "no member 'n9'"),
-    (lambda ring: ring.resume("n1"), "n1 is not paused, it is up"),
+    (lambda ring: ring.resume("n1"), "cannot resume n1: it is up"),
     (lambda ring: ring.advance(0), "a positive number of seconds"),
     (lambda ring: ring.advance("1"), "a positive number of seconds"),
     (lambda ring: ring.advance(True), "a positive number of seconds"),
     (lambda ring: ring.advance(float("nan")), "a positive number of seconds"),
     (lambda ring: ring.advance(float("inf")), "a positive number of seconds"),
     (lambda ring: Ring(0), "1 to"),
-    (lambda ring: Ring(True), "a number of members"),
-    (lambda ring: Ring("3"), "a number of members"),  # type: ignore[arg-type]
-    (lambda ring: Ring(3, seed="x"), "a seed is a whole number"),  # type: ignore[arg-type]
+    (lambda ring: Ring(True), "members must be an integer"),
+    (lambda ring: Ring("3"), "members must be an integer"),  # type: ignore[arg-type]
+    (lambda ring: Ring(3, seed="x"), "seed must be an integer"),  # type: ignore[arg-type]
     (lambda ring: Ring(3, durabilty="os"), "did you mean durability"),
-    (lambda ring: Ring(3, data_dir="x"), "data_dir is not for a simulated ring"),
+    (lambda ring: Ring(3, data_dir="x"), "data_dir cannot be set for a simulated ring"),
     (lambda ring: ring.client(timeout=0), "timeout must be a positive number"),
     (lambda ring: ring.client(timout=1), "unknown option timout"),
     (lambda ring: ring.client([]), "nodes is empty"),

@@ -1,7 +1,7 @@
 """Automatic request batching: single-key calls that start in the same round of the event loop share
 one request.
 
-The cost of a request hardly depends on its number of keys, so many concurrent calls cost little
+The cost of a request hardly depends on its number of keys, this many concurrent calls cost little
 more than one batch. Each caller gets the reply that its own request would have had.
 
 Rules:
@@ -10,9 +10,9 @@ Rules:
     - Writes of one key keep their order, even if they cannot share a batch. Before the second write
       is added, all waiting calls are sent. Reads of one key share one result.
     - An owner serves its own reads of atomic keys. Other requests for these go to the first owner.
-      While it has a batch of this process, the next ones wait for each other. Otherwise concurrent
-      callers, whose next keys have different first owners, would fall apart into ever smaller
-      batches.
+      While that owner has a batch of this process, further calls collect in the next batch.
+      Otherwise concurrent callers, whose next keys have different first owners, would fall apart
+      into ever smaller batches.
     - An unreadable key fails only its own call. The other keys of its batch are requested again.
     - A batch is limited in keys and in bytes, so that no call waits long for the rest of its batch.
       Each read counts with the average size of recent reads.
@@ -73,7 +73,7 @@ class Batcher:
     Args:
         begin: starts a request under a ticket.
         answer: delivers the reply of each call that was in a batch.
-        flush_within: calls ``flush`` after so many seconds.
+        flush_within: calls ``flush`` after this many seconds.
     """
 
     def __init__(

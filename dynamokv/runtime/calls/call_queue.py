@@ -1,13 +1,10 @@
 """Client-side concurrency limit: a bounded queue for the calls of this process.
 
-A limited number of calls is in flight, and the others wait for their turn. More concurrent calls
-make no ring faster. Each call takes longer, until members refuse some and others time out half
+A limited number of calls is in flight, and the others wait for their turn. More concurrent calls do
+not make a ring faster: each call takes longer, until members refuse some and others time out half
 done. With half of ``CALLS_AT_ONCE`` a call costs more, because fewer calls share a frame. With
 twice as many it costs no less. A call in this queue has not been sent, so it can be cancelled
 without any effect.
-
-Knows: requests, their weight, and their time budgets. Must not know: waiters, threads, event loops.
-The owner of the calls passes in how to start a call, and wakes the queue.
 
 Rules:
     - First in, first out. Large calls, of which few fit, have a queue of their own, because small
@@ -69,7 +66,7 @@ class CallQueue:
         begin: starts a call.
         refuse: answers a call that will not be started.
         soon: schedules ``go_on`` for when the present event is handled.
-        within: schedules ``go_on`` within so many seconds.
+        within: schedules ``go_on`` within this many seconds.
 
     Attributes:
         room: calls that may be in flight before the next one has to enter the queue. It is 0 while
@@ -214,7 +211,10 @@ class CallQueue:
             self._deadlines.clear()
 
     def _too_late(self, ticket: int) -> None:
-        text = f"its time was over before its turn, and {len(self):,} other calls still wait"
+        text = (
+            f"the call was not sent: its time was over before its turn, and {len(self):,} other "
+            "calls still wait"
+        )
         self._give_up(ticket, Refusal("overloaded_waiting", text))
 
     def _give_up(self, ticket: int, refusal: Refusal) -> None:

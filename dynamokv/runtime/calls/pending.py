@@ -26,8 +26,10 @@ from dynamokv.wire.messages import ManageRequest, Message
 from dynamokv.wire.schema import Trait, having, is_write
 
 CLOSED: Final = "this handle was closed: open a new one"
-UNDER_WAY: Final = "closed while the request was under way"
-REJOINING: Final = "this member has lost its place, and is joining the ring again"
+UNDER_WAY: Final = "the handle was closed while the request was under way"
+REJOINING: Final = (
+    "this member was removed from the ring while it was away, and is joining again: retry later"
+)
 
 
 class Waiter(Protocol):
@@ -129,7 +131,7 @@ class Calls:
         return ticket
 
     def manage(self, request: ManageRequest, waiter: Waiter) -> int:
-        """Submit a call about the members of the ring. It takes no turn, and is no request."""
+        """Submit a management call. It bypasses the queue and the batches."""
         if self._closed:
             return self._refuse_new(waiter)
         self._ticket = ticket = self._ticket + 1

@@ -1,9 +1,11 @@
-"""The place of a shared member: what the processes of one host that share it have in common.
+"""The directory of a shared member: its locks and its socket, by which the processes of a host
+elect the process that runs the member, and find it.
 
 Rules:
     - The processes find each other by the data directory or, without one, by the address, which
       must then be fixed.
-    - Who has the lock runs the member. The kernel releases it however the process ends.
+    - The process that holds the lock runs the member. The kernel releases the lock however the
+      process ends.
     - Processes with a fixed address go first. Otherwise a shell that names only the directory would
       keep the member at a random port, where no peer or client looks for it.
     - Without a data directory, the data is in memory, in a folder of a file system that has no
@@ -52,7 +54,7 @@ descriptors: Final[set[int]] = set()
 
 
 class Start(NamedTuple):
-    """How far the start of the member is. ``progress`` differs whenever it has copied more, and is
+    """Progress of the member's start. ``progress`` differs whenever it has copied more, and is
     empty before that."""
 
     progress: str
@@ -60,7 +62,7 @@ class Start(NamedTuple):
 
 
 class SharedDirectory:
-    """The place of one shared member.
+    """The directory of one shared member.
 
     Attributes:
         config: the settings of the member, with the directory of its data.
@@ -69,7 +71,7 @@ class SharedDirectory:
         attaches: this process never runs the member.
 
     Raises:
-        ConfigError: the settings name no place.
+        ConfigError: the settings name neither a directory nor a fixed address.
         StorageError: the files cannot be made, or belong to another user.
     """
 
@@ -84,8 +86,8 @@ class SharedDirectory:
             config = _in_memory(config, folder)
         else:
             raise ConfigError(
-                "shared needs a data_dir, or an address with a fixed port, by which the processes "
-                "of this host find each other"
+                "shared needs a data_dir, or an address with a fixed port, so that the processes "
+                "of this host can find each other"
             )
         self.config = config
         self._folder = folder
@@ -146,7 +148,7 @@ class SharedDirectory:
     def give_back(self) -> None:
         """Let another process run the member."""
         if self._lock is not None:
-            self.tell(None)
+            self.publish(None)
             self._lock.release()
             self._lock = None
 
@@ -154,20 +156,20 @@ class SharedDirectory:
         """Whether any process has the lock."""
         return _is_locked(self._folder / LOCK, fcntl.LOCK_SH)
 
-    def tell(self, start: Start | None) -> None:
-        """Tell the processes that wait how far the start is; None: it is over."""
+    def publish(self, start: Start | None) -> None:
+        """Publish the progress of the start to waiting processes; None: the start is over."""
         if self._lock is not None:
             text = "" if start is None else f"{start.progress}\n{start.waits_for}"
             self._lock.label(text.encode(errors="replace"))
 
     def start(self) -> Start | None:
-        """What the process that starts the member has told last."""
+        """What the process that starts the member has published last."""
         try:
-            told = (self._folder / LOCK).read_bytes().decode(errors="replace")
+            text = (self._folder / LOCK).read_bytes().decode(errors="replace")
         except OSError:
             return None
-        progress, is_told, waits_for = told.partition("\n")
-        return Start(progress, waits_for) if is_told else None
+        progress, is_published, waits_for = text.partition("\n")
+        return Start(progress, waits_for) if is_published else None
 
     def is_last(self) -> bool:
         """Whether no other process shares a member in memory."""
@@ -182,7 +184,7 @@ class SharedDirectory:
         return True
 
     def leave(self) -> None:
-        """This process shares the member no more."""
+        """Stop sharing the member."""
         if self._claim is not None:
             self._claim.release()
         self.give_back()
@@ -243,7 +245,10 @@ def folder_of_user(parent: Path, user: int | None = None, *, create: bool = True
     with suppress(FileNotFoundError):
         state = folder.stat(follow_symlinks=False)
         if state.st_uid != user or state.st_mode & 0o077:
-            raise ConfigError(f"{folder} is open to other users, or belongs to one: delete it")
+            raise ConfigError(
+                f"the directory {folder} is open to other users, or belongs to another user: "
+                "delete it"
+            )
     return folder
 
 
@@ -253,7 +258,7 @@ def _digest(text: str) -> str:
 
 class _Lock:
     """A lock on an open file. It ends with this object, so that a handle which was never closed
-    does not keep the place."""
+    does not keep the lock."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -265,7 +270,7 @@ class _Lock:
             os.ftruncate(self._descriptor, os.pwrite(self._descriptor, text, 0))
 
     def release(self) -> None:
-        """End it."""
+        """Release the lock."""
         if self._descriptor >= 0:
             descriptors.discard(self._descriptor)
             os.close(self._descriptor)

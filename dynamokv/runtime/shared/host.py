@@ -3,8 +3,9 @@
 Rules:
     - Each process is a worker, also the one that runs the member. So nothing changes for its calls
       when another process takes over.
-    - Whenever no process runs the member, the first one that notices does: under the same identity,
-      with the same data. A process that attaches never does: its calls wait for another one.
+    - Whenever no process runs the member, the first process that notices starts it, under the same
+      identity, with the same data. A process that attaches never does: its calls wait for another
+      one.
     - A process that closes lets the member answer what it has begun, and closes it completely
       before another one may open it.
     - A process that opens waits for as long as the member copies its share, and otherwise no longer
@@ -40,14 +41,14 @@ from dynamokv.wire import messages as m
 
 log = get_logger("dynamokv.runtime")
 
-LOOK_SECONDS: Final = 0.25
-"""Time between two looks whether another process still runs the member, if nothing was heard."""
+POLL_SECONDS: Final = 0.25
+"""Interval of the polls whether another process still runs the member."""
 
 ASK_MS: Final = 2000
-"""Time for the member to tell about itself."""
+"""Timeout of a request for the member's status."""
 
-HAND_OVER_LOOK_SECONDS: Final = 0.05
-"""Time between two questions whether the member has moved to its fixed address."""
+HAND_OVER_POLL_SECONDS: Final = 0.05
+"""Interval of the polls whether the member has moved to its fixed address."""
 
 PAUSE_SECONDS: Final = 1.0
 """Time between two attempts to run the member after one has failed."""
@@ -74,12 +75,12 @@ class Host:
         # While the member is opened or closed.
         self._changing = asyncio.Lock()
 
-    def look(self) -> None:
-        """The member may be gone: look at once."""
+    def wake(self) -> None:
+        """The member may be gone: poll at once."""
         self._wake.set()
 
     def follow(self) -> None:
-        """Go on looking, until ``close``."""
+        """Keep polling until ``close``."""
         self._task = asyncio.create_task(self._follow())
 
     async def run_if_free(self) -> bool:
@@ -102,14 +103,14 @@ class Host:
         return True
 
     async def _run_member(self, directory: SharedDirectory) -> None:
-        directory.tell(Start("", "it opens its store"))
+        directory.publish(Start("", "it is opening its store"))
         with suppress(OSError):
             directory.socket.unlink()  # left by a process that was killed
         member = await open_node(
             directory.config,
             self._timeout,
             in_memory=directory.in_memory,
-            on_built=self._tell_progress,
+            on_built=self._publish_progress,
         )
         try:
             directory.find_socket()
@@ -117,13 +118,13 @@ class Host:
         except BaseException:
             await member.close()
             raise
-        directory.tell(None)
+        directory.publish(None)
         if directory.in_memory:
             member.on_place_lost = self._on_place_lost
         self.member = member
 
-    def _tell_progress(self, member: Runtime) -> None:
-        """Whenever the start looks at its own progress, the other processes learn it, too."""
+    def _publish_progress(self, member: Runtime) -> None:
+        """Publish the progress to the other processes whenever the start polls it."""
         copied = member.startup.progress
         last, changed_at = copied(), ""
 
@@ -131,7 +132,7 @@ class Host:
             nonlocal last, changed_at
             if last != (last := copied()):
                 changed_at = str(time.monotonic_ns())
-            self._directory.tell(Start(changed_at, member.core.why_not_ready()))
+            self._directory.publish(Start(changed_at, member.core.why_not_ready()))
             return last
 
         member.startup.progress = progress
@@ -173,13 +174,13 @@ class Host:
 
     async def _follow(self) -> None:
         while True:
-            pause = LOOK_SECONDS
+            pause = POLL_SECONDS
             try:
-                await self._look()
+                await self._poll()
                 self.failure = None
             except DynamoKVError as error:
                 pause, self.failure = PAUSE_SECONDS, error
-                log.warning("the shared member cannot be opened, and is tried again: %s", error)
+                log.warning("the shared member cannot be opened, and will be retried: %s", error)
             except Exception:  # an internal error must not end the watch
                 pause = PAUSE_SECONDS
                 log.exception("internal error at the shared member; please report it")
@@ -188,7 +189,7 @@ class Host:
                 async with asyncio.timeout(pause):
                     await self._wake.wait()
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         directory = self._directory
         if self.member is None:
             if await self.run_if_free():
@@ -202,7 +203,7 @@ class Host:
             self._workers.bind_again()
 
     def _on_place_lost(self) -> None:
-        """The ring has given up a member in memory. It joins again as a new one."""
+        """The ring has removed a member in memory. It joins again as a new one."""
         self._ending = asyncio.create_task(self._end_and_give_back(wipe=True))
 
     async def _end_and_give_back(self, *, wipe: bool) -> None:
@@ -211,7 +212,7 @@ class Host:
             if wipe:
                 self._directory.wipe()
             self._directory.give_back()
-        self.look()
+        self.wake()
 
     async def close(self) -> None:
         """Let another process run the member."""
@@ -242,7 +243,7 @@ class Host:
                 await workers.hand_over()
                 workers.close(0)
             if self._directory.in_memory and not self._directory.is_last():
-                # It returns with its data, so it does not take leave of the ring.
+                # It returns with its data, so it does not announce that it leaves.
                 state = member.state
                 state.settings = state.settings._replace(durable=True)
             await member.close()
@@ -254,7 +255,7 @@ class WorkerRuntime(Runtime):
 
     Attributes:
         host: runs the member when no other process does.
-        document: what the member last told about itself.
+        document: the member's last status reply.
         limits: rate limits that this process has changed. The next member gets them, too.
     """
 
@@ -276,7 +277,7 @@ class WorkerRuntime(Runtime):
         return self.core.member
 
     async def refresh(self) -> None:
-        """Ask the member about itself."""
+        """Fetch the member's status and metrics."""
         future: asyncio.Future[Any] = self.loop.create_future()
         self.calls.submit(m.StatusRequest(0, 0, ASK_MS), future)
         reply = await future
@@ -288,9 +289,9 @@ class WorkerRuntime(Runtime):
 
     def change_limit(self, limit: RateLimit | None, bucket: str | None, each_client: bool) -> None:
         """Let the member change a rate limit."""
-        told = [str(limit or ""), bucket or "", "each" if each_client else ""]
-        request = m.ManageRequest(0, 0, ASK_MS, m.Management.LIMIT, told)
-        self.limits[told[1], told[2]] = request
+        change = [str(limit or ""), bucket or "", "each" if each_client else ""]
+        request = m.ManageRequest(0, 0, ASK_MS, m.Management.LIMIT, change)
+        self.limits[change[1], change[2]] = request
         self.calls.manage(request, self.loop.create_future())
 
     def on_link(self, peer: bytes, up: bool) -> None:
@@ -320,7 +321,7 @@ class WorkerRuntime(Runtime):
             await self.host.close()
 
     async def abandon(self) -> None:
-        """The same, after the event loop has ended."""
+        """Close what is left after the event loop has ended."""
         await super().abandon()
         await self.host.abandon()
 
@@ -364,8 +365,10 @@ async def _until_at_fixed_address(worker: WorkerRuntime, timeout: float) -> None
         if worker.host.failure is not None:
             raise worker.host.failure
         if worker.loop.time() > deadline:
-            raise JoinTimeout(f"not ready within {timeout} s: {worker.host.why_absent()}")
-        await asyncio.sleep(HAND_OVER_LOOK_SECONDS)
+            raise JoinTimeout(
+                f"this process was not ready within {timeout} s: {worker.host.why_absent()}"
+            )
+        await asyncio.sleep(HAND_OVER_POLL_SECONDS)
         await worker.refresh()
 
 
@@ -373,15 +376,17 @@ def _warn_of_differences(directory: SharedDirectory, worker: WorkerRuntime) -> N
     config = directory.config
     running = worker.document.get("settings")
     if running is None:
-        # An earlier release tells no settings, but its address is known.
+        # An earlier release reports no settings, but its address is known.
         is_comparable = is_fixed(config.address) and config.advertise is None
         running = {"address": worker.address} if is_comparable else {}
     if found := differences(config, running):
         cure = (
-            "The member's own apply"
+            "The member's settings apply"
             if directory.attaches
-            else "They apply once this process runs the member. If it never should, as a shell or "
-            "a cron job, pass shared='attach'"
+            else (
+                "This process's settings apply once it runs the member. If it never should, like "
+                "a shell or a cron job, pass shared='attach'"
+            )
         )
         log.warning(
             "the shared member %s runs with other settings than those of this process: %s. %s",
@@ -394,7 +399,7 @@ def _warn_of_differences(directory: SharedDirectory, worker: WorkerRuntime) -> N
 def _worker(config: NodeConfig, directory: SharedDirectory, host: Host) -> WorkerRuntime:
     loop = asyncio.get_running_loop()
     core = WorkerNode(
-        client_state(config), f"{LOCAL}{directory.socket}", host.look, host.why_absent
+        client_state(config), f"{LOCAL}{directory.socket}", host.wake, host.why_absent
     )
     transport = ZeroMQTransport(loop)
     forked.watch(transport)

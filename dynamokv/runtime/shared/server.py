@@ -1,6 +1,7 @@
-"""The workers of a shared member: processes of this host, whose calls it serves as its own.
+"""The local server of a shared member: it serves the calls of its workers, the processes of this
+host.
 
-They connect to a local socket, which only this user may open, and exchange the usual frames.
+Workers connect to a local socket, which only this user may open, and exchange the usual frames.
 """
 
 from __future__ import annotations
@@ -36,11 +37,11 @@ if TYPE_CHECKING:
 log = get_logger("dynamokv.runtime")
 
 QUIET_SECONDS: Final = 0.02
-"""A member that closes waits for so long after the last request of a worker, because others may be
-under way to it."""
+"""A member that closes waits for this long after the last request of a worker, because others may
+be under way to it."""
 
-LOOKS_MAX: Final = 100
-"""It waits for the answers of its workers, but not for ever."""
+POLLS_MAX: Final = 100
+"""A closing member polls for unanswered requests of its workers at most this many times."""
 
 _SERVED: Final = having(Trait.CALL)
 """What workers ask for, besides the topology."""
@@ -105,7 +106,7 @@ class Workers(Watched):
         super().__init__(runtime.loop, socket)
 
     def bind_again(self) -> None:
-        """Make the file of the socket anew. Workers that are connected stay so."""
+        """Create the socket's file again. Connected workers stay connected."""
         _bind(self.socket, self._path)
         self.look_again()
 
@@ -158,9 +159,9 @@ class Workers(Watched):
             else:
                 runtime.calls.submit(message, answer)
 
-    def _limit(self, told: list[str]) -> Any:
+    def _limit(self, change: list[str]) -> Any:
         """Change a rate limit, as a worker says."""
-        limit, bucket, each_client = told
+        limit, bucket, each_client = change
         self._config = changed(self._config, limit or None, bucket or None, bool(each_client))
         apply_limits(self._runtime, self._config)
         return m.StatusReply(0, codec.encode({}))
@@ -204,7 +205,7 @@ class Workers(Watched):
         self._closing = True
         for route in self._routes:
             self._send(route, m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING))
-        for _ in range(LOOKS_MAX):
+        for _ in range(POLLS_MAX):
             await asyncio.sleep(QUIET_SECONDS)
             if not self.waiting and self.loop.time() - self._heard_at >= QUIET_SECONDS:
                 break

@@ -1,10 +1,12 @@
 """The settings of a shared member, and how those of a process that uses it differ.
 
-Only the settings of the process that runs the member have an effect, so the others are told.
+Only the settings of the process that runs the member have an effect, so the other processes log how
+theirs differ.
 
 Rules:
     - A difference is a warning. With an error, the new workers of a rolling restart could never
-      bring changed settings. ``open.compare`` refuses those that are fixed for the ring.
+      bring changed settings. ``startup.member.compare`` refuses settings that are fixed for the
+      ring.
     - A process that attaches needs no settings, so its defaults are no difference. The exception is
       the serializer, with which it reads the values of the others.
     - Secrets are compared by a hash, and not even that is logged.

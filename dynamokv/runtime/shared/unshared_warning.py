@@ -40,8 +40,8 @@ def warn_of_others(config: NodeConfig) -> None:
     offset = 2 * os.getppid()
     if not _takes(file, offset) and _takes(file, offset + 1):
         log.warning(
-            "several processes of this %s have a store of their own, and do not see what the "
-            "others write: pass shared=True and a data_dir, so that they share one member",
+            "several processes of this %s each have a store of their own, and do not see each "
+            "other's writes: pass shared=True and a data_dir, so that they share one member",
             server,
         )
 

@@ -1,7 +1,6 @@
 """Member start-up: build the protocol core from the identity and the topology in the store.
 
-Knows: which rows of the store hold the identity and the topology. Must not know: sockets, threads,
-configuration. Clock and random source are passed in, so that the simulator starts members by the
+The clock and random source are passed in, so that the simulator starts members by the
 same code.
 """
 
@@ -52,8 +51,8 @@ def remembered(engine: StorageEngine, rng: Rng) -> Remembered:
         raise StorageError(str(error)) from error
     except ValueError as error:
         raise CorruptionError(
-            f"the store's own rows are damaged ({error}): move the data directory aside and "
-            "join anew"
+            f"the store's own rows (identity, topology or votes) are damaged ({error}): move the "
+            "data directory aside, and join again as a new member"
         ) from error
     return Remembered(identity, topology, votes, was_clean)
 
@@ -98,7 +97,9 @@ def _own_row(engine: StorageEngine, key: bytes) -> bytes | None:
     try:
         row = engine.get(key)
         if row is None and key == row_keys.IDENTITY_ROW and ours is not None and ours.set_aside:
-            raise CorruptionError(f"it may have been in {', '.join(ours.set_aside)}")
+            raise CorruptionError(
+                f"the identity row may have been in the damaged files {', '.join(ours.set_aside)}"
+            )
     except CorruptionError as error:
         row = ours.remains(key) if ours is not None else None
         if row is None:

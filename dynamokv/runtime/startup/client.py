@@ -1,10 +1,6 @@
-"""Client start-up: build a client from its configuration.
+"""Client start-up, and the settings of the protocol core of any process.
 
-Must not know: the core and the store of a member, so that a client process never imports them.
-
-The settings of the protocol core, taken from a configuration by name.
-
-A setting of both has the same name in both, so it is spelled out nowhere else.
+This module must not import the core or the store of a member, so that a client starts quickly.
 """
 
 from __future__ import annotations
@@ -57,8 +53,8 @@ def client_state(config: ClientConfig | NodeConfig) -> ProcessState:
 
 
 def core_settings(config: NodeConfig | ClientConfig, **changes: Any) -> Settings:
-    """What the core takes from this configuration, with ``changes``. A setting that is not set has
-    the core's own default."""
+    """The core's settings: the fields of ``config`` with the same names, and ``changes``. A field
+    that is None gets the core's default."""
     shared = {field.name for field in fields(config)} & {*Settings._fields}
     given = {name: getattr(config, name) for name in shared}
     return Settings(**{name: value for name, value in given.items() if value is not None} | changes)

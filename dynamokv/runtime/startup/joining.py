@@ -1,7 +1,7 @@
 """A join in the background, for a process that has to answer probes meanwhile.
 
 Rules:
-    - An error that comes while the caller still waits is the caller's, so a wrong setting fails
+    - While the caller still waits, an error is raised to the caller, so a wrong setting fails
       the start of an application.
     - A later ``JoinTimeout`` begins another attempt, because the other hosts may still come up.
       Any other error ends the join, and is kept for the liveness probe.
@@ -35,7 +35,7 @@ class Joining:
     """A join that runs as a task of the running loop. ``attempt`` tries once to join.
 
     Attributes:
-        error: what has ended the join without success; None while it goes on.
+        error: what has ended the join without success; None while the join is running.
     """
 
     def __init__(self, attempt: Callable[[], Awaitable[object]]) -> None:
@@ -45,7 +45,7 @@ class Joining:
         self._task = asyncio.create_task(self._join(attempt))
 
     async def wait(self, seconds: float | None) -> None:
-        """Wait for the end of the join, at most so long. Raises the error that has ended it."""
+        """Wait for the end of the join, at most this long. Raises the error that has ended it."""
         try:
             await asyncio.wait([self._task], timeout=seconds)
         finally:
@@ -64,7 +64,12 @@ class Joining:
         """The error for a call that comes before the member can serve. Any thread may ask."""
         if self.error is not None:
             return StillJoining(1, 0, (), f"this member could not join: {self.error}")
-        return StillJoining(1, 0, (), "this member is still joining: its status() says why")
+        return StillJoining(
+            1,
+            0,
+            (),
+            "this member is still joining its ring: retry later, or see status() for the reason",
+        )
 
     def member(self) -> Runtime:
         """The member that is starting.
@@ -76,15 +81,19 @@ class Joining:
         if self.error is not None:
             raise self.refusal()
         if runtime is None or runtime.closed:
-            raise StillJoining(1, 0, (), "joining: it opens its store")
+            raise StillJoining(1, 0, (), "joining: this member is opening its store")
         if runtime.committer is None:
-            raise StillJoining(1, 0, (), "joining: it waits for the shared member of this host")
+            raise StillJoining(
+                1, 0, (), "joining: this process waits for the shared member of its host"
+            )
         return runtime
 
     def status(self, config: NodeConfig) -> dict[str, Any]:
         """The status of the member that is starting. Raises as ``member`` does."""
         found = node_status(self.member(), config)
-        reason = found["not_ready_because"] or "joining: it connects to the other members"
+        reason = (
+            found["not_ready_because"] or "joining: this member is connecting to the other members"
+        )
         waits = {"healthy": False, "ready": False, "not_ready_because": reason}
         return {**found, **waits, "state": "joining"}
 
@@ -109,7 +118,7 @@ class Joining:
         if self._is_awaited:
             self.error = error
         elif isinstance(error, JoinTimeout):
-            log.warning("this member has not joined yet, and tries again: %s", error)
+            log.warning("this member has not joined yet, and retries: %s", error)
         else:
-            log.error("this member cannot join, and serves nothing: %s", error)
+            log.error("this member cannot join, and refuses all requests: %s", error)
             self.error = error

@@ -83,7 +83,7 @@ async def _member(config: NodeConfig, timeout: float, in_memory: bool) -> Runtim
         "dynamokv-open",
         lambda: open_engine(config, in_memory=in_memory),
         lambda it: it.close(),
-        patience=limits.CLOSE_SECONDS_MAX / 2,
+        cleanup_seconds=limits.CLOSE_SECONDS_MAX / 2,
     )
     try:
         clock, rng = SystemClock(), SystemRng()
@@ -131,7 +131,10 @@ async def _listen(transport: ZeroMQTransport, address: str, timeout: float) -> s
         async with asyncio.timeout(timeout):
             return await transport.listen(address)
     except TimeoutError:
-        text = f"cannot listen at {address}: its host was not looked up within {timeout} s"
+        text = (
+            f"cannot listen at {address}: the DNS look-up of its host did not finish within "
+            f"{timeout} s"
+        )
         raise JoinTimeout(text) from None
 
 
@@ -146,14 +149,14 @@ def compare(config: NodeConfig, topology: RingRecord | None) -> None:
             continue
         if not same_name(here, there):
             raise ClusterMismatch(
-                f"{name} is {there!r} in the ring that this process would belong to, and "
-                f"{here!r} in this process's settings: it is fixed when a ring is founded"
+                f"{name} is {there!r} in the ring, but {here!r} in this process's settings: "
+                f"{name} is fixed when a ring is founded, so use {there!r}"
             )
 
 
 def _own_address(known: boot.Remembered, address: str) -> str:
     """This member's address, spelled as in the stored topology. Earlier versions stored addresses
-    as people typed them, and the protocol takes another spelling for another place."""
+    as people typed them, and the protocol takes another spelling for another address."""
     identity, topology = known.identity, known.topology
     mine = topology.member(identity.node_id) if topology is not None else None
     if mine is not None:

@@ -1,5 +1,4 @@
-"""The start of a process, from its first message until it can serve, as the waiting caller sees
-it."""
+"""Readiness: the wait from a process's first message until it can serve."""
 
 from __future__ import annotations
 
@@ -21,17 +20,17 @@ LINKS_GRACE_SECONDS = 1.0
 """How long a process that is ready waits for links to its peers, so that its first request finds
 them."""
 
-PATIENCE_SECONDS = 3.0
-"""A process that is not ready, and makes no progress for so long, logs what it waits for."""
+WARN_AFTER_SECONDS = 3.0
+"""A process that is not ready, and makes no progress for this long, logs what it waits for."""
 
 REMIND_SECONDS = 30.0
-"""It logs that again so often, and how far it is while it makes progress."""
+"""Interval of further log lines about the wait or its progress."""
 
-LOOK_SECONDS = 1.0
-"""Time between two looks at the progress of a copy."""
+POLL_SECONDS = 1.0
+"""Interval at which the progress of a copy is polled."""
 
 on_start: ContextVar[Callable[[Any], None] | None] = ContextVar("on_start", default=None)
-"""Is told of each process that the present task starts, before that process can serve."""
+"""Called with each process that the present task starts, before that process can serve."""
 
 
 def all_linked(state: ProcessState, *, member: bool) -> bool:
@@ -59,7 +58,7 @@ class Startup:
 
     Attributes:
         over: the waiting caller has returned.
-        progress: differs whenever the process has made progress. The time to wait begins anew then.
+        progress: returns a new value after any progress, which restarts the timeout.
     """
 
     def __init__(
@@ -82,7 +81,7 @@ class Startup:
 
     @property
     def done(self) -> bool:
-        """Whether the start has succeeded or failed for good."""
+        """Whether the start has succeeded or failed permanently."""
         return self._ready.done()
 
     def succeed(self) -> None:
@@ -96,22 +95,22 @@ class Startup:
         if not self._ready.done():
             self._ready.set_exception(kind(text))
         else:
-            log.error("the ring refuses this member: %s", text)
+            log.error("the ring has refused this member: %s", text)
 
-    def give_up(self) -> None:
+    def abort(self) -> None:
         """The process closes: end the wait."""
         self._ready.cancel()
 
-    def look(self) -> None:
+    def recheck(self) -> None:
         """A frame arrived, or a link changed: check the links again."""
         self._changed.set()
 
     async def _until_ready(self, timeout: float) -> None:
         """Wait until the core is ready, as long as its copy makes progress."""
         began = progress_at = self.loop.time()
-        remind_at, progress = began + PATIENCE_SECONDS, self.progress()
+        remind_at, progress = began + WARN_AFTER_SECONDS, self.progress()
         while (left := progress_at + timeout - self.loop.time()) > 0:
-            pause = min(left, LOOK_SECONDS, max(0.0, remind_at - self.loop.time()))
+            pause = min(left, POLL_SECONDS, max(0.0, remind_at - self.loop.time()))
             await asyncio.wait([self._ready], timeout=pause)
             if self._ready.done():
                 return self._ready.result()
@@ -123,11 +122,11 @@ class Startup:
             if now >= remind_at:
                 remind_at = now + REMIND_SECONDS
                 seconds, reason = round(now - began, 1), self.core.why_not_ready()
-                if progress_at > began and now - progress_at < PATIENCE_SECONDS:
-                    log.info("not ready after %g s, and going on: %s", seconds, reason)
+                if progress_at > began and now - progress_at < WARN_AFTER_SECONDS:
+                    log.info("not ready after %g s, but making progress: %s", seconds, reason)
                 else:
                     log.warning("not ready after %g s, and waiting: %s", seconds, reason)
-        text = f"not ready within {timeout} s: {self.core.why_not_ready()}"
+        text = f"this process was not ready within {timeout} s: {self.core.why_not_ready()}"
         raise JoinTimeout(text)
 
     def _copied(self) -> tuple[int, int]:

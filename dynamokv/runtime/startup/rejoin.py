@@ -1,7 +1,8 @@
 """Rejoining: a member in memory that was away for too long has lost its place. It joins again under
 a new id, and the application keeps its handle.
 
-A member with a data directory does not: it was removed on purpose, or its place was given away.
+A member with a data directory never rejoins: it was removed on purpose, or its place was given
+away.
 """
 
 from __future__ import annotations
@@ -26,7 +27,10 @@ PAUSE_SECONDS: Final = 1.0
 async def rejoin(lost: Runtime, config: NodeConfig, timeout: float) -> Runtime:
     """Close a member that has lost its place, and join the same ring again. Repeated until it
     succeeds or is cancelled."""
-    log.warning("this member was away for too long and lost its place: joining again as a new one")
+    log.warning(
+        "this member was away for too long, and the ring has removed it: joining again as a new "
+        "member"
+    )
     topology = lost.state.topology
     others = [member.address for member in topology.members] if topology is not None else []
     await finish_requests(lost)
@@ -38,7 +42,7 @@ async def rejoin(lost: Runtime, config: NodeConfig, timeout: float) -> Runtime:
         try:
             return await open_node(config, timeout)
         except DynamoKVError as error:
-            log.warning("joining again failed, and is repeated: %s", error)
+            log.warning("joining again failed, and will be retried: %s", error)
             await asyncio.sleep(PAUSE_SECONDS)
 
 

@@ -1,4 +1,4 @@
-"""Periodic DNS look-ups of the seeds: they tell the core which processes a name stands for.
+"""Periodic DNS look-ups of the seeds: they report to the core which processes are behind a name.
 
 The service of an orchestrator has one name, and an address for each process. These change whenever
 the orchestrator moves a process.
@@ -6,7 +6,7 @@ the orchestrator moves a process.
 Rules:
     - A name with one IPv4 and one IPv6 address is one process in both families. So only the family
       with more addresses counts, IPv4 if there are as many of each.
-    - A name with one address stands for itself. Its link looks it up (``transport/links.py``).
+    - A name with one address is used as it is. Its link looks it up (``transport/links.py``).
     - A name that has had several addresses stays shared, also while it has one. The others may be
       starting, and a process that took itself for the only one would found a ring alone.
     - Members stop once they are ready, because the ring's record has all addresses then. Clients

@@ -3,6 +3,6 @@ executor and store run over a simulated network, simulated disks and simulated c
 
 ``schedule`` is the event queue, ``clocks`` the time of each machine, ``network`` and ``disk`` (one
 folder up) the sources of faults. A ``machine`` keeps what survives a process, ``process`` is one
-run of a member or client, ``processes`` starts and ends them, and ``cluster`` is all of it
-together. There is no real thread, socket, file or clock. The same seed gives the same run.
+run of a member or client, and ``cluster`` starts and ends processes. There is no real thread,
+socket, file or clock. The same seed gives the same run.
 """

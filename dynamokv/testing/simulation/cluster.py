@@ -53,7 +53,7 @@ PARTITIONS: Final = 8
 CLIENT_HEDGE_SECONDS: Final = 5.0
 
 RING_SECONDS: Final = 30.0
-"""A ring that is not complete after so long never will be."""
+"""A ring that is not complete after this long never will be."""
 
 
 class Cluster:
@@ -226,13 +226,15 @@ class Cluster:
         slow, ``every`` is the minimum time in seconds between two of them.
 
         Raises:
-            TimeoutError: it is not done after so many seconds.
+            TimeoutError: ``done`` is still false after ``seconds``.
         """
         end_ns = self.now_ns + nanoseconds(seconds)
         while not done():
             due_ns = self.schedule.next_due()
             if due_ns is None or due_ns > end_ns:
-                raise TimeoutError(f"not within {seconds} simulated seconds")
+                raise TimeoutError(
+                    f"the condition did not become true within {seconds} simulated seconds"
+                )
             if every:
                 self.schedule.run_until(min(end_ns, due_ns + nanoseconds(every)))
             else:

@@ -23,7 +23,7 @@ class SimulatedCommitter(CommitQueue):
 
     Args:
         latency: duration of a job.
-        later: runs an action after so many nanoseconds, unless the process has ended by then.
+        later: runs an action after this many nanoseconds, unless the process has ended by then.
 
     Attributes:
         held: no write is started before ``let_go``.

@@ -1,8 +1,5 @@
 """A simulated machine: what survives its processes, which is its name, address, disk, clocks and
 store options.
-
-Knows: how a store is opened on this disk, and the state of the disk after a crash. Must not know:
-the network, the core, the contents of the store.
 """
 
 from __future__ import annotations
@@ -102,7 +99,9 @@ class Machine:
                 raise
         except Crash:
             self.lose(self.loss)
-            raise StorageError(f"{self.name} ended while it opened its store") from None
+            raise StorageError(
+                f"the process of {self.name} crashed while it was opening its store"
+            ) from None
 
     def close(self, engine: StorageEngine) -> None:
         """Close the store. Raises ``StorageError`` as engines do."""

@@ -1,12 +1,9 @@
 """The simulated network between processes. It behaves as ``transport.zeromq`` does, with faults on
 demand.
 
-Knows: addresses, connections, frames as bytes. Must not know: the contents of a frame, and the
-identity of a process.
-
 Rules:
 
-- A process keeps a link to each address that it connects to, which reconnects for ever. A frame
+- A process keeps a link to each address that it connects to, which reconnects forever. A frame
   leaves on the link of that name, or else on the connection that the peer's own frames use. Without
   either, ``send`` returns False.
 - Frames in one direction of a connection arrive in order, or not at all. Only faults make a frame
@@ -46,7 +43,7 @@ class Listener(Protocol):
 
 
 class Link:
-    """A connection from ``owner`` to an address, which reconnects for ever.
+    """A connection from ``owner`` to an address, which reconnects forever.
 
     Attributes:
         to: the other end, while connected.

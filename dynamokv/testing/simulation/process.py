@@ -11,17 +11,10 @@ Rules:
 - A real loop is late if its application computes. With ``Machine.loop_lag``, frames and timers wait
   for the next round, which takes all of them. So timers fall due together, in one step of the core.
 - An exception of the core ends the simulation, because later events would show nothing more.
-
-Calls of a simulated application. They use the production code for queueing and batching
-(``runtime.calls``), in virtual time.
-
-Knows: how a process schedules callbacks. Must not know: requests, the call queue, the batches.
-
-Rules:
-    - Each moment of virtual time is one round of the event loop. It ends after all calls that the
-      application makes in it, in any order with the other events of that moment.
-    - Requests that a simulation passes directly to the core (``Process.request``) do not count as
-      calls, and have lower tickets.
+- The application's calls are queued and batched by the production code (``runtime.calls``). Each
+  moment of virtual time is one round, which ends after all calls of that moment.
+- Requests that a simulation passes directly to the core (``Process.request``) bypass the queue, and
+  have lower tickets.
 """
 
 from __future__ import annotations
@@ -221,7 +214,7 @@ class Process:
             self.do(action)
 
     def end(self) -> None:
-        """Stop all activity for good."""
+        """Stop all activity permanently."""
         self.alive = False
         self.waiting.clear()
 
