@@ -29,5 +29,4 @@ class SystemRng:
         return _SYSTEM.random()
 
     def randbytes(self, n: int, /) -> bytes:
-        """``n`` random bytes."""
         return os.urandom(n)

@@ -92,9 +92,7 @@ class Listener(Protocol):
         """The reply to a request of this process."""
         ...
 
-    def on_ready(self) -> None:
-        """The core can serve."""
-        ...
+    def on_ready(self) -> None: ...
 
     def on_join_failed(self, reason: int, text: str) -> None:
         """The ring refused this process permanently."""
@@ -352,7 +350,6 @@ class Executor:
         )
 
     def _send_frames(self, peer: bytes, messages: list[Message]) -> None:
-        """Send all messages for one peer, in one frame or in a few."""
         # Leave room for one message more: the send time.
         if len(messages) < limits.MESSAGES_PER_FRAME_MAX:
             frame = self._frame_of(messages)

@@ -90,7 +90,6 @@ class Runtime:
 
     @property
     def node_id(self) -> NodeId:
-        """The id of this member."""
         return self.state.node_id
 
     def told(self, part: str) -> dict[str, Any] | None:
@@ -188,7 +187,6 @@ class Runtime:
     # --- what the executor and the transport report -----------------------------------------------
 
     def on_ready(self) -> None:
-        """The core can serve."""
         self.startup.succeed()
 
     def on_join_failed(self, reason: int, text: str) -> None:

@@ -241,7 +241,6 @@ def _refusal(id: int, wait: float) -> m.Failed:
 def changed(
     config: NodeConfig, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
 ) -> NodeConfig:
-    """The configuration with another rate limit."""
     if bucket is not None and each_client:
         raise UsageError(
             "a rate limit is for a bucket or for each client: pass bucket or each_client, not both"

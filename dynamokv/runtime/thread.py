@@ -55,7 +55,6 @@ class ThreadFuture:
         self._error: BaseException | None = None
 
     def done(self) -> bool:
-        """Whether the result is set."""
         return not self._lock.locked()
 
     def set_result(self, result: Any, /) -> None:

@@ -46,7 +46,6 @@ class Timer:
         armed.append((at, self._loop.call_at(at, self._fire)))
 
     def cancel(self) -> None:
-        """Drop the requested times."""
         for _, timer in self._armed:
             timer.cancel()
         self._armed.clear()
@@ -98,7 +97,6 @@ class Background:
         return not self._failing
 
     def stop(self) -> None:
-        """Cancel all jobs."""
         for timer in self._timers.values():
             timer.cancel()
         self._timers.clear()

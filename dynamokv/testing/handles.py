@@ -201,6 +201,11 @@ class SimulatedNode(_Member, _BlockingChanges, Closing):
         self._apply_limits(session.process)
         session.machine.describe = lambda: metrics.document_of(*self._status(), self.metrics())
 
+    def start(self) -> Self:
+        """Return this member, which is started already. Raises ``ClosedError`` if it is down."""
+        self.session.running()
+        return self
+
     def close(self) -> None:
         """Stop the member cleanly. ``Ring.restart`` starts it again."""
         self.session.stop()
@@ -261,6 +266,11 @@ class SimulatedClient(_Client, _BlockingChanges, Closing):
     def __init__(self, session: SimulatedSession, scope: Scope, config: ClientConfig) -> None:
         super().__init__(session, scope, config)
         self.asynchronous = AsyncSimulatedClient(session, scope, config)
+
+    def start(self) -> Self:
+        """Return this client, which is connected already. Raises ``ClosedError`` if closed."""
+        self.session.running()
+        return self
 
     def close(self) -> None:
         """Close the client. It cannot be restarted."""

@@ -92,7 +92,6 @@ class Run:
         return self.cluster.now_ns / SECOND
 
     def note(self, who: str, what: str) -> None:
-        """Add an event to the log."""
         self.log.append(f"{self.seconds:10.4f}  {who:<4}  {what}")
 
     def until(self, done: Callable[[], bool], seconds: float) -> bool:

@@ -97,7 +97,6 @@ class KeyHandler(Watched):
         super().__init__(loop, socket)
 
     def take(self) -> None:
-        """Answer one question."""
         question = self.socket.recv_multipart(NOBLOCK)
         self.readable()
         route, delimiter, version, id = question[:4]

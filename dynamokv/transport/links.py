@@ -135,7 +135,6 @@ class Router(Watched):
         super().__init__(transport.loop, socket)
 
     def take(self) -> None:
-        """Take one frame."""
         socket, transport = self.socket, self.transport
         route = socket.recv(NOBLOCK)
         frame = socket.recv(NOBLOCK)
@@ -182,7 +181,6 @@ class Connection(Watched):
             log.error("cannot connect to %r: %s", link.address, error.strerror)
 
     def take(self) -> None:
-        """Take one frame."""
         socket, transport = self.socket, self.link.transport
         frame = socket.recv(NOBLOCK)
         # As above.
@@ -395,7 +393,6 @@ class Link:
     # --- host names -------------------------------------------------------------------------------
 
     def _look_up(self) -> None:
-        """Look up the IP addresses of the host name."""
         self._look_up_due = inf
         if self._is_name:
             self.transport.names.ask(self._host, self._looked_up)

@@ -78,7 +78,6 @@ class VacancyWatch:
         self._attempt()
 
     def close(self) -> None:
-        """Stop watching."""
         self._timer.cancel()
         if self._socket is not None:
             self._socket.close()

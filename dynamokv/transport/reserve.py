@@ -79,7 +79,6 @@ class Reserve:
             self._fill()
 
     def close(self) -> None:
-        """Release all descriptors."""
         self._begun = False
         resources.give_back(self._held)
 

@@ -217,7 +217,6 @@ class ZeroMQTransport:
             self._watches[name] = VacancyWatch(self.loop, to, lambda: self.report_link(name, True))
 
     def disconnect(self, peer: bytes) -> None:
-        """Drop the link, if there is one."""
         if peer in self._watches:
             self._watches.pop(peer).close()
         self._postponed.pop(peer, None)
@@ -297,7 +296,6 @@ class ZeroMQTransport:
         return self._router is not None and self._router.readable()
 
     def is_up(self, peer: bytes) -> bool:
-        """Whether the link to this peer works."""
         link = self._links.get(peer)
         return link is not None and link.working is not None
 

@@ -1,4 +1,4 @@
-"""An executor for tests: a core that does as it is told, and a transport that writes down."""
+"""An executor for tests, with a scripted core and a transport that records its frames."""
 
 from __future__ import annotations
 

@@ -1,10 +1,4 @@
-"""Rows that go: what is newest while their end is on its way.
-
-An engine works with and without the optional ports ``Quarantines`` and ``ReportsLoss``.
-
-Engines of other authors were never asked to end a quarantine. The commit queue guessed from the
-names of methods whether an engine could do so, and no port had those names.
-"""
+"""The commit queue: views of queued deletes, and engines with or without the optional ports."""
 
 from __future__ import annotations
 

@@ -1,9 +1,4 @@
-"""Writes on their way to an engine: order, exactly one outcome each, and what can be seen when.
-
-The end of a committer, in moments that are rarely met.
-
-A disk that stands still holds back writes, never the loop: not even for one call.
-"""
+"""The commit thread: order and outcome of writes, closing, and a stalled disk."""
 
 from __future__ import annotations
 

@@ -1,11 +1,4 @@
-"""Effects carried out: frames joined and cut, strangers refused, faults that cost one event.
-
-An answer from a seed with a short address is attributed to that seed.
-
-Rings whose seeds had addresses like `127.0.0.1:7401` took a second longer to form. Links to seeds
-are named after their addresses, and a name shorter than a node id was taken for the route of a
-client. The founder ignored the answers, and waited until it gave the seeds up.
-"""
+"""The executor: frames are batched and split, foreign frames refused, internal errors contained."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Which members ``status()`` shows as joining.
-
-``status()`` and the errors of management calls name the members whose disks are full.
-"""
+"""``status()`` names joining members, and members whose disks are full."""
 
 from __future__ import annotations
 

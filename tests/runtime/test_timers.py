@@ -1,7 +1,4 @@
-"""One timer for the deadlines of requests and of background jobs.
-
-Recurring jobs: they survive themselves, are counted, and end together.
-"""
+"""The deadline timer, and periodic background jobs."""
 
 from __future__ import annotations
 

@@ -1,10 +1,7 @@
-"""Who may connect, and to whom: by a shared secret, and by a list of authorized keys.
+"""Who may connect to whom: by a shared secret, by authorized keys, and during random rotations.
 
-Thousands of random histories of a ring whose keys change: starts, restarts, new and removed
-secrets, files that arrive late, and handlers that fail.
-
-The keys and their rules are the real ones. Handshakes and connections are played as libzmq does
-them: a connection lasts until one of its processes stops, or its own side finds its keys invalid.
+Rotations use the real keyring. Connections are modelled on libzmq: a connection lasts until one of
+its processes stops, or finds its own keys invalid.
 """
 
 from __future__ import annotations

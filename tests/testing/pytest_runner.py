@@ -27,7 +27,9 @@ def run_pytest(*arguments: str, cwd: Path) -> subprocess.CompletedProcess[str]:
     """Run tests. The entry point is what pyproject.toml says, also where it is not installed."""
     (cwd / "pytest.ini").write_text(f"[pytest]\naddopts = {OPTIONS}\n")
     site = str(installed(cwd))
-    return run_python("-m", "pytest", *arguments, cwd=cwd, PYTHONPATH=f"{ROOT}:{site}")
+    # Compiling the package takes most of a run, so all runs of a session share their bytecode.
+    cache = {"PYTHONDONTWRITEBYTECODE": "", "PYTHONPYCACHEPREFIX": str(cwd.parent / "bytecode")}
+    return run_python("-m", "pytest", *arguments, cwd=cwd, PYTHONPATH=f"{ROOT}:{site}", **cache)
 
 
 def installed(folder: Path) -> Path:
@@ -35,8 +37,8 @@ def installed(folder: Path) -> Path:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     lines = ["[pytest11]"]
     lines += [f"{name} = {target}" for name, target in project["entry-points"]["pytest11"].items()]
-    place = folder / "site" / "dynamokv-0.dist-info"
-    place.mkdir(parents=True, exist_ok=True)
-    (place / "entry_points.txt").write_text("\n".join(lines))
-    (place / "METADATA").write_text(METADATA)
-    return place.parent
+    metadata = folder / "site" / "dynamokv-0.dist-info"
+    metadata.mkdir(parents=True, exist_ok=True)
+    (metadata / "entry_points.txt").write_text("\n".join(lines))
+    (metadata / "METADATA").write_text(METADATA)
+    return metadata.parent

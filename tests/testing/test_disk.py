@@ -1,7 +1,4 @@
-"""The simulated disk: what a process sees, and what is left when it or the power is gone.
-
-The same calls on the simulated disk and on the operating system have the same outcomes.
-"""
+"""The simulated disk: what survives a crash, and that calls behave as on the real file system."""
 
 from __future__ import annotations
 

@@ -90,9 +90,11 @@ def test_a_fixture_that_fails_afterwards_says_it_too(tmp_path: Path) -> None:
     run = run_pytest("--rootdir", str(tmp_path), "test_it.py", cwd=folder)
     assert outcomes(run.stdout) == {"passed": 1, "error": 1}, run.stdout
     assert "n1    put 'key': done" in run.stdout
-    (place, command) = re.findall(r"^cd (.*) && python -m pytest (.*)", run.stdout, re.MULTILINE)[0]
+    (directory, command) = re.findall(
+        r"^cd (.*) && python -m pytest (.*)", run.stdout, re.MULTILINE
+    )[0]
     assert command.endswith("--dynamokv-seed=0")
-    again = run_pytest(*shlex.split(command), cwd=Path(place))
+    again = run_pytest(*shlex.split(command), cwd=Path(directory))
     assert outcomes(again.stdout) == {"passed": 1, "error": 1}, again.stdout
 
 
@@ -214,7 +216,7 @@ def test_names_come_when_they_are_used():
 
 
 def test_doubles_of_the_package_have_all_of_it_and_stay(tmp_path: Path) -> None:
-    """Names that come later are there for whoever looks first, and take nobody's place."""
+    """Names that come later are there for whoever looks first, and take nobody's directory."""
     (tmp_path / "test_it.py").write_text(
         """
 from unittest import mock

@@ -185,7 +185,7 @@ def public(kind: type) -> set[str]:
     return {name for name in dir(kind) if not name.startswith("_")}
 
 
-def test_there_is_every_face_and_all_of_it() -> None:
+def test_simulated_handles_have_the_whole_public_api() -> None:
     """What an application may call on the real thing, it may call here."""
     for real, simulated in (
         (dynamokv.Node, SimulatedNode),

@@ -80,7 +80,7 @@ def test_with_any_number_of_descriptors() -> None:
 @pytest.mark.parametrize("number", [0, 1])
 def test_without_threads(monkeypatch: pytest.MonkeyPatch, number: int) -> None:
     threads_left(monkeypatch, number)
-    with nothing_left(), pytest.raises(ResourceExhausted, match="no thread"):
+    with nothing_left(), pytest.raises(ResourceExhausted, match="cannot start a thread"):
         start_context(10)
 
 

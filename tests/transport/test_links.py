@@ -1,10 +1,4 @@
-"""A client that knows one member by two names has one link to it.
-
-A peer with an invalid address is one that cannot be reached.
-
-Such an address, learned from a peer, went to the socket as it was. The socket raised an exception
-out of the event loop, and did so again at each restart.
-"""
+"""Links: two names of one member share a link, and an invalid address is merely unreachable."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Large frames travel in parts, and arrive as they were.
-
-A link of 6 Mbit/s, 100 ms away: what takes long on it is not taken for a peer that is gone.
-"""
+"""Large frames travel in parts and arrive intact, so a slow link is not taken for a dead peer."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Descriptors kept for peers: spent on those that come, and taken again when there are some.
-
-Peers and clients come and go while a member's application has used up its descriptors.
-"""
+"""The descriptor reserve: peers can connect while the application has used up all descriptors."""
 
 from __future__ import annotations
 

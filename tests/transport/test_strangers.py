@@ -1,12 +1,5 @@
-"""Whatever comes in at the port of a node: it is dropped, it is counted, and the node goes on.
-
-A connection that does not speak ZMTP 3 is counted and closed.
-
-A port scan, a health check or a browser became a peer of the node. libzmq takes whatever does not
-begin like ZMTP 3 for a peer of version 1, which says nothing before its messages. So the bytes of
-an HTTP request arrived as frames, and the connection stayed open for ever. Where the bytes made no
-message, no counter moved. The transport now accepts version 3 only.
-"""
+"""Garbage and foreign protocols at a member's port are dropped and counted. Without a guard, libzmq
+would take an HTTP request for the frames of a ZMTP 1 peer."""
 
 from __future__ import annotations
 

@@ -1,12 +1,7 @@
-"""Frames between real sockets: both ways, all of them, and never for a peer that is not there.
+"""Frames between real sockets: delivery in both directions, absent peers, and full queues.
 
-A process survives when a peer disconnects while the receive queue is full.
-
-libzmq aborted the process. With heartbeats on, libzmq 4.3.5 asserts ``!_io_error``
-(``stream_engine_base.cpp:310``) on the next heartbeat after a connection broke whose input had
-stopped at ``RCVHWM``. These are the issues 3937, 4364 and 4767 of zeromq/libzmq, all open. An event
-loop that is busy for 0.3 s is enough, and so is a frozen process. The remedy is an input that never
-stops (``RCVHWM`` 0), or heartbeats of our own.
+libzmq 4.3.5 aborts at the next heartbeat after a connection broke whose input had stopped at
+``RCVHWM`` (zeromq/libzmq issues 3937, 4364 and 4767), so the transport sets no such limit.
 """
 
 from __future__ import annotations

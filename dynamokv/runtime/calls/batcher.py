@@ -1,7 +1,7 @@
 """Automatic request batching: single-key calls that start in the same round of the event loop share
 one request.
 
-The cost of a request hardly depends on its number of keys, this many concurrent calls cost little
+The cost of a request hardly depends on its number of keys, so many concurrent calls cost little
 more than one batch. Each caller gets the reply that its own request would have had.
 
 Rules:

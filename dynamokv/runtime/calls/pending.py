@@ -40,9 +40,7 @@ class Waiter(Protocol):
         """Whether it has a result already, or was cancelled."""
         ...
 
-    def set_result(self, result: Message, /) -> None:
-        """Deliver the reply."""
-        ...
+    def set_result(self, result: Message, /) -> None: ...
 
     def set_exception(self, exception: Exception, /) -> None:
         """Fail the call."""

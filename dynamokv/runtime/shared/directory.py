@@ -184,7 +184,6 @@ class SharedDirectory:
         return True
 
     def leave(self) -> None:
-        """Stop sharing the member."""
         if self._claim is not None:
             self._claim.release()
         self.give_back()
@@ -270,7 +269,6 @@ class _Lock:
             os.ftruncate(self._descriptor, os.pwrite(self._descriptor, text, 0))
 
     def release(self) -> None:
-        """Release the lock."""
         if self._descriptor >= 0:
             descriptors.discard(self._descriptor)
             os.close(self._descriptor)

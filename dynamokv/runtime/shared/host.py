@@ -266,14 +266,12 @@ class WorkerRuntime(Runtime):
 
     @property
     def address(self) -> str:
-        """The address of the member."""
         topology = self.state.topology
         member = topology.member(self.core.member) if topology is not None else None
         return "" if member is None else member.address
 
     @property
     def node_id(self) -> NodeId:
-        """The id of the member."""
         return self.core.member
 
     async def refresh(self) -> None:

@@ -60,11 +60,9 @@ class Answer:
         self._done = False
 
     def done(self) -> bool:
-        """Whether the reply was sent."""
         return self._done
 
     def set_result(self, result: Any, /) -> None:
-        """Send the reply."""
         self._done = True
         self._send(result._replace(id=self._id))
 
@@ -111,7 +109,6 @@ class Workers(Watched):
         self.look_again()
 
     def take(self) -> None:
-        """Take one frame of a worker."""
         socket = self.socket
         route = socket.recv(NOBLOCK)
         frame = socket.recv(NOBLOCK)
@@ -195,7 +192,6 @@ class Workers(Watched):
             parts.send(self.socket, frame)
 
     def close(self, linger_ms: int) -> None:
-        """Close the socket, and delete its file."""
         self._runtime.transport.sockets.discard(self.socket)
         super().close(linger_ms)
         self._path.unlink(missing_ok=True)

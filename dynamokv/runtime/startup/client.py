@@ -43,7 +43,6 @@ async def open_client(config: ClientConfig, timeout: float) -> Runtime:
 
 
 def client_core(settings: Settings, *, clock: Clock, rng: Rng) -> ClientNode:
-    """The protocol core of a client."""
     return ClientNode(ProcessState(settings, clock, rng))
 
 

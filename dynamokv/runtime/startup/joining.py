@@ -45,7 +45,7 @@ class Joining:
         self._task = asyncio.create_task(self._join(attempt))
 
     async def wait(self, seconds: float | None) -> None:
-        """Wait for the end of the join, at most this long. Raises the error that has ended it."""
+        """Wait for the end of the join, at most ``seconds``. Raises the error that has ended it."""
         try:
             await asyncio.wait([self._task], timeout=seconds)
         finally:

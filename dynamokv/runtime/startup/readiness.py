@@ -85,7 +85,6 @@ class Startup:
         return self._ready.done()
 
     def succeed(self) -> None:
-        """The core can serve."""
         if not self._ready.done():
             self._ready.set_result(None)
 

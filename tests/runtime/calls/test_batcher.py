@@ -1,7 +1,4 @@
-"""Calls of one round travel together, and are answered as if alone.
-
-Requests for atomic keys of one round travel together, and are answered as if alone.
-"""
+"""Calls of one round share a batch, and each gets its own reply: ordinary and atomic keys."""
 
 from __future__ import annotations
 

@@ -1,15 +1,5 @@
-"""A member keeps its identity when its disk fails for a moment while it starts.
-
-A read error at the start cost a member its identity. Its files were set aside as damaged, and it
-started under a new id with an empty store.
-
-A restarted member accepts announcements of its ring from its first event on.
-
-The member was ready at once or a second later, by chance. It knows its ring from its disk, but the
-frame reader learned it only at the first event with an effect. Until then, the member dropped what
-peers sent as frames of a stranger, their announcement above all. It was ready when the peers
-announced themselves again.
-"""
+"""A restarted member keeps its identity despite transient read errors, and accepts frames of its
+ring from its first event on."""
 
 from __future__ import annotations
 

@@ -1,10 +1,4 @@
-"""Members that come back with settings in another spelling than the ring has them.
-
-If a start is cancelled in the moment in which its store opens, the store is closed again.
-
-The result was dropped with the task. The threads of the store ran on, and its directory stayed
-locked.
-"""
+"""Member start-up: settings spelled differently than in the ring, and a cancelled start."""
 
 from __future__ import annotations
 

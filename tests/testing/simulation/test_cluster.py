@@ -1,8 +1,4 @@
-"""Whole rings under virtual time: they work, they lose what they must and no more, and one seed is
-one run.
-
-A store with damaged blocks gets back from others what it cannot read, without any request.
-"""
+"""Simulated rings: determinism, data loss at faults, and repair of damaged blocks."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""How lives end and begin again: what is lost, what is kept, and what a process missed.
-
-Calls that a simulated process makes at one moment are joined, as in production.
-"""
+"""Simulated processes: what stops and restarts lose and keep, and the batching of calls."""
 
 from __future__ import annotations
 
@@ -163,7 +160,7 @@ def test_a_crash_while_the_store_opens() -> None:
     for calls in (1, 5, 9, 13):
         machine.restore(before)
         machine.crash_at_call(calls)
-        with pytest.raises(StorageError, match="ended while it opened"):
+        with pytest.raises(StorageError, match="crashed while it was opening"):
             cluster.start(machine)
         member = back(cluster, member)
         assert held(member, "key") == ["value"]
