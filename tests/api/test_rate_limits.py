@@ -57,7 +57,7 @@ def test_a_limit_is_set_changed_and_lifted_while_the_member_runs() -> None:
         kv.get("key")
         with pytest.raises(RateLimited):
             kv.get("key")
-        with pytest.raises(UsageError, match="not for both"):
+        with pytest.raises(UsageError, match="not both"):
             kv.limit_rate(SLOW, bucket="carts", each_client=True)
 
 

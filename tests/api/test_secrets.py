@@ -133,11 +133,11 @@ def test_a_client_key_reads_and_writes_and_changes_no_members(tmp_path: Path) ->
             shopper.put("key", 1)
             assert shopper.status()["healthy"]
             assert list(shopper.keys()) == ["key"]
-            with pytest.raises(dynamokv.ChangeRefused, match="key of a client"):
+            with pytest.raises(dynamokv.ChangeRefused, match="a client key may not"):
                 shopper.plan()
             with pytest.raises(ConfigError, match="does not name this member"):
                 dynamokv.join(LOOPBACK, seeds=[kv.address], **shop)
-            with pytest.raises(dynamokv.AuthenticationError, match="authorized keys without"):
+            with pytest.raises(dynamokv.AuthenticationError, match="authorized_keys do not list"):
                 dynamokv.connect([kv.address], secret_file=other, authorized_keys=keys)
             keys.write_text(member_line)
             until(lambda: not _works(shopper), "the key is revoked")

@@ -129,7 +129,7 @@ async def test_a_late_timeout_is_tried_again_and_a_late_refusal_fails_liveness(
     seed: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with served(seeds=[seed], partitions=64, timeout=0.5, **QUICK) as (kv, http):
-        await until_async(lambda: "tries again" in caplog.text, "a second attempt")
+        await until_async(lambda: "and retries" in caplog.text, "a second attempt")
         assert (await http.get("/livez")).status_code == 200
         async with dynamokv.AsyncNode(seed, durability="os"):
             live = await answer(http, "/livez", "partitions")
