@@ -33,7 +33,7 @@ TYPED := dynamokv examples benchmarks
 VERSIONS_SLICE = .venv-$@/bin/python -m pytest -q --benchmark-disable \
     $(addprefix tests/wire/test_,codec.py frame.py golden.py) tests/transport/test_zeromq.py \
     tests/storage/test_conformance.py tests/api/test_values.py tests/api/test_serializers.py \
-    tests/api/three/test_keys.py tests/api/test_interrupts.py tests/test_surface.py \
+    tests/api/three/test_keys.py tests/api/sessions/test_interrupts.py tests/test_surface.py \
     tests/contrib/test_flask_side_by_side.py
 
 # The caller's own Python settings stay out of the environment, and pip does not advertise. Without

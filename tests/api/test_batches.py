@@ -1,16 +1,24 @@
-"""Batches in parts, with answers and a clock by hand."""
+"""Batches: their parts and timeouts, invalid arguments, and errors that affect one key only.
+
+A large ``batch_get`` needs several replies, because libzmq drops the connection above 64 MiB a
+frame.
+"""
 
 from __future__ import annotations
 
+import os
+import threading
 from typing import Any
 
 import pytest
 
+import dynamokv
 from dynamokv import limits
 from dynamokv.api import batches, calls
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.receipts import BatchResult
 from dynamokv.errors import Indeterminate, Overloaded
+from dynamokv.testing.ring import Ring
 from dynamokv.wire import messages as m
 
 KEYS = [f"k{number}" for number in range(10)]
@@ -125,3 +133,62 @@ def test_values_that_do_not_fit_one_answer_are_asked_for_again() -> None:
     with pytest.raises(StopIteration) as done:
         call.send([answer(request) for request in requests])
     assert list(done.value.value) == KEYS
+
+
+VALUE = os.urandom(limits.VALUE_BYTES_MAX - 5)
+COUNT = limits.FRAME_BYTES_MAX // limits.VALUE_BYTES_MAX + 10
+
+
+def test_a_client_reads_more_than_a_frame_holds() -> None:
+    keys = [f"k{number}" for number in range(COUNT)]
+    with dynamokv.join(durability="os") as node, dynamokv.connect([node.address]) as client:
+        for key in keys:
+            node.put(key, VALUE)
+        failed: list[BaseException] = []
+        over = threading.Event()
+
+        def others() -> None:
+            while not over.is_set():
+                try:
+                    client.get("k0")
+                except dynamokv.DynamoKVError as error:
+                    failed.append(error)
+
+        thread = threading.Thread(target=others)
+        thread.start()
+        found = client.batch_get(keys)
+        over.set()
+        thread.join()
+        assert not found.errors
+        assert list(found) == keys
+        assert all(value == VALUE for value in found.values())
+        assert not failed
+        assert node.metrics()["counters"]["frames_too_large"] == 0
+
+
+def only_numbers(values: list[Any]) -> int:
+    return sum(values)
+
+
+def test_the_other_keys_of_the_batch_are_read() -> None:
+    with Ring(3) as ring:
+        bucket = ring[0].bucket("b", resolver=only_numbers)
+        for key, second in (("good", 2), ("bad", "two")):
+            context = bucket.read(key).context
+            bucket.put(key, 1, context=context)
+            bucket.put(key, second, context=context)
+        found = bucket.batch_get(["good", "bad"])
+        assert found == {"good": 3}
+        assert type(found.errors["bad"]) is TypeError
+        with pytest.raises(TypeError):
+            found.raise_for_errors()
+
+
+@pytest.mark.parametrize("keys", ["user", b"user"])
+def test_a_batch_of_one_text_is_refused(keys: str | bytes) -> None:
+    with dynamokv.join("127.0.0.1:0") as kv:
+        with pytest.raises(dynamokv.UsageError, match="list of keys"):
+            kv.batch_get(keys)  # type: ignore[arg-type]
+        with pytest.raises(dynamokv.UsageError, match="list of keys"):
+            kv.batch_delete(keys)  # type: ignore[arg-type]
+        assert kv.batch_get(["user"]) == {"user": None}

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from dynamokv.testing.ring import Ring
-from tests.api.faces import FACES, Face, face_of
+from tests.api.simulated_stores import FACES, Face, face_of
 
 LEVELS = ("ONE", "QUORUM", "ALL")
 

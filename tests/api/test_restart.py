@@ -1,19 +1,23 @@
-"""A member restarts only with the settings of its ring, and also without a data directory.
-
-- A member started with a `cluster`, `n` or `partitions` of another ring, and reported nothing.
-  These settings are fixed when the ring is founded, but only newcomers were checked.
-- A member without a data directory was refused when it joined again at its address. Its place was
-  held by its former self for ever.
-"""
+"""Members that restart: with other settings, at new addresses, in memory, or one after the
+other."""
 
 from __future__ import annotations
 
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import dynamokv
+from dynamokv import AsyncNode, DistributedKVStore
+from dynamokv.protocol.effects import Send
+from dynamokv.ring.record import MemberState
+from dynamokv.runtime.loop import Runtime
+from dynamokv.wire.messages import ChangeRequest
+from tests.chaos.ring import free_addresses
+from tests.waiting import pass_time, until, until_async
 
 
 @pytest.mark.parametrize("setting", [{"cluster": "other"}, {"n": 5}, {"partitions": 8}])
@@ -65,3 +69,123 @@ def test_a_process_that_is_not_at_its_advertised_address_gets_no_place() -> None
         with pytest.raises(dynamokv.JoinTimeout, match=f"asking who is at {gone}"):
             dynamokv.join("127.0.0.1:0", advertise=gone, seeds=[a.address], timeout=1.5)
         assert node_id in a.status()["members"]
+
+
+def start(folder: Path, addresses: list[str]) -> list[dynamokv.Node]:
+    def join(number: int) -> dynamokv.Node:
+        data_dir = folder / str(number)
+        return dynamokv.join(addresses[number], seeds=addresses, data_dir=data_dir, durability="os")
+
+    with ThreadPoolExecutor(3) as pool:
+        return list(pool.map(join, range(3)))
+
+
+def test_members_find_each_other_through_their_seeds(tmp_path: Path) -> None:
+    ids: list[set[str]] = []
+    for turn in range(2):
+        nodes = start(tmp_path, free_addresses(3))
+        try:
+            assert nodes[turn].get("k") == (None if turn == 0 else 1)
+            nodes[turn].put("k", 1, consistency="ALL")
+            ids.append({node.node_id for node in nodes})
+        finally:
+            for node in nodes:
+                node.close()
+    assert ids[0] == ids[1]
+
+
+WRITERS = 16
+
+
+async def restarted_under_writes(folder: Path) -> int:
+    """How many writes were acknowledged; any error of a call is raised."""
+
+    def member(number: int, address: str = "127.0.0.1:0") -> AsyncNode:
+        return AsyncNode(address, data_dir=folder / str(number), seeds=seeds, partitions=16)
+
+    seeds: list[str] = []
+    members: list[AsyncNode] = []
+    for number in range(3):
+        members.append(await member(number).start())
+        seeds.append(members[-1].address)
+    done = 0
+    closing = asyncio.Event()
+
+    async def write(client: DistributedKVStore, number: int) -> None:
+        nonlocal done
+        while not closing.is_set():
+            await client.put(f"key {number}", done)
+            done += 1
+
+    async with DistributedKVStore(nodes=seeds) as client, asyncio.TaskGroup() as writers:
+        for number in range(WRITERS):
+            writers.create_task(write(client, number))
+        for number in (0, 1, 2, 0, 1, 2):
+            before = done
+            await until_async(lambda before=before: done > before + 100, "the client writes")
+            await members[number].aclose()
+            members[number] = await member(number, seeds[number]).start()
+        closing.set()
+    for each in members:
+        await each.aclose()
+    return done
+
+
+def test_a_rolling_restart_fails_no_call(tmp_path: Path) -> None:
+    """The requests that a closing member was coordinating were lost, and with them a write in
+    thousands: no client could tell whether it had taken effect."""
+    assert asyncio.run(restarted_under_writes(tmp_path)) > 100
+
+
+def give_up(runtime: Runtime) -> None:
+    """What the others do with a member that is silent for ten seconds. Here it asks for that."""
+    leader = runtime.state.leader()
+    assert leader is not None
+    assert leader != runtime.state.node_id
+    request = ChangeRequest(0, runtime.state.node_id, MemberState.LOST)
+    runtime.executor.perform([Send(leader, request)])
+    runtime.flush()
+
+
+def test_it_joins_again_under_the_same_handle() -> None:
+    with dynamokv.join() as a, dynamokv.join(seeds=[a.address]) as b:
+        b["key"] = "value"
+        before = b.node_id
+        b._session.view(give_up)
+        until(lambda: b.node_id != before and b.status()["state"] == "serving", "a new place")
+        assert b["key"] == "value"
+        b["key"] = "later"
+        assert a["key"] == "later"
+        assert a.status()["members"].keys() == {a.node_id, b.node_id}
+
+
+def test_calls_fail_meanwhile_and_can_be_tried_again() -> None:
+    async def main() -> None:
+        async with dynamokv.AsyncNode() as a, dynamokv.AsyncNode(seeds=[a.address]) as b:
+            before = b.node_id
+            give_up(b._session.running())
+            failed = 0
+            async with asyncio.timeout(15):
+                while b.node_id == before:
+                    try:
+                        await b.put("key", 1)
+                    except dynamokv.Unavailable:
+                        failed += 1
+                    await asyncio.to_thread(pass_time, 0.01)
+            await b.put("key", 2)
+            assert await a.get("key") == 2
+            assert failed
+
+    asyncio.run(main())
+
+
+def test_closing_ends_the_attempt() -> None:
+    a = dynamokv.join()
+    b = dynamokv.join(seeds=[a.address])
+    before = b.node_id
+    b._session.view(give_up)
+    until(lambda: before not in a.status()["members"], "the member to be given up")
+    a.close()
+    b.close()
+    with pytest.raises(dynamokv.ClosedError):
+        b.get("key")

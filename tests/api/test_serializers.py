@@ -1,12 +1,15 @@
-"""What one serializer stored is no value of another, and what earlier versions stored is read."""
+"""Serializers refuse each other's values, and every stored layout stays readable."""
 
 from __future__ import annotations
 
 import datetime as dt
 import json
 import uuid
+from datetime import UTC, date, datetime
 from decimal import Decimal
+from pathlib import Path
 from typing import Any, Final
+from uuid import UUID
 
 import pytest
 
@@ -127,3 +130,18 @@ def test_readers_of_a_ring_are_told_about_the_other_serializer() -> None:
             with pytest.raises(SerializationError, match="another serializer"):
                 reader.get(key)
         assert (kv.get("number"), plain.get("plain")) == (5, 5)
+
+
+NAMES = {"UTC": UTC, "date": date, "datetime": datetime, "Decimal": Decimal, "UUID": UUID}
+LINES = (Path(__file__).parent.parent / "golden" / "values.txt").read_text("utf-8").splitlines()[1:]
+LATEST = max(line.split()[0] for line in LINES)
+
+
+@pytest.mark.parametrize("line", LINES)
+def test_a_stored_value_is_read(line: str) -> None:
+    version, stored, source = line.split(maxsplit=2)
+    value = eval(source, NAMES)  # noqa: S307 of a file of this repository
+    found = decode_value(bytes.fromhex(stored), CBOR)
+    assert (found, type(found)) == (value, type(value))
+    if version == LATEST:
+        assert encode_value(value, CBOR).hex() == stored

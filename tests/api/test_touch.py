@@ -9,7 +9,7 @@ import pytest
 
 import dynamokv
 from dynamokv.testing.ring import Ring
-from tests.api.faces import FACES, Face, face_of
+from tests.api.simulated_stores import FACES, Face, face_of
 
 
 @pytest.fixture(scope="module")

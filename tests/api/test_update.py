@@ -11,7 +11,7 @@ import pytest
 
 from dynamokv import UsageError
 from dynamokv.testing.ring import Ring
-from tests.api.faces import FACES, Face, face_of
+from tests.api.simulated_stores import FACES, Face, face_of
 
 
 @pytest.fixture(scope="module")

@@ -1,16 +1,19 @@
-"""Every call on one key: what it returns, and what it refuses."""
+"""Every call on one key: its result, its errors, and queueing when many calls run at once."""
 
 from __future__ import annotations
 
+import asyncio
 import uuid
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
 import pytest
 
 import dynamokv
-from dynamokv import Consistency, InvalidContext, UsageError
+from dynamokv import Consistency, InvalidContext, UsageError, limits
+from dynamokv.api.asynchronous import AsyncStore
 from tests import waiting
 
 Store = dynamokv.Node | dynamokv.Client
@@ -321,3 +324,42 @@ def test_resolver_that_fails(kv: Store, members: Members, key: str) -> None:
 def test_bad_resolver(kv: Store, resolver: Any) -> None:
     with pytest.raises(UsageError, match="resolver must be one of latest, keep_all"):
         kv.bucket("b", resolver=resolver)
+
+
+CALLS = 10_000
+SECONDS = 120.0
+"""For all of them, however busy this machine is."""
+
+
+async def put_all(store: AsyncStore, who: str) -> None:
+    puts = (store.put(f"{who}{n}", n, timeout=SECONDS) for n in range(CALLS))
+    receipts = await asyncio.gather(*puts)
+    assert all(receipt.acks >= 2 for receipt in receipts)
+    assert await store.get(f"{who}{CALLS - 1}") == CALLS - 1
+
+
+def test_gather_ten_thousand_puts_at_a_member_and_at_a_client() -> None:
+    async def main() -> None:
+        with dynamokv.join() as first, dynamokv.join(seeds=[first.address]) as second:
+            async with dynamokv.AsyncNode(seeds=[first.address]) as member:
+                await put_all(member, "member")
+                assert member.metrics()["calls_waiting"] == 0
+                async with dynamokv.DistributedKVStore([first.address, second.address]) as client:
+                    await put_all(client, "client")
+
+    asyncio.run(main())
+
+
+def test_many_threads(members: list[dynamokv.Node], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CALLS_AT_ONCE", 4)
+
+    def work(number: int) -> int:
+        key = f"thread{number}"
+        client.put(key, 1, timeout=SECONDS)
+        client.update(key, lambda value: value + 1, timeout=SECONDS)
+        found: int = client.get(key, timeout=SECONDS)
+        client.delete(key, timeout=SECONDS)
+        return found + len(client.batch_get([key, "other"], timeout=SECONDS))
+
+    with dynamokv.connect([members[0].address]) as client, ThreadPoolExecutor(30) as pool:
+        assert list(pool.map(work, range(300))) == [4] * 300

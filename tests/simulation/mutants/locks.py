@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from dynamokv.api.locks.lease import Lease
 from dynamokv.testing import Ring
-from tests.api import test_leases
+from tests.api.locks import test_leases
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play
 from tests.simulation.mutants.patch import Edit, Mutant, Trial, shown_by

@@ -23,7 +23,7 @@ from dynamokv.api.values import CBOR, decode_value, encode_value
 from dynamokv.storage.lsm.engine import LSMEngine
 from tests.waiting import until
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 
 
 def interrupt() -> None:

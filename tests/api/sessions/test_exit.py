@@ -12,7 +12,7 @@ from dynamokv.protocol.identity import Identity
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.wire import keys as row_keys
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 SECONDS = 30.0
 
 SCRIPTS: dict[str, str] = {

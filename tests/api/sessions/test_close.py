@@ -1,4 +1,8 @@
-"""Handles that are closed: every call says so, at once, on every face, and nothing is left."""
+"""Closing a handle: every call fails at once, concurrent calls return, and nothing stays open.
+
+A handle that is garbage-collected without ``aclose()`` must close its sockets before their ZeroMQ
+context. Otherwise the process hangs, or libzmq keeps answering heartbeats for it.
+"""
 
 from __future__ import annotations
 
@@ -6,18 +10,22 @@ import asyncio
 import gc
 import threading
 import time
-from collections.abc import Callable
+import warnings
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import dynamokv
-from dynamokv import limits
+from dynamokv import NodeConfig, limits
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.errors import ClosedError, DataDirLocked, DynamoKVError, UsageError
+from dynamokv.limits import CLOSE_SECONDS_MAX
+from dynamokv.ports import Row
 from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.storage.memory import MemoryEngine
 from tests.chaos.ring import free_addresses
 from tests.transport.ends import native_threads, open_descriptors
 from tests.waiting import until, until_async
@@ -296,3 +304,79 @@ async def test_a_handle_is_closed_where_it_lives() -> None:
         with pytest.raises(UsageError, match="another event loop"):
             await asyncio.to_thread(asyncio.run, kv.aclose())
         assert await kv.get("k") == 1, "and it is as it was"
+
+
+def test_all_threads_that_close_or_call_return() -> None:
+    for _ in range(20):
+        kv = dynamokv.join(durability="os")
+        threads = [threading.Thread(target=kv.close) for _ in range(4)]
+        threads += [threading.Thread(target=call_until_closed, args=(kv,)) for _ in range(4)]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join(20.0)
+            assert not thread.is_alive()
+
+
+def call_until_closed(kv: dynamokv.Node) -> None:
+    try:
+        while True:
+            kv.status()
+            kv.put("k", 1)
+    except dynamokv.ClosedError:
+        pass
+
+
+class SlowEngine(MemoryEngine):
+    """Its writes wait until ``free`` is set; ``waits`` is set while one does."""
+
+    congested = True
+    free = threading.Event()
+    waits = threading.Event()
+
+    def __init__(self, _: Path) -> None:
+        super().__init__()
+
+    def apply(self, batch: Sequence[Row], *, sync: bool) -> None:
+        if not self.free.is_set():
+            self.waits.set()
+            self.free.wait(CLOSE_SECONDS_MAX * 2)
+        super().apply(batch, sync=sync)
+
+
+def test_a_closing_member_refuses_requests_at_once(tmp_path: Path) -> None:
+    SlowEngine.free.set()
+    SlowEngine.waits.clear()
+    config = NodeConfig.load(engine=SlowEngine, data_dir=tmp_path)
+    with dynamokv.join() as other:
+        closing = dynamokv.join(seeds=[other.address], config=config)
+        state = closing._session.running().state
+        SlowEngine.free.clear()
+        thread = threading.Thread(target=closing.close)
+        thread.start()
+        # Until it stops, it still takes the records of others.
+        until(lambda: state.closing, "it stops")
+        assert SlowEngine.waits.wait(5.0)
+        began = time.monotonic()
+        # A refusal ends the put, and not a connection that breaks at the end of the close.
+        with pytest.raises(dynamokv.QuorumError, match="closing"):
+            other.put("key", "value", timeout=20.0)
+        assert time.monotonic() - began < CLOSE_SECONDS_MAX / 2
+        SlowEngine.free.set()
+        thread.join(20.0)
+
+
+def test_a_collected_handle_ends_its_threads_and_warns() -> None:
+    with dynamokv.join() as node:
+        threads = native_threads()
+
+        async def forgetful() -> None:
+            kv = dynamokv.DistributedKVStore([node.address])
+            await kv.put("k", 1)
+
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            asyncio.run(forgetful())
+            gc.collect()
+            until(lambda: native_threads() <= threads, "libzmq's threads are gone")
+        assert any("dropped without being closed" in str(found.message) for found in caught)

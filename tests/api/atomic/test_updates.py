@@ -15,7 +15,7 @@ from dynamokv.api.atomic import updates as atomic_updates
 from dynamokv.testing import Ring
 from dynamokv.wire.atomic import Action
 from tests import waiting
-from tests.api.faces import FACES, Face, face_of
+from tests.api.simulated_stores import FACES, Face, face_of
 
 
 @pytest.fixture

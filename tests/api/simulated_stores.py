@@ -1,4 +1,4 @@
-"""The faces of a simulated ring, called in one way: blocking or asyncio, member or client."""
+"""Members and clients of a simulated ring, blocking or asyncio, behind one blocking interface."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ from dynamokv import limits
 from dynamokv.api.atomic import batches as atomic_batches
 from dynamokv.api.batches import together
 from dynamokv.testing import Ring
-from tests.api.faces import FACES, Face, face_of
+from tests.api.simulated_stores import FACES, Face, face_of
 
 MANY = 2 * limits.CALLS_AT_ONCE + 1
 
