@@ -382,7 +382,8 @@ def test_web_servers(tmp_path: Path, source: str, command: str) -> None:
 
             def answered() -> bool:
                 try:
-                    pid, _, hits = httpx2.get(f"http://{address}").text.partition(" ")
+                    # A request that timed out would still be counted.
+                    pid, _, hits = httpx2.get(f"http://{address}", timeout=30).text.partition(" ")
                 except httpx2.HTTPError:
                     return False
                 found.append((pid, int(hits)))

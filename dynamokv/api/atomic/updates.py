@@ -105,14 +105,15 @@ class _Attempts:
         self._deadline = self._now() + seconds
         self._reserve = min(seconds / 10, RESERVE_SECONDS_MAX)
         self._lost = 0
-        self._turn = Turn(session, scope.name(key))
+        self._queue = session, scope.name(key)
 
     def run(self, change: Change, ttl_ms: int) -> Steps:
-        scope, key, turn = self._scope, self._key, self._turn
+        # Created here, because a generator that never starts does not run its ``finally``.
+        scope, key, turn = self._scope, self._key, Turn(*self._queue)
         try:
             seen = None
             if not turn.enter():
-                seen = yield from self._wait_for_turn()
+                seen = yield from self._wait_for_turn(turn)
             while True:
                 if seen is not None:
                     _, version, found, _, streak = seen
@@ -138,9 +139,8 @@ class _Attempts:
         finally:
             turn.leave()
 
-    def _wait_for_turn(self) -> Steps:
+    def _wait_for_turn(self, turn: Turn) -> Steps:
         """Returns what this caller may start from; None if it has to read."""
-        turn = self._turn
         while (ahead := turn.ahead) is not None:
             left = TURN_SECONDS
             while turn.ahead is ahead and left > 0:

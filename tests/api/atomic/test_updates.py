@@ -37,7 +37,7 @@ def no_queue_is_left():
 
 @pytest.fixture
 def patient(monkeypatch):
-    """No caller loses its place, however busy the machine is."""
+    """No caller loses its turn, however busy the machine is."""
     monkeypatch.setattr(atomic_updates, "TURN_SECONDS", 60)
 
 
@@ -299,6 +299,14 @@ def test_a_function_may_wait_for_an_update_of_its_own_key(node, key, in_thread, 
         return (value or 0) + 1
 
     assert bucket.update(key, outer) == 11
+
+
+def test_an_update_on_a_closed_handle_leaves_no_queue():
+    with dynamokv.join(durability="os") as kv:
+        bucket = kv.atomic()
+    with pytest.raises(dynamokv.ClosedError):
+        bucket.update("key", str)
+    assert not turns._queues
 
 
 def test_a_forked_child_has_no_queues(node, key):
