@@ -148,7 +148,10 @@ class Exchange:
                 self.next = self._take(question, answer)
             case _:
                 asked = type(self.next.question).__name__
-                raise ValueError(f"{type(answer).__name__} does not answer {asked}")
+                raise ValueError(
+                    f"unexpected answer in a Merkle tree exchange: got {type(answer).__name__} "
+                    f"for {asked}"
+                )
         return self.next
 
     def on_settled(self) -> Next:
@@ -194,7 +197,9 @@ class Exchange:
 
     def _narrow(self, question: CompareLeaves, leaves: list[int]) -> Next:
         if not {leaf // FAN_OUT for leaf in leaves} <= set(question.branches):
-            raise ValueError("leaves that were not asked for")
+            raise ValueError(
+                "the peer's answer names Merkle tree leaves outside the requested branches"
+            )
         if not self._leaves:
             self._leaves = leaves
             if leaves and not self._settles:
@@ -223,9 +228,9 @@ class Exchange:
     def _take(self, question: CompareKeys, answer: Compared) -> Next:
         end, page = answer.end, self._page
         if end != question.end and not (end > question.start and is_before(end, question.end)):
-            raise ValueError("an answer for another range than the question's")
+            raise ValueError("the peer's answer covers a key range other than the requested one")
         if any(index >= len(page) for index in answer.missing):
-            raise ValueError("an answer about rows that were not listed")
+            raise ValueError("the peer's answer refers to rows that the request did not list")
         push = [page[index].key for index in answer.missing if is_before(page[index].key, end)]
         self._page = [] if end == question.end else [row for row in page if row.key >= end]
         self._start = end
@@ -249,7 +254,9 @@ def answer(tree: Sums, question: CompareRoot | CompareLeaves) -> Branches | Diff
         return Branches(question.id, tree.branches())
     branches = question.branches
     if any(branch >= FAN_OUT for branch in branches):
-        raise ValueError("branches that no tree has")
+        raise ValueError(
+            f"the request names a Merkle tree branch above the last one, {FAN_OUT - 1}"
+        )
     places = differing(b"".join(map(tree.leaves, branches)), question.sums)
     leaves = [branches[at // FAN_OUT] * FAN_OUT + at % FAN_OUT for at in places]
     return Differing(question.id, leaves)
@@ -265,7 +272,9 @@ class Listing:
     def __init__(self, question: CompareKeys, seed: int, digest_of: Callable[[bytes], int]) -> None:
         """Raises ``ValueError`` for a malformed question."""
         if len(question.hashes) != len(question.digests):
-            raise ValueError("hashes and digests that are not equally many")
+            raise ValueError(
+                "malformed CompareKeys request: its lists of hashes and digests differ in length"
+            )
         self.start = question.start
         self._question = question
         self._seed = seed
@@ -316,7 +325,7 @@ def table_of(leaves: list[int]) -> bytearray:
     table = bytearray(LEAVES)
     for leaf in leaves:
         if leaf >= LEAVES:
-            raise ValueError("leaves that no tree has")
+            raise ValueError(f"Merkle tree leaf {leaf} does not exist: a tree has {LEAVES} leaves")
         table[leaf] = True
     return table
 

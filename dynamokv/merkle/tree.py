@@ -153,12 +153,17 @@ def decode(data: bytes, seed: int) -> Tree:
     """
     body = data[:-_CHECKSUM_BYTES]
     if len(body) < _HEAD.size or xxh3_64_intdigest(body, seed).to_bytes(8) != data[len(body) :]:
-        raise ValueError("tree with a wrong checksum, or of another ring")
+        raise ValueError(
+            "the stored Merkle tree fails its checksum: it is damaged, or from another ring"
+        )
     version, present = _HEAD.unpack_from(body)
     if version != TREE_VERSION:
-        raise ValueError(f"tree of version {version}, this library reads {TREE_VERSION}")
+        raise ValueError(
+            f"the stored Merkle tree has format version {version}, but this release reads "
+            f"{TREE_VERSION}"
+        )
     if len(body) != _HEAD.size + present.bit_count() * BRANCH_BYTES:
-        raise ValueError("tree of another length than its branches")
+        raise ValueError("the stored Merkle tree's length does not match its number of branches")
     tree = Tree(seed)
     at = _HEAD.size
     for branch in range(FAN_OUT):
@@ -178,6 +183,6 @@ def differing(ours: bytes, theirs: bytes) -> list[int]:
         ValueError: the lists have different lengths.
     """
     if len(ours) != len(theirs):
-        raise ValueError("sums of trees with different shapes")
+        raise ValueError("cannot compare Merkle tree hashes: the two lists differ in length")
     slices = (slice(at, at + SUM_BYTES) for at in range(0, len(ours), SUM_BYTES))
     return [place for place, part in enumerate(slices) if ours[part] != theirs[part]]

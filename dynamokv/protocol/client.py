@@ -73,8 +73,8 @@ class ClientNode:
         """What this client waits for, for error texts."""
         asked = ", ".join(self.state.settings.seeds)
         return (
-            f"no member answered at {asked}: is one of them running, can it be reached from here, "
-            "and is it ready itself?"
+            f"no member answered at {asked}: check that one of these seeds is running, is "
+            "reachable from this host, and is ready"
         )
 
     def next_deadline(self) -> float:
@@ -122,7 +122,11 @@ class ClientNode:
             topology = decode(fields)
         except ValueError as error:
             state.counters["poison_records"] += 1
-            return [e.Report("ring", "ERROR", f"damaged topology: {error}")]
+            return [
+                e.Report(
+                    "ring", "ERROR", f"ignored a damaged topology record from a member: {error}"
+                )
+            ]
         if state.topology is not None and (
             topology.cluster_id != state.topology.cluster_id or topology.epoch <= state.epoch
         ):

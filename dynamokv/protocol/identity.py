@@ -44,14 +44,19 @@ class Identity(NamedTuple):
         """Read the row. Raises ``ValueError`` for anything that ``encode`` does not make."""
         fields = codec.decode(data)
         if type(fields) is not list or len(fields) != 5 or fields[0] != IDENTITY_VERSION:
-            raise ValueError(f"an identity of version {IDENTITY_VERSION} was expected")
+            raise ValueError(
+                "the stored node identity is damaged, or is not of format version "
+                f"{IDENTITY_VERSION}"
+            )
         _, node_id, actor, clean, ceiling = fields
         if type(node_id) is not bytes or len(node_id) != NODE_ID_BYTES:
-            raise ValueError("damaged identity: node id")
+            raise ValueError("the stored node identity is damaged: its node id is invalid")
         if type(actor) is not bytes or len(actor) != ACTOR_BYTES:
-            raise ValueError("damaged identity: actor")
+            raise ValueError("the stored node identity is damaged: its actor id is invalid")
         if type(clean) is not bool or type(ceiling) is not int or not 0 <= ceiling <= U64_MAX:
-            raise ValueError("damaged identity: clean stop or clock ceiling")
+            raise ValueError(
+                "the stored node identity is damaged: its shutdown flag or clock ceiling is invalid"
+            )
         return cls(NodeId(node_id), Actor(actor), clean, ceiling)
 
 

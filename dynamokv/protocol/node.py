@@ -316,7 +316,10 @@ class Node:
             return self.scans.begin(origin, request)
         assert state.topology is not None
         if state.topology.n < request.level < Consistency.ALL:
-            text = f"consistency {request.level} cannot be met: the ring keeps n={state.topology.n}"
+            text = (
+                f"consistency {request.level} cannot be met, because the ring keeps only "
+                f"n={state.topology.n} copies of each key: use a lower level"
+            )
             return [e.answer(origin, m.Failed.because(origin.id, m.FailedCode.USAGE, text))]
         now, new_id = state.clock.monotonic(), self.pending.new_id
         kind: Any = _OPERATIONS[type(request)]

@@ -239,7 +239,10 @@ class NodeState(ProcessState):
         if not self.hybrid.observe(latest, wall_ms):
             self.counters["clock_drift_refused"] += 1
             ahead = (wall_ms_of(latest) - wall_ms) / 1000
-            raise ClockDrift(f"stamped {ahead:.1f} s ahead of this node's clock")
+            raise ClockDrift(
+                f"the write's timestamp is {ahead:.1f} s ahead of this member's clock: "
+                "synchronize the clocks of the hosts"
+            )
         return theirs
 
     def join(self, key: bytes, incoming: bytes, theirs: Context) -> bytes | KeptOut | None:

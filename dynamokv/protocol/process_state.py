@@ -55,7 +55,7 @@ class NotAsked(Enum):
     """Why a peer cannot be sent a request now; the value is for error texts."""
 
     DOWN = "down"
-    NO_CREDIT = "no credit: too many requests to it are unanswered"
+    NO_CREDIT = "not asked: too many requests to it are unanswered"
 
 
 class ProcessState(Ownership):

@@ -162,7 +162,11 @@ class WorkerNode:
         call.sent = True
         if call.lost and type(request) is m.AtomicBatch:
             # Each of its calls is repeated by itself, under its own token.
-            failed = m.Failed.because(0, m.FailedCode.REPEAT, "the member was lost")
+            failed = m.Failed.because(
+                0,
+                m.FailedCode.REPEAT,
+                "the connection to the shared member was lost during the request",
+            )
             return self._reply(id, call, failed)
         if call.lost and type(request) is m.AtomicRequest:
             request = request._replace(again=is_write(request))
@@ -201,7 +205,11 @@ class WorkerNode:
         """Repeat the writes whose result the ring does not show."""
         request, wall_ms = call.request, self.state.clock.wall_ms()
         if len(found.records) < len(request.names):
-            failed = m.Failed.because(0, m.FailedCode.INDETERMINATE, "the member was lost")
+            failed = m.Failed.because(
+                0,
+                m.FailedCode.INDETERMINATE,
+                "the connection to the shared member was lost during the request",
+            )
             return self._reply(id, call, failed)
         missing = []
         for at, (record, seal) in enumerate(zip(found.records, found.seals, strict=True)):

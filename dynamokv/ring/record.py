@@ -175,12 +175,12 @@ def undecidable(down: Collection[str], voters: int, full: Collection[str] = ()) 
     if 2 * len(down) < voters:
         start = f", or start {', '.join(sorted(down))}" if down else ""
         return (
-            f"{len(down) + len(full)} of the {voters} members that decide cannot vote: the disk "
-            f"refuses writes at {', '.join(sorted(full))}; free space there{start}"
+            f"{len(down) + len(full)} of the {voters} voters cannot vote: the disk refuses writes "
+            f"at {', '.join(sorted(full))}; free space there{start}"
         )
     return (
-        f"{len(down)} of the {voters} members that decide are down: start {', '.join(sorted(down))}"
-        ", or give up for good what cannot return, with recover()"
+        f"{len(down)} of the {voters} voters are down: start {', '.join(sorted(down))}, or call "
+        "recover() to permanently remove members that cannot return"
     )
 
 
@@ -328,13 +328,18 @@ class RingRecord(ByFields):
         for name in ("owners", "versions", "moves"):
             value = getattr(self, name)
             if type(value) is not tuple or len(value) != self.partitions:
-                raise ValueError(f"{name} must be a tuple of {self.partitions}, not {shown(value)}")
+                raise ValueError(
+                    f"{name} must be a tuple with one item for each of the {self.partitions} "
+                    f"partitions, not {shown(value)}"
+                )
         self._check_partitions()
 
     def _check_voters(self) -> None:
         able = {member.node_id for member in self.members if member.state is not MemberState.LOST}
         if type(self.voters) is not tuple or len(self.voters) not in range(1, VOTERS_MAX + 1, 2):
-            raise ValueError(f"voters must be a tuple of 1, 3 or 5, not {shown(self.voters)}")
+            raise ValueError(
+                f"voters must be a tuple of 1, 3 or 5 node ids, not {shown(self.voters)}"
+            )
         if not able.issuperset(self.voters):
             raise ValueError("a voter is lost or not a member: choose other voters first")
         if list(self.voters) != sorted(set(self.voters)):
@@ -384,7 +389,9 @@ class RingRecord(ByFields):
         known = self.member(member.node_id)
         state = known.state if known is not None else MemberState.UP
         if member.state is not state:
-            raise ValueError(f"the member's state is {state.name}: change it with marked()")
+            raise ValueError(
+                f"with_member() cannot change a member's state, which is {state.name}: use marked()"
+            )
         if known is None:
             return self._next(members=(*self.members, member))
         members = _replaced(self.members, member)
@@ -397,12 +404,12 @@ class RingRecord(ByFields):
         """A member gets another state. ``UP`` ends its leaving."""
         known = self._known(node_id)
         if known.state is MemberState.LOST:
-            raise ValueError(f"{node_id.hex()} is lost, and stays so")
+            raise ValueError(f"member {node_id.hex()} is marked as lost, which cannot be undone")
         others = (each for each in self.members if each is not known)
         if state is MemberState.LEAVING and all(
             each.state is not MemberState.UP for each in others
         ):
-            raise ValueError("the last member cannot leave")
+            raise ValueError("the last member cannot leave the ring: add another member first")
         return self._next(members=_replaced(self.members, replace(known, state=state)))
 
     def without_member(self, node_id: NodeId) -> RingRecord:
@@ -422,10 +429,14 @@ class RingRecord(ByFields):
         for partition, owners in next_owners.items():
             check_integer("partition", partition, 0, self.partitions - 1)
             if moves[partition] is not None:
-                raise ValueError(f"partition {partition} is moving already")
+                raise ValueError(
+                    f"cannot begin a move of partition {partition}: it is already moving"
+                )
             for node_id in set(owners).difference(self.owners[partition]):
                 if self._known(node_id).state is not MemberState.UP:
-                    raise ValueError(f"{node_id.hex()} is leaving or lost, so it is no new owner")
+                    raise ValueError(
+                        f"member {node_id.hex()} is leaving or lost, so it cannot become an owner"
+                    )
             if owners not in made:
                 made[owners] = PartitionMove(owners, MovePhase.COPYING, self.epoch + 1)
             moves[partition] = made[owners]
@@ -466,11 +477,16 @@ class RingRecord(ByFields):
         for step in steps:
             before, after = after, step(after)
             if after.epoch != before.epoch + 1:
-                raise ValueError("a batch has steps to the next epoch only")
+                raise ValueError(
+                    "each step in a batch of topology changes must raise the epoch by exactly one"
+                )
             pairs = enumerate(zip(before.versions, after.versions, strict=True))
             now = {partition for partition, (old, new) in pairs if old != new}
             if now & changed:
-                raise ValueError(f"partition {min(now & changed)} needs a record for each phase")
+                raise ValueError(
+                    f"partition {min(now & changed)} cannot pass two phases of a move in one "
+                    "topology record"
+                )
             changed |= now
         # Partitions of one move go on sharing an object.
         late = {id(move): move for move in after.moves if move and move.began > epoch}
@@ -508,7 +524,7 @@ class RingRecord(ByFields):
     def _known(self, node_id: NodeId) -> RingMember:
         member = self.member(node_id)
         if member is None:
-            raise ValueError(f"{node_id.hex()} is not a member")
+            raise ValueError(f"node {node_id.hex()} is not a member of the ring")
         return member
 
     def _move(self, partition: int, *phases: MovePhase) -> PartitionMove:
@@ -516,7 +532,9 @@ class RingRecord(ByFields):
         move = self.moves[partition]
         if move is None or move.phase not in phases:
             expected = " or ".join(phase.name.lower() for phase in phases)
-            raise ValueError(f"partition {partition} is not {expected}")
+            raise ValueError(
+                f"cannot change the move of partition {partition}: the partition is not {expected}"
+            )
         return move
 
 
@@ -528,12 +546,12 @@ def _check_members(members: object) -> None:
     if type(members) is not tuple or any(type(member) is not RingMember for member in members):
         raise ValueError(f"members must be a tuple of RingMember, not {shown(members)}")
     if not 1 <= len(members) <= limits.MEMBERS_MAX:
-        raise ValueError(f"a ring has 1 to {limits.MEMBERS_MAX} members, not {len(members)}")
+        raise ValueError(f"a ring must have 1 to {limits.MEMBERS_MAX} members, not {len(members)}")
     if len({member.node_id for member in members}) < len(members):
-        raise ValueError("two members have the same node_id")
+        raise ValueError("invalid ring record: two members have the same node_id")
     addresses = [member.address for member in members if member.state is not MemberState.LOST]
     if len(set(addresses)) < len(addresses):
-        raise ValueError("two members have the same address")
+        raise ValueError("invalid ring record: two members have the same address")
 
 
 def _check_partition(record: RingRecord, partition: int, ids: frozenset[NodeId]) -> None:
@@ -544,7 +562,9 @@ def _check_partition(record: RingRecord, partition: int, ids: frozenset[NodeId])
     check_type("move", move, PartitionMove)
     _check_owners(partition, move.next_owners, ids, record.n)
     if set(move.next_owners) == set(owners):
-        raise ValueError(f"partition {partition} moves to the owners that it has")
+        raise ValueError(
+            f"invalid ring record: partition {partition} moves to the owners that it already has"
+        )
     # The record that makes a move joint is not older than the move.
     latest = record.versions[partition] if move.phase is MovePhase.JOINT else record.epoch
     check_integer("began", move.began, 1, latest)
@@ -554,9 +574,11 @@ def _check_owners(partition: int, owners: object, ids: frozenset[NodeId], n: int
     if type(owners) is not tuple or not 1 <= len(owners) <= n:
         raise ValueError(f"partition {partition} must have 1 to {n} owners, not {shown(owners)}")
     if not ids.issuperset(owners):
-        raise ValueError(f"partition {partition} has an owner that is not a member")
+        raise ValueError(
+            f"invalid ring record: partition {partition} has an owner that is not a member"
+        )
     if len(set(owners)) < len(owners):
-        raise ValueError(f"partition {partition} has an owner twice")
+        raise ValueError(f"invalid ring record: partition {partition} lists the same owner twice")
 
 
 def _in_phase(
@@ -596,7 +618,7 @@ def choose_voters(
     staying = [member for member in able if member.state is MemberState.UP]
     able = staying or [member for member in able if member.state is MemberState.LEAVING]
     if not able:
-        raise ValueError("none of the candidates is a member that can vote")
+        raise ValueError("cannot choose voters: no candidate is a member that can vote")
     able.sort(key=lambda member: member.node_id not in record.voters)
     # The first of each zone, then the second of each, and so on. A member without a zone is a zone
     # of its own.

@@ -175,7 +175,10 @@ def _rows(
     for (number,) in iter_unpack(">H", data):
         position = number & ~_LAST
         if position >= len(ids):
-            raise ValueError(f"{name} refer to member {position} of {len(ids)}")
+            raise ValueError(
+                f"invalid ring record: {name} refer to member {position}, but there are only "
+                f"{len(ids)} members"
+            )
         row.append(ids[position])
         if number & _LAST:
             owners = tuple(row)

@@ -237,11 +237,16 @@ def decode(value: bytes) -> Register:
         ValueError: ``Register.encode`` did not make this.
     """
     if len(value) < _HEAD.size:
-        raise ValueError("an atomic key cut short")
+        raise ValueError(
+            f"the stored value of an atomic key is truncated: it has only {len(value)} bytes"
+        )
     form, term, version, expires_ms, crowded_ms, count = _HEAD.unpack_from(value)
     end = _HEAD.size + count * _APPLIED.size
     if form != FORMAT or len(value) < end:
-        raise ValueError(f"an atomic key of format {form}, this library reads {FORMAT}")
+        raise ValueError(
+            "the stored value of an atomic key is truncated or has an unknown format: its format "
+            f"is {form}, and this release reads {FORMAT}"
+        )
     return Register(term, version, expires_ms, crowded_ms, value[_HEAD.size : end], value[end:])
 
 
@@ -290,7 +295,7 @@ def integer_in(content: bytes) -> int:
         ValueError: it holds another value.
     """
     if content[:1] != INTEGER or len(content) != 1 + _INTEGER.size:
-        raise ValueError("the key holds no integer")
+        raise ValueError("cannot increment the key, because its value is not an integer")
     number: int = _INTEGER.unpack_from(content, 1)[0]
     return number
 
@@ -303,7 +308,10 @@ def increment(delta: int, start: int) -> bytes:
 def increment_in(content: bytes) -> tuple[int, int]:
     """The two numbers of an ``INCREMENT``. Raises ``ValueError`` if there are others."""
     if len(content) != _INTEGERS.size:
-        raise ValueError("an increment has two numbers")
+        raise ValueError(
+            "malformed increment request: it must hold two 64-bit integers, the delta and the "
+            "default"
+        )
     delta, start = _INTEGERS.unpack(content)
     return delta, start
 

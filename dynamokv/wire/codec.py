@@ -26,7 +26,7 @@ encode = cbor2.dumps
 
 
 def _refuse_tag(*_: Any) -> NoReturn:
-    raise ValueError("tags are not part of the protocol")
+    raise ValueError("CBOR tags are not allowed in dynamokv messages")
 
 
 _REFUSED = dict.fromkeys(_KNOWN_TAGS, _refuse_tag)
@@ -61,9 +61,12 @@ class Decoder:
         try:
             item = decoder.decode()
         except Exception as error:  # cbor2 and its hooks raise many types for malformed input
-            raise ValueError(f"not in the protocol's CBOR: {error}") from error
+            raise ValueError(
+                "the data is not valid CBOR, or uses CBOR features that dynamokv does not allow: "
+                f"{error}"
+            ) from error
         if stream.tell() != len(data):
-            raise ValueError("bytes after the end of the item")
+            raise ValueError("the data has extra bytes after the end of its CBOR item")
         return item
 
 

@@ -76,9 +76,14 @@ def open_token(token: bytes, row_key: bytes, context_key: bytes) -> Context:
     """
     kind, seal, body = token[:1], token[1:_HEAD_BYTES], token[_HEAD_BYTES:]
     if kind not in (READ_TOKEN, WRITE_TOKEN):
-        raise ValueError("this is not a context that read() or a receipt gave")
+        raise ValueError(
+            "invalid context: pass the unchanged .context that read() or put() returned"
+        )
     if seal_of(body, row_key, context_key, kind) != seal:
-        raise ValueError("this context was not given by this ring for this key")
+        raise ValueError(
+            "the context belongs to another key or ring, or is damaged: read() this key, and "
+            "pass its .context"
+        )
     return records.decode_context(body if kind == READ_TOKEN else body[DOT_BYTES:])
 
 

@@ -61,9 +61,14 @@ def read_head(frame: bytes) -> tuple[bytes, bytes]:
         ValueError: not a frame of this version.
     """
     if len(frame) <= HEAD_BYTES:
-        raise ValueError("too short for a frame")
+        raise ValueError(
+            f"the received frame is too short to hold a header and a message: {len(frame)} bytes"
+        )
     if frame[:2] != _VERSION:
-        raise ValueError(f"frame of version {frame[0]}, this library speaks {FRAME_VERSION}")
+        raise ValueError(
+            f"the received frame has protocol version {frame[0]}, but this release supports "
+            f"{FRAME_VERSION}"
+        )
     return frame[2:_TAG_END], frame[_TAG_END:HEAD_BYTES]
 
 
@@ -85,6 +90,9 @@ class FrameReader:
                 return [message]
         body = self._decode(frame[HEAD_BYTES:])
         if type(body) is not list or len(body) > limits.MESSAGES_PER_FRAME_MAX:
-            raise ValueError("a frame is a list of messages, and not too long")
+            raise ValueError(
+                f"the body of a frame must be a list of at most {limits.MESSAGES_PER_FRAME_MAX} "
+                "messages"
+            )
         read = fast_codec.read
         return [read(fields) or check_message(fields) for fields in body]

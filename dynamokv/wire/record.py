@@ -144,14 +144,18 @@ def check(record: bytes) -> Context:
         if whole and known == actor and 0 < time <= latest:
             return {actor: latest}
     if size < _HEAD.size:
-        raise ValueError("record cut short in its head")
+        raise ValueError(f"the record is truncated: its {size} bytes do not hold a header")
     version, zero, version_count, actor_count = _HEAD.unpack_from(record)
     if version != RECORD_VERSION or zero:
-        raise ValueError(f"record of version {version}, this library reads {RECORD_VERSION}")
+        raise ValueError(
+            f"the record has format version {version}, but this release reads {RECORD_VERSION}"
+        )
     at = _HEAD.size + _ENTRY.size * actor_count
     value_at = at + _VERSION.size * version_count
     if value_at > size:
-        raise ValueError("record cut short")
+        raise ValueError(
+            "the record is truncated: it ends inside its version vector or its list of versions"
+        )
     context = decode_context(record[_HEAD.size : at])
     last = (b"", 0)
     for _ in range(version_count):
@@ -159,12 +163,19 @@ def check(record: bytes) -> Context:
         at += _VERSION.size
         value_at += length
         if flags > TOMBSTONE or (flags and length):
-            raise ValueError("record with a malformed version")
+            raise ValueError(
+                "malformed record: a version has unknown flags, or is a tombstone with a value"
+            )
         if not 0 < time <= context.get(actor, 0) or (actor, time) <= last:
-            raise ValueError("record with a dot outside of its context, or out of order")
+            raise ValueError(
+                "malformed record: its versions are not sorted, or its version vector does not "
+                "cover a version"
+            )
         last = (actor, time)
     if value_at != size:
-        raise ValueError("record of another length than its values")
+        raise ValueError(
+            f"malformed record: it has {size} bytes, but its header and values add up to {value_at}"
+        )
     return context
 
 
@@ -296,12 +307,16 @@ def decode_context(data: bytes) -> Context:
         ValueError: these are not the bytes of a context.
     """
     if len(data) % _ENTRY.size:
-        raise ValueError("context of a broken length")
+        raise ValueError(
+            f"malformed version vector: {len(data)} bytes are not a whole number of entries"
+        )
     context: dict[Actor, int] = dict(_ENTRY.iter_unpack(data))
     if len(context) * _ENTRY.size != len(data) or 0 in context.values():
-        raise ValueError("context with an actor twice, or at no time")
+        raise ValueError(
+            "malformed version vector: an actor id appears twice, or has the timestamp 0"
+        )
     if len(context) > 1 and list(context) != sorted(context):
-        raise ValueError("context out of order")
+        raise ValueError("malformed version vector: its entries are not sorted by actor id")
     return context
 
 

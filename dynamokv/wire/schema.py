@@ -335,7 +335,9 @@ def _completed(fields: list[Any], shape: _Shape) -> list[Any]:
         fields = fields + shape.defaults[len(fields) - known :]
         if tuple(map(type, fields)) == shape.types:
             return fields
-    raise ValueError(f"{shape.cls.__name__} with a missing field, or one of another type")
+    raise ValueError(
+        f"malformed {shape.cls.__name__} message: a field is missing, or has the wrong type"
+    )
 
 
 def check_message(fields: Any) -> Message:
@@ -345,31 +347,37 @@ def check_message(fields: Any) -> Message:
         ValueError: unknown tag, wrong number of fields, or a field outside of its schema.
     """
     if type(fields) is not list or not fields or type(fields[0]) is not int:
-        raise ValueError("a message is a list that starts with its tag")
+        raise ValueError("malformed message: it must be a list that starts with an integer tag")
     shape = _SHAPES.get(fields[0])
     if shape is None:
-        raise ValueError(f"unknown message tag {fields[0]}")
+        raise ValueError(f"unknown message tag {fields[0]}: the sender may run a newer release")
     cls = shape.cls
     if tuple(map(type, fields)) != shape.types:
         fields = _completed(fields, shape)
     numbers = shape.numbers(fields)
     if min(numbers) < 0 or max(numbers) > U64_MAX:
-        raise ValueError(f"{cls.__name__} with a number outside of 64 bits, unsigned")
+        raise ValueError(
+            f"malformed {cls.__name__} message: a number does not fit in an unsigned 64-bit integer"
+        )
     if shape.only_numbers:
         return tuple.__new__(cls, fields[1:])  # type: ignore[no-any-return]
     for at, check in shape.checks:
         if not check(fields[at]):
-            raise ValueError(f"{cls.__name__}.{cls._fields[at - 1]} is outside of its schema")
+            raise ValueError(
+                f"malformed message: the field {cls.__name__}.{cls._fields[at - 1]} has an "
+                "invalid value"
+            )
     for first, other, may_be_empty in shape.parallel:
         found = len(fields[other])
         if found != len(fields[first]) and (found or not may_be_empty):
             raise ValueError(
-                f"{cls.__name__}.{cls._fields[other - 1]} has another length than its keys"
+                f"malformed message: the list {cls.__name__}.{cls._fields[other - 1]} must be as "
+                f"long as the list {cls._fields[first - 1]}"
             )
     # As ``_make``, but without its check of the length, which has been done above.
     message: Message = tuple.__new__(cls, fields[1:])
     if type(message) is m.PutRequest and message.delete and any(message.values):
-        raise ValueError("PutRequest.values is outside of its schema: a tombstone has none")
+        raise ValueError("malformed message: PutRequest.values must be empty for a delete")
     return message
 
 

@@ -114,7 +114,10 @@ class DamagedPartitions(dict[int, Damage]):
         if not self:
             return ""
         numbers = ", ".join(map(str, sorted(self)))
-        return f"partitions that cannot be read, and wait for their other owners: {numbers}"
+        return (
+            "these partitions are damaged here, and wait for repair from their other owners: "
+            f"{numbers}"
+        )
 
     def _lost(self, partition: int) -> list[Range]:
         first, end = row_keys.partition_range(partition)

@@ -69,7 +69,10 @@ class ExchangeResponder:
             known = question.root == UNREADABLE
         if not known or not state.is_member(peer):
             return refuse(
-                peer, question.id, RefusedReason.NOT_READY, "this node has no tree of the partition"
+                peer,
+                question.id,
+                RefusedReason.NOT_READY,
+                "this member has not built the partition's Merkle tree yet",
             )
         try:
             if not isinstance(question, CompareKeys):

@@ -98,7 +98,10 @@ class TreeBuilder:
             self.state.counters["trees_unreadable"] += 1
             _, pause = self._again.get(build.partition, (0.0, limits.TREE_RETRY_SECONDS / 2))
             if build.partition not in self._again:
-                text = f"partition {build.partition} cannot be read, so it has no tree: {error}"
+                text = (
+                    f"cannot build the Merkle tree of partition {build.partition}, which cannot "
+                    f"be read: {error}"
+                )
                 effects.append(Report("trees", "WARNING", text))
             pause = min(pause * 2, limits.TREE_RETRY_SECONDS_MAX)
             self._again[build.partition] = now + pause, pause
@@ -116,7 +119,10 @@ class TreeBuilder:
             return
         if before != build.tree:
             counters["tree_mismatches"] += 1
-            text = f"replaced the Merkle tree of partition {build.partition}: it was wrong"
+            text = (
+                f"the Merkle tree of partition {build.partition} did not match the stored data, "
+                "and was rebuilt"
+            )
             effects.append(Report("trees", "ERROR", text))
         if build.partition == max(trees.by_partition):
             trees.checked_at = now

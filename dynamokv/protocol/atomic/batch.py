@@ -39,7 +39,7 @@ from dynamokv.wire.atomic import (
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import FailedCode, Message
 
-UNREADABLE: Final = "the coordinator cannot read a key"
+UNREADABLE: Final = "the coordinator cannot read its copy of a key"
 
 
 class AtomicBatchOp(AtomicSteps):
@@ -68,7 +68,7 @@ class AtomicBatchOp(AtomicSteps):
     def start(self, state: NodeState) -> list[Effect]:
         """Begin. Under another topology, the sender begins again."""
         if self.epoch:
-            return self._repeat("the owners changed")
+            return self._repeat("the owners of the keys changed during the request")
         self.epoch = state.epoch
         self.keys, owners = state.locate_all(self.request.names)
         if owners is None or state.node_id not in owners or lacks_copy(state, self.keys):
@@ -115,14 +115,14 @@ class AtomicBatchOp(AtomicSteps):
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
         """Ask the other owners as well. At the deadline: fail."""
         if now >= self.deadline:
-            return self._repeat("no answer in time")
+            return self._repeat("the owners did not answer before the timeout")
         self.turn = self.deadline
         return self._ask_others()
 
     def _settle(self, state: NodeState) -> list[Effect]:
         verdict = self.quorum.verdict
         if verdict is Verdict.LOST:
-            return self._repeat("a majority does not agree")
+            return self._repeat("no majority of the owners accepted the batch")
         if verdict is Verdict.PENDING or state.node_id not in self.quorum.yes:
             return []
         return self._finish() if self.outcomes is not None else self._decide(state, sure=True)
@@ -135,7 +135,7 @@ class AtomicBatchOp(AtomicSteps):
         digests = list(map(records.digest, self.records.values()))
         message = ClaimAll(*self._head(state), list(self.terms.values()), keys, digests)
         if not agrees(state, message):
-            return self._repeat("the coordinator has to promise a term")
+            return self._repeat("the coordinator has no Paxos term for these keys yet")
         others = self._begin(state, self.owners)
         self.quorum.add(state.node_id)
         if self.origin.peer in others and self._sender_agrees():
@@ -169,7 +169,7 @@ class AtomicBatchOp(AtomicSteps):
             term, record = self.terms[key], held[key]
             register = self.registers[key] if record == self.records[key] else latest(record)
             if register is not None and register.term > term:
-                return self._repeat("another coordinator was faster")
+                return self._repeat("another coordinator took over the keys")
             if is_suspect(state, key, register, call, term):
                 outcomes.append(ALONE)
                 continue
@@ -192,10 +192,10 @@ class AtomicBatchOp(AtomicSteps):
     def _propose(self, state: NodeState, changed: dict[bytes, bytes]) -> list[Effect]:
         """Write the records locally, and ask the other owners to accept them."""
         if any(self.terms[key] != own_term(state, key) for key in changed):
-            return self._repeat("another coordinator was faster")
+            return self._repeat("another coordinator took over the keys")
         others, keys = self._begin(state, self.owners), list(changed)
         if self.quorum.verdict is Verdict.LOST:
-            return self._repeat("too few owners can answer")
+            return self._repeat("too few owners of the keys are reachable for a majority")
         self.proposed = True
         if self.quorum.failed:
             state.hints.unhinted.update(map(partition_of, keys))

@@ -144,7 +144,7 @@ def _incremented(held: bytes, content: bytes) -> int:
     delta, start = atomic.increment_in(content)
     number = (atomic.integer_in(held) if held else start) + delta
     if not -atomic.INTEGER_MAX <= number <= atomic.INTEGER_MAX:
-        raise ValueError("the result is outside of 64 bits")
+        raise ValueError("the result of the increment does not fit in a signed 64-bit integer")
     return number
 
 

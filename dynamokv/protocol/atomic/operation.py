@@ -105,7 +105,10 @@ class AtomicSteps:
 RIVAL_SECONDS: Final = 0.02
 """Two coordinators that outbid each other wait for a random part of this time."""
 
-MAYBE_APPLIED: Final = "the key has had too many writes since the first attempt to tell"
+MAYBE_APPLIED: Final = (
+    "cannot tell whether the first attempt of this write was applied, because the key has had "
+    "too many writes since: read the key to find out"
+)
 
 
 def first_up(state: NodeState, name: bytes) -> NodeId | None:
@@ -223,7 +226,9 @@ class AtomicOp(AtomicSteps):
             self.request = self.request._replace(again=True)
         record = self._read(state)
         if record is None:
-            return self._end(FailedCode.UNAVAILABLE, "the coordinator cannot read the key")
+            return self._end(
+                FailedCode.UNAVAILABLE, "the coordinator cannot read its copy of the key"
+            )
         register = latest(record)
         known = register is not None and register.term == self.term
         if known and self.request.action != Action.READ:
@@ -276,7 +281,7 @@ class AtomicOp(AtomicSteps):
             return self._finish(self.outcome)
         record = self._read(state)
         if record is None:
-            return self._fail("the coordinator cannot read the key")
+            return self._fail("the coordinator cannot read its copy of the key")
         for found in self.found:
             record = records.join_records(record or None, found) if found else record
         return self._decide(state, record, sure=True)
@@ -319,7 +324,10 @@ class AtomicOp(AtomicSteps):
                 return self._end(FailedCode.INDETERMINATE, MAYBE_APPLIED)
             if not late.was_asked(token, self.term):
                 late.ask(token, self.term)
-                return self._end(FailedCode.REGROUP, "the request may be late: send it again")
+                return self._end(
+                    FailedCode.REGROUP,
+                    "the request may be a delayed duplicate, and has to be sent again",
+                )
         try:
             outcome, changed = settle(state, self.key, record, register, self.request, self.term)
         except ValueError as error:

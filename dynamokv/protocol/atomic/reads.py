@@ -64,7 +64,7 @@ class AtomicReadsOp(AtomicBatchOp):
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
         """Ask the other owners as well. If that is in vain, the coordinator has to read."""
         if not self.spare:
-            return self._repeat("no majority agrees in time")
+            return self._repeat("no majority of the owners confirmed the value before the timeout")
         self.turn = now + state.load.hedging.delay
         return self._ask_others()
 
@@ -78,7 +78,7 @@ class AtomicReadsOp(AtomicBatchOp):
         if type(self.request) is AtomicBatch:
             return self._finish()
         if self.outcomes == [ALONE]:
-            return self._repeat("the coordinator has to read the key")
+            return self._repeat("only the key's coordinator can serve this read")
         self.done = True
         return [answer(self.origin, decode_outcome(self.origin.id, self.outcomes[0]))]
 

@@ -30,8 +30,10 @@ from dynamokv.wire.atomic import (
 from dynamokv.wire.keys import is_lease_row, partition_of
 from dynamokv.wire.messages import Message, Refused, RefusedReason, Replicate, Same
 
-DIFFERS: Final = "this owner has another promise or record"
-DAMAGED: Final = "the partition is damaged here, and waits for its other owners"
+DIFFERS: Final = "this owner has promised another Paxos term, or holds another record"
+DAMAGED: Final = (
+    "this owner's copy of the partition is damaged, and waits for repair from the other owners"
+)
 
 
 def latest(record: bytes) -> Register | None:

@@ -114,9 +114,12 @@ class ForwardOp:
         state.load.retries.earn()
         if not owners:
             # The sender groups the names again: no owner has done anything yet.
-            return self._end(FailedCode.REGROUP, "the names have different owners now")
+            return self._end(FailedCode.REGROUP, "the keys have different owners now")
         if self.starts > limits.RESTARTS_MAX:
-            return self._end(FailedCode.UNAVAILABLE, "the topology kept changing")
+            return self._end(
+                FailedCode.UNAVAILABLE,
+                "the ring's topology changed too often during the request: retry the call",
+            )
         request: Any = self.request
         kind = type(request)
         if kind in _TO_FIRST_OWNER:
@@ -158,7 +161,7 @@ class ForwardOp:
             return self._try_another(state, peer, message.detail)
         kind = type(message)
         if kind not in CALL_ANSWERS:
-            return self.on_failure(state, peer, "answered another question", untouched=False)
+            return self.on_failure(state, peer, "sent an unexpected reply", untouched=False)
         self.done = True
         # Each of these messages begins with its id.
         return [answer(self.origin, _new(kind, (self.origin.id, *message[1:])))]
@@ -172,9 +175,14 @@ class ForwardOp:
         self.has_lost_attempt |= not untouched
         if not untouched and type(self.request) is PutRequest:
             self.failures.append(f"{peer.hex()[:8]} ({reason})")
-            return self._end(FailedCode.INDETERMINATE, "the coordinator was lost while it worked")
+            return self._end(
+                FailedCode.INDETERMINATE,
+                "the connection to the coordinator was lost before it answered",
+            )
         if not untouched and type(self.request) is AtomicBatch:
-            return self._end(FailedCode.REPEAT, "the coordinator was lost while it worked")
+            return self._end(
+                FailedCode.REPEAT, "the connection to the coordinator was lost before it answered"
+            )
         if not untouched and type(self.request) is AtomicRequest:
             # By its token, the next coordinator recognises it if it was applied.
             self.request = self.request._replace(again=True)
@@ -245,7 +253,7 @@ class ForwardOp:
             return self._end(FailedCode.READ_FAILED, "")
         if self.short:
             return self._end(*state.overloaded(state.load.credit.refusal(self.short)))
-        return self._end(FailedCode.UNAVAILABLE, "no owner of this key took the request")
+        return self._end(FailedCode.UNAVAILABLE, "no owner of this key accepted the request")
 
     def _end(self, code: FailedCode, detail: str, refusal: Failed | None = None) -> list[Effect]:
         self.done = True

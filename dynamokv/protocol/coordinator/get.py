@@ -197,7 +197,11 @@ class GetOp:
         self.waiting.remove(owner)
         risen = self.local is not None and self.raised != state.horizons.raised
         if risen and not self._reread_local(state):
-            return self._replace(state, owner, "what it shows cannot be held against this copy")
+            return self._replace(
+                state,
+                owner,
+                "its answer cannot be checked, because the coordinator's own copy is unreadable",
+            )
         # "Same" answers digests, and digests are sent only if there is a local copy.
         found = self.local
         if type(message) is Fetched:
@@ -209,7 +213,7 @@ class GetOp:
                 state.counters["poison_records"] += 1
                 return self._replace(state, owner, f"sent a damaged record: {error}")
         if found is None or not 0 < len(found) <= len(self.keys):
-            return self._replace(state, owner, "answered another question")
+            return self._replace(state, owner, "sent an unexpected reply")
         if self.mixed:
             found = self._without_leftovers(state, owner, found)
         if self.local is not None and found is not self.local and state.horizons.adopted:

@@ -164,12 +164,16 @@ class PutOp:
             keys, owners = state.locate_all(self.request.names)
             if owners is None:
                 # The sender groups the names again: nothing has been done yet.
-                return self._end(FailedCode.REGROUP, "the names have different owners now")
+                return self._end(FailedCode.REGROUP, "the keys have different owners now")
             if state.node_id not in owners:
-                return self._end(FailedCode.USAGE, "the names must have this node as an owner")
+                return self._end(
+                    FailedCode.USAGE, "the put was sent to a member that does not own its keys"
+                )
             return self._replicate(state, keys, (owners,), None)
         if self.starts > limits.RESTARTS_MAX:
-            return self._end(FailedCode.INDETERMINATE, "the topology kept changing")
+            return self._end(
+                FailedCode.INDETERMINATE, "the ring's topology changed too often during the request"
+            )
         # This node's own copy counts as that of any other owner: for the attempt that asked for it.
         rows: list[Row] = []
         for key, record in zip(self.keys, self.records, strict=True):
@@ -294,7 +298,7 @@ class PutOp:
         if owner is None:
             self.quorum.fail(NodeId(peer), reason)
         else:
-            self.quorum.fail(owner, f"down, and its fallback replica: {reason}")
+            self.quorum.fail(owner, f"down, and its fallback replica failed: {reason}")
         if peer == state.node_id:
             return self._end(
                 FailedCode.INDETERMINATE, f"the coordinator's own disk failed: {reason}"
@@ -382,7 +386,10 @@ class PutOp:
             return self._end(FailedCode.INDETERMINATE, "the coordinator's disk refuses writes")
         keys = [self.keys[at] for at in self.missed]
         if lacks_copy(state, keys) or not all(is_for(state, state.node_id, key) for key in keys):
-            return self._end(FailedCode.INDETERMINATE, "the key has moved, beside other writes")
+            return self._end(
+                FailedCode.INDETERMINATE,
+                "the key moved to other owners while it was being written concurrently",
+            )
         self.made_again = True
         rows: list[Row] = []
         latest = list(self.records)

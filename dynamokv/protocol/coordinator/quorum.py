@@ -188,7 +188,7 @@ class Quorum:
         if self.short:
             return state.overloaded(state.load.credit.refusal(self.short))
         asked = len(self.owners) - len(self.failed)
-        return FailedCode.UNAVAILABLE, f"{asked} of {len(self.owners)} owners can answer"
+        return FailedCode.UNAVAILABLE, f"only {asked} of {len(self.owners)} owners can answer"
 
 
 def is_for(state: NodeState, owner: NodeId, key: bytes) -> bool:

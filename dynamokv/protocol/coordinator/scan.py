@@ -102,7 +102,7 @@ class Scans:
             return [answer(origin, Scanned(origin.id, partition_range(until)[0], [], []))]
         page = _Page(origin, scan, now + scan.budget_ms / 1000)
         if len(self._pages) >= limits.EXCHANGE_LISTINGS_MAX:
-            text = f"{len(self._pages)} listings are under way"
+            text = f"this member already serves {len(self._pages)} key listings, which is its limit"
             refused = state.overloaded(Refusal("overloaded_requests", text))
             return [answer(origin, page.quorum.failed_as(origin.id, *refused))]
         self._pages.append(page)
@@ -129,7 +129,11 @@ class Scans:
         state, scan = self._state, page.scan
         self._void(page)
         if now >= page.deadline:
-            return self._fail(page, FailedCode.READ_FAILED, "a page of a listing was not done")
+            return self._fail(
+                page,
+                FailedCode.READ_FAILED,
+                "a page of the key listing was not complete before the timeout",
+            )
         if not state.load.background_rate.take(now, PAGE_BYTES):
             page.due = min(now + state.load.background_rate.pause(now), page.deadline)
             return []

@@ -216,7 +216,10 @@ class Peer:
         if self.silent_since is not None:
             return Verdict.SLOW, "does not answer in time"
         if self.accused:
-            return Verdict.SLOW, f"{by} got no answer" if self.known else "not heard of yet"
+            return (
+                Verdict.SLOW,
+                f"did not answer a probe from {by}" if self.known else "not heard of yet",
+            )
         if update.state == State.SLOW:
             return Verdict.SLOW, f"its event loop lags by {update.lag_ms} ms"
         if self.lateness.slow:

@@ -129,8 +129,8 @@ class Reachability:
             return []
         self.detector.member_table.record_disk(full=True)
         text = (
-            "the disk refuses writes, so this member cannot vote or take copies, and lets other "
-            "voters lead: free space, or let it leave()"
+            "this member's disk refuses writes, so the member cannot vote or receive partitions, "
+            "and another voter leads: free disk space, or call leave()"
         )
         return [Report("ring", "WARNING", text)]
 
@@ -189,7 +189,7 @@ class Reachability:
             return []
         verdict, why, _ = self.detector.verdict(peer)
         self.state.counters[f"peers_{verdict.value}"] += 1
-        return [Report("ring", "INFO", f"{peer.hex()[:8]} is {verdict.value}: {why}")]
+        return [Report("ring", "INFO", f"member {peer.hex()[:8]} is {verdict.value}: {why}")]
 
     def _update_routing(self, peer: NodeId) -> list[Effect]:
         """Update the sets of reachable members for one peer."""

@@ -70,11 +70,11 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint) -> list[Effect]:
     try:
         for key, record in zip(message.keys, message.records, strict=True):
             if row_keys.partition_of(key) >= len(state.owners):
-                raise ValueError("a row of a partition that does not exist")
+                raise ValueError("the hint names a partition that does not exist")
             state.checked(record)
             if state.horizons.is_outdated(record):
                 # The owners have deleted this version, so they would refuse it on delivery.
-                text = "older than anything that is still written"
+                text = "the hinted write is older than the tombstone collection horizon"
                 return refuse(peer, message.id, m.RefusedReason.OUTDATED, text)
     except ClockDrift as error:
         return refuse(peer, message.id, m.RefusedReason.CLOCK_DRIFT, str(error))
@@ -83,7 +83,9 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint) -> list[Effect]:
         return refuse(peer, message.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
     rows = state.hints.add_data(NodeId(message.target), message.keys, message.records)
     if rows is None:
-        return refuse(peer, message.id, m.RefusedReason.STORAGE, "no room for more hints")
+        return refuse(
+            peer, message.id, m.RefusedReason.STORAGE, "the storage limit for hints is reached"
+        )
     done = Send(peer, m.Replicated(message.id))
     return [Write(state.reader.stage(rows), done, HintsRefused(peer, message.id))]
 

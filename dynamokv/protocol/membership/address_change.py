@@ -127,8 +127,9 @@ class Move:
     def _refuse(self, old: _OldAddress) -> list[Effect]:
         self._old_address = old._replace(until=NEVER)
         text = (
-            f"something answers at {old.address}, the address of this member in the ring: "
-            "this data directory is a copy of its own, and one identity cannot run twice"
+            f"another process answers at {old.address}, this member's address in the ring: this "
+            "data directory seems to be a copy of that process's, and one identity cannot run "
+            "twice; start with an empty data directory"
         )
         return [e.JoinFailed(m.JoinReason.DUPLICATE, text)]
 

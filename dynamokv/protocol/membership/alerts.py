@@ -37,13 +37,14 @@ def losses(before: RingRecord | None, after: RingRecord) -> list[Effect]:
     names, texts = ", ".join(sorted(lost.values())), []
     if forced:
         texts.append(
-            f"the ring goes on without a majority of its voters, and has given up {names}: if they "
-            "still run behind a network cut, there are two rings now, so stop them"
+            f"the ring was recovered without a majority of its voters, and has removed {names}: "
+            "if those members still run behind a network cut, there are two rings now, so stop "
+            "them"
         )
     if bereft := [p for p in without_quorum(before, lost) if before.owners[p] != after.owners[p]]:
         texts.append(
             f"the members at {names} are lost, and their data is gone: {len(bereft)} of "
-            f"{after.partitions} partitions go on with the copies that are left, and may lack "
+            f"{after.partitions} partitions continue with the remaining copies, and may lack "
             "acknowledged writes, also of atomic keys and locks"
         )
     return [Report("ring", "WARNING", text) for text in texts]

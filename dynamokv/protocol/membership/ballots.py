@@ -157,7 +157,10 @@ def read_votes(stored: bytes | None) -> AcceptorState | None:
         return None
     fields = codec.decode(stored)
     if type(fields) is not list or [type(field) for field in fields] != [int, int, *[bytes] * 3]:
-        raise ValueError("damaged votes")
+        raise ValueError("the stored Paxos votes of this member are damaged")
     if fields[0] != VOTES_VERSION:
-        raise ValueError(f"votes of version {VOTES_VERSION} were expected")
+        raise ValueError(
+            f"the stored Paxos votes have format version {fields[0]}, but this release reads "
+            f"{VOTES_VERSION}"
+        )
     return AcceptorState(*fields[1:])

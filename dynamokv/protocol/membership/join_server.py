@@ -100,7 +100,10 @@ class JoinServer:
         if known is None:
             self.changes.departures.on_newcomer(request.node_id, request.address)
         if known is not None and known.state is MemberState.LOST:
-            text = f"{request.node_id.hex()[:8]} was replaced: start with an empty data directory"
+            text = (
+                f"member {request.node_id.hex()[:8]} was replaced, and cannot rejoin: start with "
+                "an empty data directory"
+            )
             return no(origin, JoinReason.REPLACED, text)
         if known is not None and known == member_of(request, known.state):
             return [answer(origin, TopologyReply(origin.id, encode(topology)))]
@@ -123,7 +126,7 @@ class JoinServer:
             holder = named(topology, request.replace)
             if holder is None:
                 text = (
-                    f"no member is called {request.replace!r}, by address or by the start of its id"
+                    f"cannot replace {request.replace!r}: no member has this address or id prefix"
                 )
                 return no(origin, JoinReason.REFUSED, text)
         if holder is None:
@@ -143,16 +146,21 @@ class JoinServer:
         if elsewhere:
             return elsewhere
         if request.state not in [state.value for state in MemberState]:
-            text = f"this release does not know the state {request.state}"
+            text = (
+                f"this release does not know the member state {request.state}: upgrade all members"
+            )
             return self.changes.tell(origin, JoinAnswer(origin.id, JoinReason.REFUSED, text))
         node_id, wanted = NodeId(request.node_id), MemberState(request.state)
         if wanted is MemberState.LOST and origin.peer != node_id and node_id in self.state.up:
-            text = f"member {self.state.address_of(node_id)} is up: let it leave()"
+            text = (
+                f"cannot remove member {self.state.address_of(node_id)}, because it is up: call "
+                "leave() on it"
+            )
             return self.changes.tell(origin, JoinAnswer(origin.id, JoinReason.REFUSED, text))
         able = set(voters_of(topology)) - {node_id}
         staying = [m for m in topology.members if m.state is MemberState.UP and m.node_id in able]
         if wanted is MemberState.LEAVING and not staying:
-            text = "the last member that can decide about changes cannot leave"
+            text = "the last member that can vote cannot leave the ring: add another member first"
             return self.changes.tell(origin, JoinAnswer(origin.id, JoinReason.REFUSED, text))
         steps: list[Step] = [lambda record: record.marked(node_id, wanted)]
         if wanted is MemberState.LOST and origin.peer != node_id:
@@ -182,11 +190,11 @@ class JoinServer:
         voters = topology.voters
         down = [m.address for m in topology.members if m.node_id in {*voters} - self.state.up]
         if 2 * len(down) < len(voters):
-            choosing = "the members that decide are choosing the record with this place"
+            choosing = "the voters are agreeing on the topology that admits this process"
             return why_undecidable(self.state) or choosing
         return (
-            f"{len(down)} of the {len(voters)} members that decide are down: start "
-            f"{', '.join(down)} with their data, or see recover()"
+            f"{len(down)} of the {len(voters)} voters are down: start {', '.join(down)} with "
+            "their data, or see recover()"
         )
 
     def _not_leading(self, origin: Origin, topology: RingRecord) -> list[Effect]:
@@ -199,10 +207,8 @@ class JoinServer:
             leader = min(self.state.member_ids_up())
         if leader is None or leader == self.state.node_id:
             voters = [m.address for m in topology.members if m.node_id in topology.voters]
-            text = (
-                f"the members that decide are down; one of them has to be up: {', '.join(voters)}"
-            )
-            advice = "" if topology.durable else "; if they have ended, see recover()"
+            text = f"all voters are down: start at least one of {', '.join(voters)}"
+            advice = "" if topology.durable else "; if they cannot return, see recover()"
             return no(origin, JoinReason.BUSY, text + advice)
         return no(origin, JoinReason.ASK, self.state.address_of(leader))
 
@@ -217,7 +223,10 @@ class JoinServer:
                 if claim.found == known.node_id or (waited and not claim.found):
                     return no(origin, JoinReason.DUPLICATE, alive(known))
                 if not claim.found:
-                    text = f"asking whether it still is at {known.address}"
+                    text = (
+                        "checking whether this member still runs at its old address, "
+                        f"{known.address}"
+                    )
                     return no(origin, JoinReason.BUSY, text) + effects
             effects = [self._connect(known, request.address)]
         changed = member_of(request, known.state)
@@ -251,19 +260,28 @@ class JoinServer:
             if here:
                 moved = self.state.settings.address != holder.address
             if moved and not request.replace:
-                text = f"the member at {holder.address} has moved, and the topology has to say so"
+                text = (
+                    f"the member at {holder.address} has moved: waiting until the ring has "
+                    "recorded its new address"
+                )
                 return no(origin, JoinReason.BUSY, text)
             return no(origin, JoinReason.DUPLICATE, taken(holder))
         if not claim.found and holder.node_id in self.state.linked:
-            return no(origin, JoinReason.BUSY, f"asking who is at {holder.address}") + effects
+            return (
+                no(origin, JoinReason.BUSY, f"checking which process runs at {holder.address}")
+                + effects
+            )
         left = limits.REPLACE_SECONDS - (claim.last - claim.began)
         if holder.durable and not request.replace and left > 0:
-            text = f"{taken(holder)}; it is replaced if it stays away for {left:.0f} s more"
+            text = (
+                f"{taken(holder)}; this process replaces that member if it stays down for "
+                f"{left:.0f} s more"
+            )
             return no(origin, JoinReason.BUSY, text) + effects
         assert self.state.topology is not None
         lost_before = [m for m in self.state.topology.members if m.state is MemberState.LOST]
         if self._successor in self.changes.wanted or any(m.durable for m in lost_before):
-            text = "another member is being replaced, and its copies come first"
+            text = "another member is being replaced: waiting until its partitions are copied"
             return no(origin, JoinReason.BUSY, text) + effects
         topology, lost = self.state.topology, holder.node_id
         steps = [voting_without(self.state, topology, [lost])]
@@ -271,7 +289,7 @@ class JoinServer:
         self.state.counters["members_replaced"] += 1
         text = (
             f"member {lost.hex()[:8]} at {holder.address} is replaced by "
-            f"{request.node_id.hex()[:8]}, which is filled from the others"
+            f"{request.node_id.hex()[:8]}, which copies its data from the other members"
         )
         steps.append(lambda record: record.marked(lost, MemberState.LOST))
         return [Report("ring", "WARNING", text), *self._grant(origin, request, steps)]

@@ -192,10 +192,10 @@ class Seeker:
         self.found_a_ring |= message.reason in (JoinReason.BUSY, JoinReason.ASK)
         if message.reason == JoinReason.ASK:
             self.decider = message.detail
-            self._heard(peer, f"{message.detail} decides")
+            self._heard(peer, f"the leader is {message.detail}")
             return self._also_ask(state, message.detail)
         if message.reason == JoinReason.ELECTED:
-            self._heard(peer, f"{message.detail} is elected")
+            self._heard(peer, f"{message.detail} was elected to found the ring")
             if message.detail in self.own:
                 self.election.winner = message.detail
         return []
@@ -208,7 +208,7 @@ class Seeker:
 
     def on_topology(self, state: NodeState, topology: RingRecord, peer: bytes) -> list[Effect]:
         """There is a ring without this process: ask its voters for a place, too."""
-        self._heard(peer, "there is a ring")
+        self._heard(peer, "a ring exists")
         self.found_a_ring = True
         voters = [m.address for m in topology.members if m.node_id in topology.voters]
         return [effect for address in voters for effect in self._also_ask(state, address)]
@@ -228,9 +228,9 @@ class Seeker:
         """Answer another process that looks for the ring: it may not found one if this process
         knows of one."""
         if self.found_a_ring:
-            return no(origin, JoinReason.WAITING, "it waits for a place in the ring itself")
+            return no(origin, JoinReason.WAITING, "is waiting to join the ring too")
         if self.founding:
-            return no(origin, JoinReason.WAITING, "it is founding the ring")
+            return no(origin, JoinReason.WAITING, "is founding the ring")
         if self.election.winner and not self.founder:
             return no(origin, JoinReason.ELECTED, self.election.winner)
         # Only a founder sends this request. So if this process founds as well, the other must learn

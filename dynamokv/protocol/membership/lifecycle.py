@@ -105,14 +105,17 @@ class IdentityRows:
         self.state.lacks_writes = False
         self.state.counters["amnesia"] += 1
         text = (
-            "the store lacks a write that other replicas may hold: this node takes a new actor id"
+            "this member's store lacks a write of its own that other replicas may hold, so the "
+            "member takes a new actor id for its version vectors; no action is needed"
         )
         return [self.write(), e.Report("storage", "WARNING", text)]
 
 
 _FOR_GOOD = (m.JoinReason.DUPLICATE, m.JoinReason.MISMATCH, m.JoinReason.REPLACED)
 
-LEFT = "it has left the ring, as it was told to; to return, it needs an empty data directory"
+LEFT = (
+    "this member has left the ring on request; to join again, start it with an empty data directory"
+)
 
 
 class Lifecycle:
@@ -211,7 +214,12 @@ class Lifecycle:
         """The identity row is durable: timestamps up to its ceiling may be used."""
         self.identity.is_written = False
         if event.ceiling is None:
-            report = e.Report("storage", "ERROR", "the disk refused the identity row")
+            report = e.Report(
+                "storage",
+                "ERROR",
+                "cannot store this member's identity: the disk refused the write; check the disk "
+                "and its free space",
+            )
             return [report, *self.reach.on_disk_refused()]
         self.state.hybrid.raise_ceiling(event.ceiling)
         self.state.writable = True
@@ -265,7 +273,11 @@ class Lifecycle:
             topology = decode(fields)
         except ValueError as error:
             state.counters["poison_records"] += 1
-            return [e.Report("ring", "ERROR", f"damaged topology from {peer.hex()}: {error}")]
+            return [
+                e.Report(
+                    "ring", "ERROR", f"ignored a damaged topology record from {peer.hex()}: {error}"
+                )
+            ]
         if state.topology is None:
             if not _names(topology, state.node_id):
                 return self.seeker.on_topology(state, topology, peer) if self.seeker else []
@@ -297,8 +309,8 @@ class Lifecycle:
         if not left:
             self.replaced = text = (
                 f"member {state.node_id.hex()[:8]} was replaced or removed while it was away, in "
-                f"epoch {topology.epoch} or before; its data directory is of no use any more: "
-                "start with an empty one"
+                f"epoch {topology.epoch} or before, so its data directory is out of date: start "
+                "with an empty data directory"
             )
         kept = _store(self.state, topology)._replace(then=None, otherwise=None)
         gone: list[Effect] = [kept]
@@ -328,7 +340,12 @@ class Lifecycle:
         if not event.epoch:
             if self.seeker is not None:
                 self.seeker.founding = False
-            report = e.Report("ring", "ERROR", "the disk refused a change of the topology")
+            report = e.Report(
+                "ring",
+                "ERROR",
+                "cannot store a change of the topology: the disk refused the write; check the "
+                "disk and its free space",
+            )
             return [report, *self.reach.on_disk_refused()]
         self.state.stored_epoch = max(self.state.stored_epoch, event.epoch)
         self.changes.due = self.state.clock.monotonic()
@@ -342,7 +359,10 @@ class Lifecycle:
         """Answer a process that looks for the ring, or that missed a change."""
         state = self.state
         if not same_name(state.settings.cluster, message.cluster):
-            text = f"this ring is {state.settings.cluster!r}, not {message.cluster!r}"
+            text = (
+                f"the cluster name of this ring is {state.settings.cluster!r}, not "
+                f"{message.cluster!r}: correct the cluster setting or the seeds"
+            )
             return [Send(peer, m.JoinAnswer(message.id, m.JoinReason.MISMATCH, text))]
         if self.seeker is not None:
             return self.seeker.on_topology_request(state, Origin(peer, message.id))

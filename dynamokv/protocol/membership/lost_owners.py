@@ -55,8 +55,8 @@ def removed(record: RingRecord, node_id: NodeId) -> RingRecord:
     """
     if incomplete := without_quorum(record, lost_members(record) | {node_id}):
         raise ValueError(
-            f"{len(incomplete)} partitions would have too few owners left to copy from: "
-            "start another lost member first, or see recover()"
+            f"cannot remove the member: {len(incomplete)} partitions would have too few owners "
+            "left to copy from; start another lost member first, or see recover()"
         )
     return record.marked(node_id, MemberState.LOST)
 
@@ -64,9 +64,9 @@ def removed(record: RingRecord, node_id: NodeId) -> RingRecord:
 def too_few(partitions: list[int]) -> str:
     """Why members cannot be given up, and what helps."""
     return (
-        f"{len(partitions)} partitions, such as {partitions[0]}, have too few owners left: "
-        "acknowledged writes may be gone; start one of the lost members, or pass accept_loss=True "
-        "to go on with what there is"
+        f"{len(partitions)} partitions, such as {partitions[0]}, have too few owners left, so "
+        "acknowledged writes may be lost: start one of the lost members, or pass "
+        "accept_loss=True to continue with the remaining copies"
     )
 
 

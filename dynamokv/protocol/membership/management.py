@@ -73,7 +73,7 @@ class Manager:
         """Serve a call."""
         topology = self.state.topology
         if topology is None:
-            return refused(origin, "this process has no ring yet")
+            return refused(origin, "this process has not joined a ring yet: wait until it is ready")
         if not self.state.is_member(self.state.node_id):
             return _not_here(origin)
         if request.action == Management.RECOVER:
@@ -83,7 +83,9 @@ class Manager:
             # A client may repeat its call, at another member.
             member = named(topology, name, lost=request.action != Management.PLAN)
             if member is None:
-                return refused(origin, f"no member is called {name!r}, by address or by its id")
+                return refused(
+                    origin, f"no member has the address or id {name!r}: status() lists the members"
+                )
             found.append(member)
         if request.action == Management.PLAN:
             try:
@@ -91,12 +93,19 @@ class Manager:
             except ValueError as error:
                 return refused(origin, str(error))
         if request.action not in (Management.LEAVE, Management.REMOVE):
-            return refused(origin, f"this release does not know the action {request.action}")
+            return refused(
+                origin,
+                f"this release does not know the management action {request.action}: upgrade all "
+                "members",
+            )
         if len(found) != 1:
-            return refused(origin, "one member at a time")
+            return refused(origin, "leave and remove take exactly one member at a time")
         (member,) = found
         if request.action == Management.REMOVE and member.node_id in self.state.up:
-            text = f"member {member.address} is up: let it leave(), so that no copy is missing"
+            text = (
+                f"cannot remove member {member.address}, because it is up: call leave() on it, so "
+                "that its data is copied first"
+            )
             return refused(origin, text)
         state = MemberState.LOST if request.action == Management.REMOVE else MemberState.LEAVING
         call = _Departure(origin, self._new_id(), member.node_id, state)
@@ -193,7 +202,7 @@ class Manager:
 
 def _not_here(origin: Origin) -> list[Effect]:
     """A client tries another member."""
-    text = "this member has left the ring, or is cut off from it"
+    text = "this member has left the ring, or is cut off from it: call another member"
     if origin.peer == LOCAL:
         return refused(origin, text)
     return [answer(origin, Refused(origin.id, RefusedReason.NOT_READY, text))]

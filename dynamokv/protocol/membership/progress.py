@@ -63,8 +63,8 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
         return undecided
     if incomplete := without_quorum(topology, lost_members(topology)):
         return (
-            f"{len(incomplete)} partitions have too few owners left to copy from: recover() with "
-            "accept_loss=True goes on with what there is"
+            f"{len(incomplete)} partitions have too few owners left to copy from: call recover() "
+            "with accept_loss=True to continue with the remaining copies"
         )
     needed: set[NodeId] = set()
     full: set[NodeId] = set()

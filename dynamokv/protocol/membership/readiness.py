@@ -15,7 +15,7 @@ from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.progress import filling
 from dynamokv.protocol.node_state import NodeState
 
-GONE = "if the whole ring is gone, start this process again"
+GONE = "if the whole ring is gone, restart this process"
 
 
 def why_not_ready(life: Lifecycle) -> str:
@@ -28,47 +28,51 @@ def why_not_ready(life: Lifecycle) -> str:
     voters = [m.address for m in topology.members if m.node_id in topology.voters]
     if mine is not None and mine.address != state.settings.address:
         return (
-            f"the ring knows this member at {mine.address}, and it is at {state.settings.address} "
-            f"now: most of the members that decide have to be up to write that down: "
-            f"{', '.join(voters)}"
+            f"this member has moved from {mine.address} to {state.settings.address}, and a "
+            f"majority of the voters must be up to record the new address: {', '.join(voters)}"
         )
     if state.node_id in state.full:
-        return "the disk of this member refuses writes: free space"
+        return "the disk of this member refuses writes: free disk space"
     progress = filling(life)
     if progress is not None:
         return _copying(life, progress)
     if life.move.is_needed:
-        return f"the ring has to take in its new zone or weight; {', '.join(voters)} decide"
-    return "the disk has not taken this member's identity yet"
+        return (
+            "the voters have not recorded this member's new zone or weight yet: "
+            f"{', '.join(voters)}"
+        )
+    return "this member's identity is not written to its disk yet"
 
 
 def _asked(seeker: Seeker) -> str:
     answers = [
         f"{seed.decode()} ({seeker.said.get(seed, 'no answer')})" for seed in sorted(seeker.seeds)
     ]
-    return f"no place in a ring; asked: {', '.join(answers) or 'none'}"
+    return f"this process has not joined a ring; it asked: {', '.join(answers) or 'no seed'}"
 
 
 def _to_do(state: NodeState, seeker: Seeker) -> str:
     if seeker.decider:
         return (
-            f"The member at {seeker.decider} decides about this place: it has to be up, and what "
-            f"it waits for, as it says, has to come; {GONE}"
+            f"The member at {seeker.decider} admits new members: check that it is up, and resolve "
+            f"what its answer names; {GONE}"
         )
     if seeker.found_a_ring:
-        return f"A member of the ring has told it to wait, and has to be up; {GONE}"
+        return (
+            f"A member of the ring told this process to wait: check that this member is up; {GONE}"
+        )
     now = state.clock.monotonic()
     if now < seeker.hearsay_ends:
         return (
-            "Others wait for a place in a ring that this process does not reach, and no other ring "
-            "is founded meanwhile: start its members; or, if the whole ring is gone, start those "
-            "again that wait for it"
+            "Other processes wait to join a ring that this process cannot reach, so no new ring "
+            "is founded: start the members of that ring; if the whole ring is gone, restart the "
+            "waiting processes"
         )
     shared = seeds.shared_seed(state)
     if shared and not seeker.explicit:
         return (
-            f"{shared} stands for several processes, and these found a ring only with "
-            "expect_members: set it to their number, in each of them"
+            f"The seed {shared} resolves to several processes, which found a ring only if "
+            "expect_members is set: set it to their number in each process"
         )
     return _founding(state, seeker, now)
 
@@ -77,26 +81,26 @@ def _founding(state: NodeState, seeker: Seeker, now: float) -> str:
     """What the founding of a new ring waits for."""
     if seeker.election.winner and not seeker.founder:
         return (
-            f"The seeds have elected {seeker.election.winner} to found the ring: start it; or, if "
-            "it is gone for good, start the others again with empty data directories"
+            f"The seeds have elected {seeker.election.winner} to found the ring: start that seed; "
+            "if it is permanently gone, restart the other seeds with empty data directories"
         )
     if not seeker.founder:
         return (
-            f"The seed with the least address, {seeds.founding_addresses(state)[0]}, founds the "
-            "ring: is it running, can it be reached from here, and does every list have the same "
-            "seeds?"
-            f"{_which_seed(state, seeker)}"
+            f"The seed with the lowest address, {seeds.founding_addresses(state)[0]}, founds the "
+            "ring: check that it is running and reachable from this host, and that all processes "
+            f"have the same seeds.{_which_seed(state, seeker)}"
         )
     if not seeker.asked_enough(now):
         return (
-            "This seed has the least address, so it founds the ring, and only when more than half "
-            "of the seeds know of none, since it may have lost its data: start the others; or, to "
-            "found a ring without them, set expect_members=1, but only if this ring never had data"
+            "This seed has the lowest address, so it founds the ring. Because it may have lost "
+            "its data, it first needs more than half of the seeds to confirm that no ring "
+            "exists: start the other seeds. To found a ring without them, set expect_members=1, "
+            "but only if this ring never had data"
         )
     have = 1 + len(seeker.candidates)
     return (
-        f"This process founds the ring with expect_members={seeker.expected}, and {have} of them "
-        "are here: start the others, with the same seeds"
+        f"This process founds the ring when expect_members={seeker.expected} processes are "
+        f"running, and it has found {have}: start the others with the same seeds"
     )
 
 
@@ -106,8 +110,8 @@ def _which_seed(state: NodeState, seeker: Seeker) -> str:
     if any(address in seeker.own for group in state.seeds.values() for address in group):
         return ""
     return (
-        f" This process is {state.settings.address}, which is none of the seeds: if one of them "
-        "stands for it, pass advertise='...' with that seed"
+        f" This process's address, {state.settings.address}, is not among the seeds: if a seed is "
+        "another name for this process, pass that seed as advertise='...'"
     )
 
 
@@ -116,18 +120,18 @@ def _copying(life: Lifecycle, progress: dict[str, Any]) -> str:
     state, topology = life.state, life.state.topology
     assert topology is not None
     sources = list[str]()
-    to_do = "If one of them cannot read its copy, its status() says so, as cannot_give"
+    to_do = "If a source cannot read its copy, its status() reports that as cannot_give"
     for member in topology.members:
         done = progress["sources"].get(member.node_id.hex())
         if done is not None:
-            there = "there"
+            there = "reachable"
             if member.node_id not in state.up:
-                there, to_do = "not reached", "Start those that are missing"
+                there, to_do = "not reached", "Start the members that are not reached"
             elif member.node_id in state.full:
                 there = "its disk refuses writes"
-            sources.append(f"{member.address} ({'read to the end' if done else there})")
+            sources.append(f"{member.address} ({'fully copied' if done else there})")
     return (
-        f"it has its place in the ring, and copies what belongs there: {progress['rows']} rows so "
-        f"far, {progress['partitions']} partitions left, from {', '.join(sources)}. {to_do}. "
-        "Started again on the same data directory, this one goes on where it stopped"
+        f"this member has joined the ring, and is copying its partitions: {progress['rows']} rows "
+        f"so far, {progress['partitions']} partitions left, from {', '.join(sources)}. {to_do}. "
+        "After a restart with the same data directory, the copy continues where it stopped"
     )

@@ -83,7 +83,9 @@ class VotedRecovery:
         """Give these members up."""
         effects: list[Effect] = []
         if self._call is not None:
-            effects = self._end(refused(self._call.origin, "another recovery has begun"))
+            effects = self._end(
+                refused(self._call.origin, "this recovery was superseded by another recovery call")
+            )
         now = self.state.clock.monotonic()
         until = now + CHOICE_SECONDS
         self._call = _Call(self._new_id(), origin, request, lost, until)
@@ -99,7 +101,7 @@ class VotedRecovery:
             return self._end([done(call.origin, {})])
         if now >= call.until:
             advice = why_undecidable(self.state) or "try again"
-            text = f"the members that decide have not chosen the record yet: {advice}"
+            text = f"the voters have not agreed on the recovery yet: {advice}"
             return self._end(refused(call.origin, text))
         if leader is None:
             return []
@@ -189,9 +191,15 @@ class Recovery:
         for name in request.members:
             member = named(topology, name, lost=True)
             if member is None:
-                return refused(origin, f"no member is called {name!r}, by address or by its id")
+                return refused(
+                    origin, f"no member has the address or id {name!r}: status() lists the members"
+                )
             if member.node_id in state.up:
-                return refused(origin, f"{name!r} is up: it can leave(), and needs no recovery")
+                return refused(
+                    origin,
+                    f"member {name!r} is up, and needs no recovery: call leave() on it to take it "
+                    "out of the ring",
+                )
             found.add(member.node_id)
         if 2 * len(found.intersection(topology.voters)) < len(topology.voters):
             return self._voted.begin(origin, request, frozenset(found))
@@ -211,7 +219,10 @@ class Recovery:
                 return []
             silent = self._asked(attempt.lost) - attempt.records.keys()
             names = ", ".join(sorted(state.address_of(node) for node in silent))
-            text = f"no answer from {names}: start it, or name it among the lost members"
+            text = (
+                f"the recovery got no answer from {names}: start each of these members, or name "
+                "it among the lost members"
+            )
             return self._end(attempt, text)
         topology = state.topology
         if topology is None or _are_most_voters(topology, state.up):
@@ -235,9 +246,9 @@ class Recovery:
         if all(member.durable for member in down):
             return []
         text = (
-            f"the ring waits for most of its voters: {', '.join(m.address for m in down)} cannot "
-            "be reached, and may only be cut off; if they have ended, start them again at their "
-            "addresses, or give them up with recover()"
+            f"the ring waits for a majority of its voters: {', '.join(m.address for m in down)} "
+            "cannot be reached, and may only be cut off; if these processes have exited, restart "
+            "them at their addresses, or remove them with recover()"
         )
         return [Report("ring", "WARNING", text)]
 
@@ -274,7 +285,11 @@ class Recovery:
         votes = self._ballots.acceptor.state
         mine = _newest(encode(topology), votes.value)
         until = state.clock.monotonic() + limits.FOUND_GRACE_SECONDS
-        effects = self._end(self._attempt, "another recovery has begun") if self._attempt else []
+        effects = (
+            self._end(self._attempt, "this recovery was superseded by another recovery call")
+            if self._attempt
+            else []
+        )
         self._attempt = attempt = _Attempt(
             self._new_id(), origin, lost, accept_loss, {state.node_id: mine}, until
         )
@@ -294,7 +309,8 @@ class Recovery:
         able = set(voters_of(newest)) - attempt.lost
         if not able:
             return self._end(
-                attempt, "none of the members that are left can vote: found a new ring"
+                attempt,
+                "cannot recover the ring, because no remaining member can vote: found a new ring",
             )
         self._attempt = None
         self.state.counters["recoveries"] += 1

@@ -61,16 +61,17 @@ def same_name(ours: object, theirs: object) -> bool:
 def alive(member: RingMember) -> str:
     """Why a second process with the identity of a live member is refused."""
     return (
-        f"member {member.node_id.hex()[:8]} is alive at {member.address}: this data directory is a "
-        "copy of its own, and one identity cannot run twice; start with an empty one"
+        f"member {member.node_id.hex()[:8]} is alive at {member.address}: this data directory is "
+        "a copy of that member's, and one identity cannot run twice; start with an empty data "
+        "directory"
     )
 
 
 def taken(holder: RingMember) -> str:
     """Why the address of a live member is refused to a process with another identity."""
     return (
-        f"address {holder.address} belongs to member {holder.node_id.hex()[:8]}: start it, "
-        "with its data directory, or choose another address"
+        f"address {holder.address} belongs to member {holder.node_id.hex()[:8]}: start that "
+        "member with its data directory, or choose another address"
     )
 
 
@@ -89,7 +90,7 @@ def disagreement(partitions: int, n: int, cluster: str, request: JoinRequest) ->
     except ValueError as error:
         return str(error)
     differences = [
-        f"{name} is {ours!r} in the ring and {theirs!r} at the joiner"
+        f"{name} is {ours!r} in the ring and {theirs!r} in the joining process"
         for name, ours, theirs in (
             ("cluster", cluster, request.cluster),
             ("partitions", partitions, request.partitions),
@@ -119,5 +120,5 @@ def identify(state: NodeState, peer: bytes, message: Identify) -> list[Effect]:
 def report_other_ring(state: NodeState, peer: bytes, message: WrongCluster) -> list[Effect]:
     """Count and log that another ring answers at a peer's address."""
     state.counters["wrong_cluster"] += 1
-    text = f"the address of {peer.hex()} now belongs to another ring, {message.cluster!r}"
+    text = f"the address of member {peer.hex()} now belongs to another ring, {message.cluster!r}"
     return [Report("ring", "ERROR", text)]

@@ -33,7 +33,7 @@ Parked: TypeAlias = list[tuple[bytes, Any, float]]
 
 Handler: TypeAlias = Callable[[NodeState, bytes, Any], list[Effect]]
 
-EXPIRED: Final = "its deadline had passed when it was read"
+EXPIRED: Final = "the request expired in a queue before this member read it"
 
 NEED_DISK: Final = having(Trait.NEEDS_STORED_TOPOLOGY)
 
@@ -128,7 +128,7 @@ class RequestGate:
                 state.counters["stale_requests"] += 1
                 return [Send(peer, m.Refresh(message.id, state.epoch))]
             if state.unprepared and not state.unprepared.isdisjoint(partitions_of(state, message)):
-                text = "the copy of this partition has not begun"
+                text = "this member has not begun to copy the partition yet"
                 return e.refuse(peer, getattr(message, "id", 0), m.RefusedReason.NOT_READY, text)
             return handler(state, peer, message)
 

@@ -34,7 +34,9 @@ class Refusal(NamedTuple):
     text: str
 
 
-BEHIND: Final = Refusal("overloaded_queue", "requests wait for too long before they are read")
+BEHIND: Final = Refusal(
+    "overloaded_queue", "incoming requests wait too long in this member's queue"
+)
 """For requests of other processes, while this node cannot keep up (``queue_delay.py``)."""
 
 
@@ -76,11 +78,14 @@ class Admission:
     def refusal(self, size: int, *, reads: bool) -> Refusal | None:
         """Why a request of this size is refused; ``None`` if it is admitted."""
         if self.requests >= self._requests_max:
-            return Refusal("overloaded_requests", f"{self._requests_max} requests are under way")
+            return Refusal(
+                "overloaded_requests",
+                f"{self._requests_max} requests are in flight, which is the limit",
+            )
         if reads:
             size += int(self._typical_answers)
         if self._held and self.bytes + size > self._bytes_max:
-            text = f"requests under way hold {self.bytes:,} of {self._bytes_max:,} bytes"
+            text = f"requests in flight hold {self.bytes:,} of at most {self._bytes_max:,} bytes"
             return Refusal("overloaded_bytes", text)
         return None
 

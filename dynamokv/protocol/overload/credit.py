@@ -153,9 +153,9 @@ class Credit:
         messages, held = max(map(self.outstanding, peers), key=lambda each: each[::-1])
         return Refusal(
             "overloaded_owners",
-            "too much is outstanding at its owners: one of them has not answered "
-            f"{messages:,} of at most {self._messages_max:,} questions, with {held:,} of "
-            f"{self._bytes_max:,} bytes",
+            f"the key's owners are not keeping up: one owner has not answered {messages:,} of at "
+            f"most {self._messages_max:,} requests, with {held:,} of at most {self._bytes_max:,} "
+            "bytes",
         )
 
     def outstanding(self, peer: bytes) -> tuple[int, int]:

@@ -62,8 +62,8 @@ _WATERMARK: Final = Struct(">BQ")
 class KeptOut(Enum):
     """Why a record from another node is refused as a whole."""
 
-    FENCED = "a horizon is being agreed upon, and this is older"
-    OUTDATED = "older than the horizon, and deleted for all that is known here"
+    FENCED = "the write is older than a tombstone collection that is in progress"
+    OUTDATED = "the write is older than the tombstone collection horizon, so it counts as deleted"
 
 
 class WriteFence(NamedTuple):

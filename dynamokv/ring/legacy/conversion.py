@@ -37,8 +37,9 @@ def convert(topology: Topology) -> RingRecord:
     """
     if topology.change is not None:
         raise ConversionError(
-            f"member {topology.change.hex()} is still being filled: start the members with the "
-            "earlier release, wait until none is joining or being replaced, and upgrade then"
+            f"cannot upgrade this data directory, because member {topology.change.hex()} is still "
+            "copying its data: start the members with the earlier release, wait until no member "
+            "is joining or being replaced, and then upgrade"
         )
     return RingRecord(
         cluster_id=topology.cluster_id,

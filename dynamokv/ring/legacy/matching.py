@@ -77,7 +77,7 @@ def _make_room(
                     _hand_on(start, bin_, taker_of, given_by, held, room)
                     return
                 full.append(bin_)
-        assert full, "the bounds leave no room: the caller computed them wrongly"
+        assert full, "internal error: the load bounds leave no room for a partition"
         wanted = full.popleft()
         takers = [p for p, bins in held.items() if wanted in bins and p not in given_by]
         given_by.update(dict.fromkeys(takers, wanted))

@@ -77,7 +77,7 @@ def decode(fields: object) -> Topology:
     members = tuple(map(_decode_member, check_row("members", row[7], 1, limits.MEMBERS_MAX)))
     for name in ("node_id", "address", "place"):
         if len({getattr(member, name) for member in members}) < len(members):
-            raise ValueError(f"two members have the same {name}")
+            raise ValueError(f"invalid topology: two members have the same {name}")
     if row[8] is not None:
         check_bytes("change", row[8], NODE_ID_BYTES)
     return Topology._make([*row[:7], members, row[8]])
