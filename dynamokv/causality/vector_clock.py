@@ -1,7 +1,7 @@
 """Version vectors with dots (dotted version vectors): they decide which versions of a key are
 siblings, and which are replaced.
 
-A *dot* (actor, time) identifies one write for ever. A *context* is a version vector: it maps each
+A *dot* (actor, time) identifies one write forever. A *context* is a version vector: it maps each
 actor to the time up to which all its writes to this key are known. The state of a key consists of
 the versions that no later write has replaced, and a context of all writes ever seen.
 
@@ -9,7 +9,7 @@ Rules:
     - If the context of one state covers a dot, but the state lacks that version, the version was
       replaced there. ``join`` drops it; otherwise replaced values would reappear.
     - Each version has its own explicit dot. The compact lists of DVVSet assume counters without
-      gaps, and hybrid times have gaps. With them, replaced values would stay for ever.
+      gaps, and hybrid times have gaps. With them, replaced values would stay forever.
     - ``join`` is commutative, associative and idempotent, and the only way to merge two states.
       Replication, repair, transfer and restore all use it, so their results cannot differ.
     - Only an owner creates dots, for one update of a key at a time. So no dot is used twice.

@@ -4,9 +4,8 @@ and learn which records to fetch and to push.
 The initiating side drives (``Exchange``). The answering side (``answer``, ``Listing``) keeps no
 state between questions. At the end both hold the union of their records.
 
-This module knows trees, rows and messages. It must not know records (their digest function is an
-argument), how rows are read, how messages are sent, or when to pause. ``Exchange.next`` names the
-next step. The caller performs it at its own pace, or drops the exchange at any moment.
+``Exchange.next`` names the next step. The caller performs it at its own pace, or drops the exchange
+at any moment.
 
 Rules:
     - A difference only causes records to be compared and merged. Concurrent writes, late or

@@ -1,8 +1,7 @@
 """Messages of the Merkle tree exchange between two owners of a partition.
 
-This module must not know codec and frame. Fields follow the rules of ``wire.messages``: plain
-tuples, unsigned 64-bit numbers, parallel lists of the same length. An answer repeats the ``id`` of
-its question.
+Fields follow the rules of ``wire.messages``: plain tuples, unsigned 64-bit numbers, parallel lists
+of the same length. An answer repeats the ``id`` of its question.
 
 A *cursor* is a key, or ``EDGE``. At the start of a range ``EDGE`` means the first key of the
 partition, and at its end the position after the last key.

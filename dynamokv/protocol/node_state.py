@@ -1,8 +1,8 @@
 """Node state: identity, clocks, store and reachability, which all mechanisms of a member share.
 
 It answers what follows from this state alone, such as how a peer's record merges with the local
-one. It must not know requests, or when a mechanism changes the state. The mechanisms meet only
-here, so that none depends on another. What a client knows too is in ``process_state.py``.
+one. The mechanisms meet only here, so that none depends on another. What a client knows too is in
+``process_state.py``.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Ownership: who owns a key, and who takes its writes, as this node's topology says.
 
-It answers what follows from the topology alone. It must not know which members can be reached, or
-how a topology is agreed upon.
+It answers what follows from the topology alone.
 """
 
 from __future__ import annotations

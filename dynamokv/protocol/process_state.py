@@ -1,7 +1,6 @@
 """Process state: what every process of a ring knows, a client as well as a member.
 
-That is the topology, the links to the members, and the load. It must not know a store, so that a
-client neither imports nor builds what only a member needs (``node_state.py``).
+That is the topology, the links to the members, and the load.
 """
 
 from __future__ import annotations

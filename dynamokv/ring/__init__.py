@@ -1,2 +1,2 @@
-"""Consistent hashing: the topology, and the placement of partitions on members by virtual nodes.
-Pure functions."""
+"""Consistent hashing with fixed partitions, as in Riak: the partitions are the virtual nodes, a
+planner assigns them to members, and the ring record names their owners. Pure functions."""

@@ -25,7 +25,7 @@ from dynamokv.ring.quotas import Weighted, zones_of
 
 COPY: Final = 1 << 20
 """One copy of a partition, in the integers that loads are compared in. Fractions are too slow, and
-after rounding errors of floats two members could exchange a partition for ever."""
+after rounding errors of floats two members could exchange a partition forever."""
 
 
 class OwnerTable:

@@ -46,7 +46,7 @@ class State(Enum):
     LEAVING = "leaving"
     """It serves its partitions until others have copied them, and gets no new ones."""
     LOST = "lost"
-    """Its copies are lost for good."""
+    """Its copies are lost permanently."""
 
 
 class Candidate(NamedTuple):

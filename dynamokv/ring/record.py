@@ -1,9 +1,8 @@
 """Ring record: the agreed members and the owners of each partition, in numbered versions.
 
 Owners change by joint consensus, for each partition on its own. It is ``copying``, then ``joint``
-(requests need a quorum of the old and of the new owners), then settled. This module knows the
-record, its validation, and the steps from one record to the next. It must not know how members
-agree on a record, who should own what, or how a copy is made. ``record_codec`` encodes it.
+(requests need a quorum of the old and of the new owners), then settled. ``record_codec`` encodes
+it.
 
 Rules:
     - Every existing record is valid: the constructors check everything, with exact types, because

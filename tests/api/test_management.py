@@ -49,7 +49,7 @@ def test_a_member_that_left_needs_an_empty_directory(
     before = c.node_id
     c.leave()
     c.close()
-    with pytest.raises(dynamokv.JoinRefused, match="start with an empty one"):
+    with pytest.raises(dynamokv.JoinRefused, match="start with an empty"):
         dynamokv.join(seeds=[a.address], data_dir=tmp_path / "c", partitions=16)
     again = tmp_path / "again"
     with dynamokv.join(seeds=[a.address], data_dir=again, partitions=16) as new:
@@ -61,7 +61,7 @@ def test_a_client_lets_a_member_leave_and_removes_another(ring: list[dynamokv.No
     lost = b.address
     with dynamokv.connect([a.address]) as client:
         client.put("k", "v")
-        with pytest.raises(dynamokv.ChangeRefused, match="is up: let it leave"):
+        with pytest.raises(dynamokv.ChangeRefused, match="is up: call leave"):
             client.remove(c.address)
         client.leave(c.node_id[:8])
         until(lambda: c.status()["state"] == "left", "it learns of that")
@@ -109,7 +109,9 @@ def test_a_wrong_name_is_refused_before_anything_is_sent(name: str, node: dynamo
 
 def test_an_unknown_member_is_named(node: dynamokv.Node, client: dynamokv.Client) -> None:
     for kv in (node, client):
-        with pytest.raises(dynamokv.ChangeRefused, match=r"no member is called '127\.0\.0\.1:1'"):
+        with pytest.raises(
+            dynamokv.ChangeRefused, match=r"no member has the address or id '127\.0\.0\.1:1'"
+        ):
             kv.remove("127.0.0.1:1")
 
 

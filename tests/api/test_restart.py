@@ -66,7 +66,7 @@ def test_a_process_that_is_not_at_its_advertised_address_gets_no_place() -> None
     with dynamokv.join("127.0.0.1:0") as a, dynamokv.join("127.0.0.1:0", seeds=[a.address]) as b:
         gone, node_id = b.address, b.node_id
         b.close()
-        with pytest.raises(dynamokv.JoinTimeout, match=f"asking who is at {gone}"):
+        with pytest.raises(dynamokv.JoinTimeout, match=f"checking which process runs at {gone}"):
             dynamokv.join("127.0.0.1:0", advertise=gone, seeds=[a.address], timeout=1.5)
         assert node_id in a.status()["members"]
 

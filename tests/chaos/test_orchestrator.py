@@ -162,7 +162,7 @@ def test_without_expect_members_they_say_what_is_missing(orchestrator: Orchestra
     orchestrator.publish(1, 2)
     options = {"expect_members": None, "timeout": 3.0}
     for member in [orchestrator.start(number, **options) for number in (1, 2)]:
-        with pytest.raises(Raised, match="stands for several processes"):
+        with pytest.raises(Raised, match="resolves to several processes"):
             member.wait_ready()
 
 

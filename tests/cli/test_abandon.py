@@ -155,9 +155,9 @@ def test_a_new_member_gets_its_copy_when_a_damaged_row_is_given_up(
     tables = [path for path in first.iterdir() if path.name.startswith(f"{Kind.TABLE.value}-")]
     flip(max(tables, key=lambda path: path.stat().st_size), 50_000 * 8)
     with dynamokv.join(address, data_dir=first) as member:
-        with pytest.raises(dynamokv.JoinTimeout, match=r"copies what belongs there.*cannot_give"):
+        with pytest.raises(dynamokv.JoinTimeout, match=r"is copying its partitions.*cannot_give"):
             dynamokv.join("127.0.0.1:0", data_dir=second, seeds=[address], timeout=3.0)
-        assert "partitions that cannot be read" in member.status()["cannot_give"]
+        assert "these partitions are damaged here" in member.status()["cannot_give"]
     assert main(["abandon", str(first)]) == 0
     assert "given up from" in capsys.readouterr().out
     with (

@@ -48,7 +48,7 @@ def test_members_leave_and_are_removed(capsys: pytest.CaptureFixture[str]) -> No
         assert lines[0].endswith("of 32 copies would move")
         assert [line.split()[:2] for line in lines[2:]] == [["newcomer", "1"], ["newcomer", "2"]]
         assert main(["remove", a.address, b.address]) == 1
-        assert "is up: let it leave" in capsys.readouterr().err
+        assert "is up: call leave" in capsys.readouterr().err
         assert main(["leave", b.address]) == 0
         assert f"{b.address} has left the ring" in capsys.readouterr().out
         assert main(["leave", a.address]) == 1

@@ -149,7 +149,7 @@ def test_a_member_answers_probes_while_it_waits_for_its_ring(tmp_path: Path, hos
     def is_waiting() -> bool:
         with suppress(httpx2.ConnectError):
             return (
-                "no place in a ring"
+                "this process has not joined a ring"
                 in httpx2.get(f"{url}/readyz", timeout=20, trust_env=False).text
             )
         return False

@@ -66,7 +66,7 @@ async def test_probes_answer_until_the_ring_comes(seed: str, shared: bool, tmp_p
         assert (await http.get("/livez")).status_code == 200
         ready = await answer(http, "/readyz", seed)
         assert ready.status_code == 503
-        assert ready.json()["reason"].startswith("joining: no place in a ring")
+        assert ready.json()["reason"].startswith("joining: this process has not joined a ring")
         assert "dynamokv_ready 0.0" in (await http.get("/metrics")).text
         assert (await http.get("/status.json")).json()["status"]["state"] == "joining"
         for call in (kv.put("k", 1), kv.atomic("a").incr("n"), kv.lock("l").acquire()):

@@ -133,28 +133,28 @@ def test_late_and_repeated_answers_change_nothing() -> None:
 def test_an_answer_to_something_else_is_refused() -> None:
     store = Store({KEY: b"x"})
     for wrong in (Differing(1, [LEAF]), Compared(1, EDGE, [], [])):
-        with pytest.raises(ValueError, match="does not answer CompareRoot"):
+        with pytest.raises(ValueError, match="for CompareRoot"):
             exchange_of(store).on_answer(wrong)
-    with pytest.raises(ValueError, match="Branches does not answer CompareLeaves"):
+    with pytest.raises(ValueError, match="got Branches for CompareLeaves"):
         at_leaves(store).on_answer(Branches(2, store.tree.branches()))
 
 
 def test_sums_of_another_shape_are_refused() -> None:
     store = Store({KEY: b"x"})
-    with pytest.raises(ValueError, match="shapes"):
+    with pytest.raises(ValueError, match="differ in length"):
         exchange_of(store).on_answer(Branches(1, bytes(31 * SUM_BYTES)))
-    with pytest.raises(ValueError, match="shapes"):
+    with pytest.raises(ValueError, match="differ in length"):
         answer(store.tree, CompareLeaves(1, EPOCH, PARTITION, [1, 2], bytes(512)))
 
 
 def test_branches_and_leaves_that_there_are_not_are_refused() -> None:
     store = Store({KEY: b"x"})
-    with pytest.raises(ValueError, match="branches"):
+    with pytest.raises(ValueError, match="branch above"):
         answer(store.tree, CompareLeaves(1, EPOCH, PARTITION, [FAN_OUT], bytes(512)))
     other_branch = (LEAF + FAN_OUT) % LEAVES
-    with pytest.raises(ValueError, match="not asked"):
+    with pytest.raises(ValueError, match="outside the requested"):
         at_leaves(store).on_answer(Differing(2, [other_branch]))
-    with pytest.raises(ValueError, match="no tree"):
+    with pytest.raises(ValueError, match="does not exist"):
         Listing(keys_question(leaves=[LEAVES]), SEED, digest_of)
 
 
@@ -168,9 +168,9 @@ def test_an_answer_has_to_be_about_what_was_asked(monkeypatch: pytest.MonkeyPatc
     assert isinstance(question, CompareKeys)
     assert (question.id, question.start, question.end) == (5, b"b", KEY)
     for end in (EDGE, b"a", b"b", KEY + b"0", b"z"):
-        with pytest.raises(ValueError, match="another range"):
+        with pytest.raises(ValueError, match="key range other"):
             exchange.on_answer(Compared(5, end, [], []))
-    with pytest.raises(ValueError, match="not listed"):
+    with pytest.raises(ValueError, match="did not list"):
         exchange.on_answer(Compared(5, KEY, [], [1]))
     assert exchange.on_answer(Compared(5, KEY, [b"k"], [])) == Repair([b"k"], [])
     assert exchange.on_repaired() == Read(KEY)
@@ -182,7 +182,7 @@ def keys_question(**fields: Any) -> CompareKeys:
 
 
 def test_a_question_whose_lists_do_not_match_is_refused() -> None:
-    with pytest.raises(ValueError, match="equally many"):
+    with pytest.raises(ValueError, match="differ in length"):
         Listing(keys_question(hashes=[1]), SEED, digest_of)
 
 

@@ -214,7 +214,7 @@ def test_records_that_cancel_out_under_exclusive_or_are_seen() -> None:
 
 
 def test_sums_of_different_number_are_no_answer() -> None:
-    with pytest.raises(ValueError, match="shapes"):
+    with pytest.raises(ValueError, match="differ in length"):
         differing(bytes(512), bytes(496))
 
 

@@ -318,8 +318,6 @@ def test_a_duplicate_is_refused_with_the_write_it_waits_for() -> None:
 # --- What usual writes become at a replica, with next to no work, is what joining makes of them.
 
 
-pytestmark = pytest.mark.unmeasured
-
 NAMES: Final = [row_keys.name_of(b"", b"%d" % number) for number in range(3)]
 TIMES: Final = (1, NOW - 9, NOW - 5, NOW, NOW + 3, NOW + (9_999 << 20), NOW + (10_001 << 20))
 """The last one is too far ahead of any clock here."""
@@ -368,6 +366,7 @@ def outcome(serve: Callable[..., list[e.Effect]], case: dict[str, Any]) -> tuple
 
 
 @pytest.mark.parametrize("seed", range(12))
+@pytest.mark.unmeasured
 def test_a_usual_write_is_taken_in_as_any_other(seed: int) -> None:
     random = Random(seed)
     for _ in range(MESSAGES):

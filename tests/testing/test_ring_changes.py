@@ -41,7 +41,7 @@ def test_a_member_leaves_and_its_data_stays(ring: Ring) -> None:
     ring.heal()
     assert c.session.state == "down"
     assert a.batch_get(ROWS) == b.batch_get(ROWS) == ROWS
-    with pytest.raises(dynamokv.JoinRefused, match="start with an empty one"):
+    with pytest.raises(dynamokv.JoinRefused, match="start with an empty"):
         ring.restart(c)
     assert names(ring) == ["n1", "n2"]
 
@@ -61,7 +61,7 @@ def test_a_member_that_left_returns_with_an_empty_disk(ring: Ring) -> None:
 def test_a_client_lets_a_member_leave_and_removes_another(ring: Ring) -> None:
     a, b, c = ring
     client = ring.client()
-    with pytest.raises(dynamokv.ChangeRefused, match="is up: let it leave"):
+    with pytest.raises(dynamokv.ChangeRefused, match="is up: call leave"):
         client.remove(c.address)
     client.leave(c.node_id[:8])
     ring.advance(1)
@@ -90,8 +90,16 @@ NONSENSE: list[tuple[Callable[[Any], object], type[Exception], str]] = [
     (lambda kv: kv.plan("n1:1"), dynamokv.UsageError, "members must be a list"),
     (lambda kv: kv.plan(joining=-1), dynamokv.UsageError, "joining must be a number"),
     (lambda kv: kv.recover(["n1:1"], accept_loss=1), dynamokv.UsageError, "accept_loss must be"),
-    (lambda kv: kv.remove("n9:1"), dynamokv.ChangeRefused, "no member is called 'n9:1'"),
-    (lambda kv: kv.plan(["n9:1"]), dynamokv.ChangeRefused, "no member is called 'n9:1'"),
+    (
+        lambda kv: kv.remove("n9:1"),
+        dynamokv.ChangeRefused,
+        "no member has the address or id 'n9:1'",
+    ),
+    (
+        lambda kv: kv.plan(["n9:1"]),
+        dynamokv.ChangeRefused,
+        "no member has the address or id 'n9:1'",
+    ),
     (lambda kv: kv.recover(["n1:1"]), dynamokv.ChangeRefused, "needs no recovery"),
 ]
 

@@ -78,9 +78,9 @@ def test_integers() -> None:
         assert atomic.integer_in(atomic.integer(number)) == number
         assert atomic.increment_in(atomic.increment(number, 5)) == (number, 5)
     for content in (b"", b"\0" + bytes(8), b"\1" + bytes(7)):
-        with pytest.raises(ValueError, match="no integer"):
+        with pytest.raises(ValueError, match="not an integer"):
             atomic.integer_in(content)
-    with pytest.raises(ValueError, match="two numbers"):
+    with pytest.raises(ValueError, match="two 64-bit integers"):
         atomic.increment_in(bytes(15))
 
 

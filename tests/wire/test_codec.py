@@ -35,7 +35,7 @@ GOOD = codec.encode([[1, 2**64 - 1, True, "text", [b"bytes", b""]]])
 
 def refuse(decode: Any, data: bytes) -> None:
     """``ValueError`` and no other, and the same decoder goes on as if nothing had been."""
-    with pytest.raises(ValueError, match=r"protocol|after the end"):
+    with pytest.raises(ValueError, match=r"CBOR|after the end"):
         decode(data)
     assert decode(GOOD) == [[1, 2**64 - 1, True, "text", [b"bytes", b""]]]
 
@@ -61,7 +61,7 @@ def test_bytes_after_the_end(item: object, more: bytes) -> None:
 def test_cut_short_anywhere(item: object) -> None:
     data = codec.encode(item)
     for size in range(len(data)):
-        with pytest.raises(ValueError, match="protocol"):
+        with pytest.raises(ValueError, match="CBOR"):
             KEPT.decode(data[:size])
 
 
@@ -76,7 +76,7 @@ PLAUSIBLE = (b"\x01", cbor2.dumps(b"\x01\x02"), DATE, cbor2.dumps([1, 2]), cbor2
 def test_every_short_tag(content: bytes, step: int) -> None:
     """All of them, and not those that today's cbor2 knows: a new release may learn others."""
     for tag in range(0, 2**16, step):
-        with pytest.raises(ValueError, match="protocol"):
+        with pytest.raises(ValueError, match="CBOR"):
             KEPT.decode(b"\xd9" + tag.to_bytes(2) + content)
     assert KEPT.decode(GOOD)
 
@@ -118,7 +118,7 @@ def test_whatever_the_decoder_raises_means_no(monkeypatch: pytest.MonkeyPatch) -
             raise OverflowError
 
     monkeypatch.setattr(cbor2, "CBORDecoder", Angry)
-    with pytest.raises(ValueError, match="protocol"):
+    with pytest.raises(ValueError, match="CBOR"):
         codec.decode(GOOD)
 
 

@@ -73,13 +73,13 @@ def test_other_frames_of_this_length_are_left_to_the_codec() -> None:
 def test_as_many_messages_as_a_frame_may_have() -> None:
     most = limits.MESSAGES_PER_FRAME_MAX
     assert unpack(pack(*[m.Same(7)] * most)) == [m.Same(7)] * most
-    with pytest.raises(ValueError, match="list of messages"):
+    with pytest.raises(ValueError, match="list of at most"):
         unpack(pack(*[m.Same(7)] * (most + 1)))
 
 
 @pytest.mark.parametrize("body", [None, 1, True, "text", b"bytes", 0.5, {}, {"a": [5, 1]}])
 def test_a_body_is_a_list(body: Any) -> None:
-    with pytest.raises(ValueError, match="list of messages"):
+    with pytest.raises(ValueError, match="list of at most"):
         unpack(pack_body(body))
 
 
@@ -101,5 +101,5 @@ def test_bytes_after_the_messages() -> None:
 def test_cut_short_anywhere() -> None:
     whole = pack(*MESSAGES)
     for size in range(len(whole)):
-        with pytest.raises(ValueError, match=r"short|protocol"):
+        with pytest.raises(ValueError, match=r"short|CBOR"):
             unpack(whole[:size])

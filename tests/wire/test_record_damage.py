@@ -128,10 +128,10 @@ MALFORMED: list[tuple[str, bytes]] = [
 
 @pytest.mark.parametrize("data", [pytest.param(data, id=name) for name, data in MALFORMED])
 def test_malformed(data: bytes) -> None:
-    with pytest.raises(ValueError, match=r"record|context"):
+    with pytest.raises(ValueError, match=r"record|version vector"):
         records.decode(data)
     for held in (None, records.encode(STATE)):
-        with pytest.raises(ValueError, match=r"record|context"):
+        with pytest.raises(ValueError, match=r"record|version vector"):
             records.join_records(held, data)
 
 
@@ -155,15 +155,15 @@ def test_a_dot_at_time_zero_is_outside_of_every_context(context: Context) -> Non
     No context has an entry that covers the dot, and every context covers it by having none.
     """
     record = records.encode(KeyState((Version(Dot(A, 0), b"value"),), context))
-    with pytest.raises(ValueError, match="outside of its context"):
+    with pytest.raises(ValueError, match="does not cover a version"):
         records.decode(record)
-    with pytest.raises(ValueError, match="outside of its context"):
+    with pytest.raises(ValueError, match="does not cover a version"):
         records.join_records(None, record)
 
 
 def test_a_huge_count_is_not_believed() -> None:
     for counts in (b"\xff\xff\xff\xff", b"\0\0\xff\xff", b"\xff\xff\0\0"):
-        with pytest.raises(ValueError, match="cut short"):
+        with pytest.raises(ValueError, match="truncated"):
             records.decode(b"\x01\0" + counts + bytes(100))
 
 
@@ -172,12 +172,12 @@ def test_a_huge_count_is_not_believed() -> None:
 
 @pytest.mark.parametrize("size", [*range(1, 16), *range(17, 32)])
 def test_a_context_of_a_broken_length(size: int) -> None:
-    with pytest.raises(ValueError, match="broken length"):
+    with pytest.raises(ValueError, match="whole number of entries"):
         records.decode_context(bytes(range(1, 1 + size)))
 
 
 @pytest.mark.parametrize("entries", [[(A, 0)], [(A, 1), (A, 2)], [(B, 1), (A, 1)], [(bytes(8), 0)]])
 def test_a_context_out_of_order(entries: list[tuple[bytes, int]]) -> None:
     data = b"".join(actor + time.to_bytes(8) for actor, time in entries)
-    with pytest.raises(ValueError, match="context"):
+    with pytest.raises(ValueError, match="version vector"):
         records.decode_context(data)

@@ -28,7 +28,7 @@ from tests.wire.samples import (
     unpack,
 )
 
-REFUSED = r"message|schema|field|number|length|protocol"
+REFUSED = r"message|schema|field|number|length|CBOR"
 BY_NAME = {type(message).__name__: message for message in MESSAGES}
 
 
@@ -147,7 +147,7 @@ def test_tags_of_another_type(tag: Any) -> None:
 
 @pytest.mark.parametrize("fields", [None, 5, "5", b"\x05", {}, {"a": 1}, [], True, (5, 1)])
 def test_a_message_is_a_list_that_starts_with_its_tag(fields: Any) -> None:
-    with pytest.raises(ValueError, match="starts with its tag"):
+    with pytest.raises(ValueError, match="starts with an integer tag"):
         check_message(fields)
 
 
@@ -409,7 +409,7 @@ def put(*, delete: bool = False, ttl_ms: int = 0, value: bytes = b"") -> m.Messa
 def test_a_delete_with_a_value_is_refused() -> None:
     put(delete=True)
     put(value=b"value")
-    with pytest.raises(ValueError, match="tombstone"):
+    with pytest.raises(ValueError, match="empty for a delete"):
         put(delete=True, value=b"value")
 
 

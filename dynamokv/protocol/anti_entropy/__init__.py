@@ -1,8 +1,7 @@
 """Anti-entropy: the owners of a partition compare Merkle trees in the background and exchange the
 records that differ.
 
-It also restores records that the local store can no longer read. It knows owners, reachability and
-trees. It must not know client requests, or how the topology changes.
+It also restores records that the local store can no longer read.
 
 - ``trees`` keeps one Merkle tree for each owned partition, and ``tree_builder`` builds them.
 - ``scheduler`` chooses which partition is compared with which owner, and when.

@@ -1,8 +1,6 @@
 """Repair of unreadable data: which key ranges of a partition the store has quarantined, and which
 owners have sent their copies since.
 
-It must not know how the other owners are asked (``anti_entropy.scheduler``).
-
 Rules:
     - If more ranges are lost, a new damage begins and all owners are asked again. What an owner
       sent before cannot include what was lost later.

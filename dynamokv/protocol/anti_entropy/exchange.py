@@ -1,8 +1,7 @@
 """Merkle tree exchange, initiating side: find the keys that differ from one peer, fetch the peer's
 records, and push the local ones.
 
-``merkle.exchange.Exchange`` decides the next step, and this module carries it out. It must not know
-which partition is compared when, and with which peer (``scheduler``).
+``merkle.exchange.Exchange`` decides the next step, and this module carries it out.
 
 Rules:
     - Flow control: one message is outstanding at a time. The next page begins when the last one is

@@ -1,7 +1,7 @@
 """Comparison of many Merkle roots in one message, before the exchange of single partitions.
 
 Most partitions that are due for a comparison are equal, above all when a member starts or copies
-empty ones. It knows trees and peers. It must not know why a partition is compared (``scheduler``).
+empty ones.
 """
 
 from __future__ import annotations

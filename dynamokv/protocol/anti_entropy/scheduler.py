@@ -1,9 +1,6 @@
 """Anti-entropy scheduler: chooses which partition is compared with which of its other owners, and
 when.
 
-It knows owners, reachability, and the limits on concurrent exchanges. It must not know the messages
-of an exchange (``exchange``, ``responder``).
-
 Rules:
     - At once: when its tree becomes known, as after a start, a partition is compared with all its
       other owners. The same happens when the topology changes.

@@ -2,7 +2,7 @@
 to verify it.
 
 The rebuild reads the whole store, so it also finds silent corruption. This module decides when and
-how much is read. It must not know how a tree is made.
+how much is read.
 
 Rules:
     - One partition is built at a time, in bounded steps. Nothing is read while foreground requests

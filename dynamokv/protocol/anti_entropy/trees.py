@@ -1,17 +1,13 @@
 """Merkle trees: one hash tree for each partition that this node owns, updated with every write to
 the store.
 
-It knows partitions, rows, digests, and the store's notices of changed rows
-(``ports.ChangeListener``). It must not know when a tree is built (``tree_builder``), or which
-owners compare theirs.
-
 Rules:
     - A tree covers the rows that are *visible* in the store, and changes when a batch is applied.
       So it always equals a tree that is built from the store at that moment.
     - Sums commute, so a build takes rows of its snapshot and later changes in any order. The
       snapshot is taken between two batches: each change is either in it or reported afterwards,
       never both.
-    - If one change of a partition could not be tracked, its tree is dropped and built anew.
+    - If one change of a partition could not be tracked, its tree is dropped and built again.
     - A clean shutdown stores the trees in rows that name the actor. A restart keeps the actor only
       after a clean stop without loss, so a stale tree is never loaded.
     - One batch writes the trees and the mark of a clean shutdown. If a record changes while that
@@ -258,7 +254,7 @@ class MerkleTrees:
         self.fresh.append(partition)
 
     def forget(self, partition: int) -> None:
-        """Drop a tree that may be wrong. The partition is built anew, after the others."""
+        """Drop a tree that may be wrong. The partition is built again, after the others."""
         self.by_partition.pop(partition, None)
         self.unknown.pop(partition, None)
         self.unknown[partition] = None

@@ -37,5 +37,5 @@ Rules:
     - *Versions only grow*, whatever the clocks say: they are the fencing tokens of locks.
 
 Other requests go to the first owner that is up, which so keeps its term. Those that begin at the
-same time share their messages, as long as nothing is in their way (``batch.py``).
+same time share their messages, as long as there is no conflict (``batch.py``).
 """

@@ -1,4 +1,4 @@
-"""Several requests for atomic keys at once, as long as nothing is in their way.
+"""Batched CASPaxos for uncontended keys. After a conflict, each request is retried alone.
 
 The rules are those of a single request (``operation.py``), and so are its two steps. But an owner
 agrees to all keys, or refuses all: it has promised their terms already, and its records are those

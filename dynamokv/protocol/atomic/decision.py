@@ -1,9 +1,9 @@
-"""Decisions: what a request makes of an atomic key.
+"""The CASPaxos change function: the effect of a request on an atomic key, and its result.
 
-A pure function of the register, the request and the time. It must not know owners or terms.
+A pure function of the register, the request and the time.
 
 Rules:
-    - A request is applied once. The register remembers the last ones by their tokens, and a
+    - Requests are idempotent. The register remembers the last ones by their tokens, and a
       repeated one gets the outcome of the first.
     - A repeated request that is not among them is uncertain if one as young as itself was crowded
       out. A token carries the time at which its request began, and the register keeps the latest

@@ -53,7 +53,7 @@ SEEN_MAX: Final = 4096
 
 
 def _only_reads(request: AtomicRequest | AtomicBatch) -> bool:
-    """Whether an owner may serve this itself. It has tried so before if it gets a read again."""
+    """Whether any owner may serve the request. A retried read has already failed locally."""
     if isinstance(request, AtomicRequest):
         return request.action == Action.READ and not request.again
     return all(call[0] == Action.READ for call in request.calls)

@@ -1,5 +1,5 @@
-"""Terms: what this node has promised to the coordinators of atomic keys, and the terms under which
-it coordinates itself.
+"""Terms, the Paxos ballots of atomic keys: those that this node has promised, and those under which
+it coordinates.
 
 ::
 

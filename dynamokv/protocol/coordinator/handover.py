@@ -1,8 +1,7 @@
 """Handover: before a member closes, clients turn to other members.
 
-It tells all that have asked it, finishes the requests that it coordinates for them, and refuses new
-ones. Otherwise no client could tell whether a write took effect whose coordinator stopped. This
-module must not know how the member stops (``membership/shutdown.py``).
+The member notifies its clients, finishes the requests that it coordinates for them, and refuses new
+ones. Otherwise a client could not know whether a write took effect before its coordinator stopped.
 """
 
 from __future__ import annotations

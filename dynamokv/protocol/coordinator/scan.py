@@ -6,7 +6,7 @@ valid whatever happens to the members.
 Rules:
     - Each page asks a quorum of the owners of its partitions, because one owner may have missed
       writes. It ends where the shortest answer ends.
-    - If an owner refuses or is late, or the owners change, the page begins anew. A page has no
+    - If an owner refuses or is late, or the owners change, the page begins again. A page has no
       effects, so nothing is lost by that.
     - Pages are background work. They are not among the pending requests: a page that waits for the
       background rate would count as a slow request, and lower the rate.

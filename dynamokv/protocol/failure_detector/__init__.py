@@ -1,9 +1,6 @@
 """Failure detector: SWIM probes with Lifeguard's local health, so that a slow member does not
 suspect healthy ones.
 
-The detector knows peer ids, time, connections, messages, and the lag of the event loop. It must not
-know the node around it, the topology, or what follows from a verdict (``reachability``).
-
 - ``detector`` is the state machine, and ``probes`` tracks its outstanding probes.
 - ``members`` holds the status of each peer, and ``gossip`` spreads updates about it.
 - ``reachability`` connects the detector to the node, and selects where requests are sent.

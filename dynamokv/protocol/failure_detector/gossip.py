@@ -1,7 +1,5 @@
 """SWIM dissemination: updates about members travel in the messages of the failure detector.
 
-It must not know probes, timers or verdicts.
-
 Rules:
     - Updates about a member are ordered by incarnation, then by state. The greater one wins on
       every node, so the order of arrival does not matter.

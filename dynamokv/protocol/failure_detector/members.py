@@ -1,8 +1,8 @@
 """SWIM member table: for each member, the latest update from gossip, this node's own evidence, and
 the verdict that follows.
 
-It must not know probes. A verdict only routes requests. Placement and quorums never use it, because
-two nodes with different verdicts would count different quorums.
+A verdict only routes requests. Placement and quorums never use it, because two nodes with different
+verdicts would count different quorums.
 
 Rules:
     - Updates converge to the same state on all nodes. A verdict belongs to this node alone, and its

@@ -1,7 +1,5 @@
 """State of the failure detector's probes: outstanding ones, the probe order, and Lifeguard's local
 health.
-
-It must not know the status of members, and sends nothing.
 """
 
 from __future__ import annotations
@@ -105,7 +103,7 @@ class Table(Generic[ProbeT]):
 
 
 class Turns:
-    """SWIM's probe order: every member once a round, shuffled anew for each round."""
+    """SWIM's probe order: every member once a round, shuffled again for each round."""
 
     def __init__(self, rng: Rng) -> None:
         self._rng = rng

@@ -1,8 +1,6 @@
 """Reachability: selects the members that receive requests, from connections and the verdicts of the
 failure detector.
 
-It must not know placement and quorums, which no verdict changes.
-
 Rules:
     - ``state.linked``: the connection works, so a process is alive at the other end. ``state.up``:
       connected and not declared down, so requests are sent there. ``state.slow``: up, but the

@@ -286,7 +286,7 @@ class HintDelivery:
 
     def recount(self) -> None:
         """Count all hints again, because the totals may be wrong. It takes several ticks, and none
-        of them may begin it anew."""
+        of them may begin it again."""
         self._look_again_at = math.inf
         self.state.hints.recount()
 

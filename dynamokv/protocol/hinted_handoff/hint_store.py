@@ -112,7 +112,7 @@ def after_window(cursor: bytes, partitions: int) -> bytes:
 
 
 STRAY_ITEMS = 8
-"""To reassign a hint takes as long as to count so many."""
+"""To reassign a hint takes as long as to count this many."""
 
 _DIGEST_BYTES = 8
 _END = row_keys.END_OF_HINTS

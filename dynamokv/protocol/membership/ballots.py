@@ -1,7 +1,7 @@
 """Ballots: this node's part in the choice of the next topology record, over messages and the disk.
 
-``register`` has the rules of the choice. This module writes votes before they are answered, and
-repeats what got lost. It must not know what a record says.
+``paxos`` has the rules of the choice. This module writes votes before they are answered, and
+repeats what got lost.
 
 ::
 
@@ -37,7 +37,7 @@ class Ballots:
     """The votes and the attempts of one node.
 
     Attributes:
-        seeds: the voters while there is no record (``founder_election``).
+        seeds: the voters while there is no record (``founding``).
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 

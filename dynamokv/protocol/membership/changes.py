@@ -1,9 +1,6 @@
 """Topology changes: the first voter that is up collects what has to change, and proposes the next
 record.
 
-It knows who asks for what, and which copies next owners have reported. It must not know how voters
-choose a record (``ballots``), or how a copy is made (``range_transfer``).
-
 Rules:
     - One record carries all changes that are due. So the number of records hardly grows with the
       number of members that join at once.
@@ -55,24 +52,24 @@ from dynamokv.wire.messages import CopyReport, JoinAnswer, JoinReason, TopologyR
 QUORUM: Final = Consistency.QUORUM
 
 JOINT_SHARE: Final = 4
-"""One in so many of all partitions is joint at most, because a request for these needs more
+"""One in this many of all partitions is joint at most, because a request for these needs more
 replicas."""
 
 JOINT_MIN: Final = 64
-"""But so many partitions may be joint in any ring."""
+"""But this many partitions may be joint in any ring."""
 
 READY_SHARE: Final = 8
-"""Joint moves begin when one in so many of all partitions has caught up, or all that move have.
+"""Joint moves begin when one in this many of all partitions has caught up, or all that move have.
 Each record holds up the requests of every member and client."""
 
 READY_SECONDS: Final = 10.0
-"""Partitions that are ready for their next phase wait so long for the others."""
+"""Partitions that are ready for their next phase wait this long for the others."""
 
 RECORD_SECONDS: Final = 0.01
 """Time between two records for each member, because each has to store it; a second at most."""
 
 TAKEOVER_SECONDS: Final = 2.0
-"""A voter waits so long for each voter before it, so that seldom two propose at once."""
+"""A voter waits this long for each voter before it, so that seldom two propose at once."""
 
 
 class Wanted(NamedTuple):

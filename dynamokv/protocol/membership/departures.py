@@ -2,7 +2,7 @@
 
 A silent member may only be cut off, and serve on the other side of the cut. So the ring gives up a
 majority of its voters, or of the owners of a partition, only on evidence that they have ended. This
-module collects that evidence. It must not know what follows from it.
+module collects that evidence.
 
 Rules:
     - A member has ended if it said goodbye, or if another process answers at its address. But a

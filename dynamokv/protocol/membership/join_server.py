@@ -1,8 +1,8 @@
-"""Places: answers processes that ask for a place in the ring, or for a new address.
+"""Join server: answers requests to join the ring, to replace a member, or to change an address.
 
 Rules:
-    - The member that proposes changes decides. Others name it.
-    - A member that answers is never given up. Only it can say that it closes for good.
+    - Only the leader admits members. Other members answer with the leader's address.
+    - A member that answers is never removed, unless it announces its own permanent shutdown.
     - Others are removed only while enough owners of their partitions are left. The record that is
       being made says so: two members may be removed at once, by calls to different members.
     - The last member that can vote cannot leave, because no other record could be chosen.
@@ -49,10 +49,10 @@ from dynamokv.wire.messages import (
 )
 
 CLAIM_SECONDS: Final = 5.0
-"""A request that is not repeated for so long is forgotten."""
+"""A request that is not repeated for this long is forgotten."""
 
 ASK_SECONDS: Final = 0.5
-"""A question that is not answered for so long is asked again."""
+"""A question that is not answered for this long is asked again."""
 
 
 class Claim(NamedTuple):

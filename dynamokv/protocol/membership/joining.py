@@ -1,11 +1,11 @@
 """Founding and joining: the search for a ring, by a process whose store has no topology.
 
-It asks the seeds, and the members that they name, until a topology has this process. ``places``
-answers it.
+It asks the seeds, and the members that they name, until a topology has this process.
+``join_server`` answers it.
 
 Rules:
     - The seed with the smallest address founds, whatever the order of the list (``seeds.py``),
-      unless the seeds elect another one (``founder_election.py``). It founds only if no other seed
+      unless the seeds elect another one (``founding.py``). It founds only if no other seed
       knows a ring: each has said so, or was silent for a grace period. The first members are those
       that still ask for a place then. If the lists name one seed differently, two seeds may want to
       found.

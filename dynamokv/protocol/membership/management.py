@@ -174,7 +174,7 @@ class Manager:
     def _plan(
         self, topology: RingRecord, leaving: Sequence[RingMember], newcomers: int
     ) -> dict[str, Any]:
-        """How many copies would move to each member if these left, and so many came."""
+        """How many copies would move to each member if these left, and this many came."""
         after = topology
         for member in leaving:
             after = after.marked(member.node_id, MemberState.LEAVING)

@@ -1,8 +1,7 @@
 """Single-decree Paxos: the voters of one epoch choose one value, the record of the next epoch.
 
 An ``Acceptor`` is one voter's part, and a ``Proposer`` is one attempt to have a value chosen. They
-follow Lamport, "Paxos Made Simple" (2001). This module must not know what a value means, who may
-vote or propose, how messages travel, or what time it is.
+follow Lamport, "Paxos Made Simple" (2001).
 
 Rules:
     - *The voters of the last record decide.* A value needs promises of a majority of them, and then
@@ -17,7 +16,7 @@ Rules:
     - *A ballot is used once*, also by a proposer that crashed and forgot it. Two values under one
       ballot cannot be told apart. So the proposer's own acceptor promises the ballot first.
 
-Two proposers may outbid each other for ever. The caller prevents that: it lets them wait for
+Two proposers may outbid each other forever. The caller prevents that: it lets them wait for
 different times before they try again.
 """
 

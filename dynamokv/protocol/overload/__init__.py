@@ -1,14 +1,12 @@
 """Overload protection: admission control, flow control per peer, retry and hedging budgets, and a
 rate limit for background work.
 
-It knows counts, bytes and times. It must not know requests, the ring, or the node.
-
 ``load_control`` holds the parts together:
 
 - ``admission`` bounds the requests in flight.
 - ``credit`` bounds what is outstanding at each peer.
 - ``queue_delay`` drops requests that expired in a queue.
 - ``hedging`` decides when a late read asks one more owner.
-- ``rate_limiter`` throttles background work.
+- ``background_rate`` throttles background work.
 - ``retry_budget`` is the budget that retries and hedges share.
 """

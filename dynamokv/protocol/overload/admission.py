@@ -6,7 +6,7 @@ or another member sent it. A request's size is that of its keys, values and answ
 kinds of work are not counted here:
 
 - work for other coordinators, which their credit bounds (``credit.py``)
-- background work, which has its own tables and rate (``rate_limiter.py``)
+- background work, which has its own tables and rate (``background_rate.py``)
 
 Rules:
     - A read that has its reply, and waits for a late owner only to repair it, is background work.

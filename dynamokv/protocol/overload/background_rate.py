@@ -167,7 +167,7 @@ class BackgroundRate:
         mean = self._total / self._count
         usual = mean if self._usual_latency is None else self._usual_latency
         is_unused = self._tokens >= self._burst * self.share
-        # A lasting latency becomes the usual one, so that a ring that is slow for good repairs
+        # A lasting latency becomes the usual one, so that a ring that is slow permanently repairs
         # itself at the full rate again.
         if mean <= usual:
             self._usual_latency = usual + (mean - usual) / MEMORY_OF_BETTER

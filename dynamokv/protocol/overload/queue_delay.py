@@ -10,12 +10,12 @@ queues in the same way (RFC 6817).
 Rules:
     - The smallest difference is taken over a short window. Otherwise clock drift would pass for
       queueing.
-    - The measurement starts anew for each run of the sender's process, because a restarted machine
-      has another clock. It also starts anew for each connection to a member.
+    - The measurement starts again for each run of the sender's process, because a restarted machine
+      has another clock. It also starts again for each connection to a member.
     - If a virtual machine was suspended, its clock stood still, and all later frames look late by
       the same amount. A queue delays frames by varying amounts. So a constant delay is added to the
       clock offset.
-    - A request that waited longer than its budget is refused without any work (#41). It is
+    - A request that waited longer than its budget is refused without any work. It is
       answered, not dropped: the answer returns the sender's credit, at almost no cost.
     - If every frame has waited long, with more frames queued behind each, this node is overloaded
       and refuses to coordinate. If no frames are queued, the network is slow and not this node

@@ -14,7 +14,7 @@ Rules:
       while. So also what one owner alone acknowledged is copied.
     - Time in which a copy waits for its turn does not count against an owner. So each step of a
       first exchange is progress for all copies. Repeated exchanges are not, because they may fail
-      for ever.
+      forever.
     - A copy is reported as complete when it is on the disk, whatever the durability.
     - Reports are repeated until the topology changes, because they may be lost. They name the
       version that they are about.

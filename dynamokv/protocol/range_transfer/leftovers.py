@@ -64,7 +64,7 @@ class Leftovers:
                     state.copying[partition] = began
                 self._left.add(partition)
         except StorageError:
-            # Copies of unknown moves begin anew.
+            # Copies of unknown moves begin again.
             state.counters["damaged_reads"] += 1
             state.copying.clear()
 

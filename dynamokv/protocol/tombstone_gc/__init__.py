@@ -1,9 +1,6 @@
 """Tombstone garbage collection: tombstones are dropped when all owners of their partition have
 proved that they hold the same records.
 
-It knows horizons, and which rows are dead below them. It must not know how the owners become equal;
-it sees trees, hints and reads only through ``views``.
-
 - ``collector`` starts rounds, and answers the steps of ``round``.
 - ``horizons`` holds the horizon of each partition, and ``horizon_gossip`` spreads them.
 - ``read_barrier`` delays the collection until earlier reads have ended.

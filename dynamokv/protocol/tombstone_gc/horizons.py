@@ -279,7 +279,7 @@ class Horizons:
 
 def has_ended(horizons: Horizons, key: bytes, held: bytes) -> KeptOut | None:
     """Why a record of this node must not live longer; ``None`` if it may. All of its versions may
-    have expired so long ago that other owners delete it now, or have done so."""
+    have expired this long ago that other owners delete it now, or have done so."""
     partition, ended = row_keys.partition_of(key), horizon_rules.collectable_at(held)
     if ended is None:
         return None

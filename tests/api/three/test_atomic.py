@@ -104,7 +104,7 @@ def test_a_repeated_call_is_applied_once(kv: Store) -> None:
 @pytest.mark.parametrize(
     ("call", "message"),
     [
-        (lambda keys: keys.incr("text"), "the key holds no integer"),
+        (lambda keys: keys.incr("text"), "its value is not an integer"),
         (lambda keys: keys.incr("a", 1.5), "delta must be a 64-bit integer"),
         (lambda keys: keys.incr("a", 1 << 63), "delta must be a 64-bit integer"),
         (lambda keys: keys.incr("a", default=True), "default must be"),

@@ -17,11 +17,10 @@ from tests.protocol.anti_entropy.pair import Pair, held, row, some
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying
 from tests.protocol.single_node import NOW, SingleNode, of, record
 
-pytestmark = pytest.mark.unmeasured
-
 # --- what it is for -------------------------------------------------------------------------------
 
 
+@pytest.mark.unmeasured
 def test_both_end_with_what_either_had() -> None:
     common = some(20)
     pair = Pair({**common, **some(5, 100)}, {**common, **some(7, 200)})
@@ -34,6 +33,7 @@ def test_both_end_with_what_either_had() -> None:
     assert sum(side.count("read_repairs") for side in sides) == 0
 
 
+@pytest.mark.unmeasured
 def test_records_are_joined_not_replaced() -> None:
     mine = record((Actor(b"actor a."), NOW - 5, b"a"))
     theirs = record((Actor(b"actor b."), NOW - 4, b"b"))
@@ -44,6 +44,7 @@ def test_records_are_joined_not_replaced() -> None:
     assert b"b" in pair.one.rows[row(1)]
 
 
+@pytest.mark.unmeasured
 def test_what_the_peer_has_just_shown_is_not_sent_back_to_it() -> None:
     pair = Pair(some(1), {row(0): held(NOW - 3)})
     pair.run()
@@ -51,6 +52,7 @@ def test_what_the_peer_has_just_shown_is_not_sent_back_to_it() -> None:
     assert pair.sent["Replicate"] + pair.sent["Fetch"] == 1
 
 
+@pytest.mark.unmeasured
 def test_more_than_one_message_holds(monkeypatch: pytest.MonkeyPatch) -> None:
     """Pieces of a page, pages of a partition, and records of a page."""
     monkeypatch.setattr("dynamokv.merkle.exchange.LISTED_MAX", 40)
@@ -63,6 +65,7 @@ def test_more_than_one_message_holds(monkeypatch: pytest.MonkeyPatch) -> None:
     assert pair.sent["CompareKeys"] >= 5
 
 
+@pytest.mark.unmeasured
 def test_an_answer_that_is_cut_is_asked_for_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ANSWER_BYTES_MAX", 200)
     monkeypatch.setattr(limits, "SCAN_PAGE_BYTES", 4096)
@@ -71,6 +74,7 @@ def test_an_answer_that_is_cut_is_asked_for_again(monkeypatch: pytest.MonkeyPatc
     assert pair.equal
 
 
+@pytest.mark.unmeasured
 def test_one_key_among_a_million_moves_less_than_64_kib() -> None:
     """Of a million keys in a partition, those of the differing leaf are here. The others would be
     read, and nothing of them travels."""
@@ -93,6 +97,7 @@ def test_one_key_among_a_million_moves_less_than_64_kib() -> None:
 NOT_COMPARING = {"Probe", "ProbeAck", "KnownEpoch", "Horizons", "Identify", "Identified"}
 
 
+@pytest.mark.unmeasured
 def test_equal_owners_exchange_roots_and_nothing_else() -> None:
     pair = Pair(some(20), some(20))
     pair.run()
@@ -100,6 +105,7 @@ def test_equal_owners_exchange_roots_and_nothing_else() -> None:
     assert pair.sent.keys() - NOT_COMPARING == {"CompareRoot", "Differing"}
 
 
+@pytest.mark.unmeasured
 def test_each_partition_is_compared_once_a_round_by_one_of_two() -> None:
     pair = Pair({}, {})
     pair.run()
@@ -113,6 +119,7 @@ def test_each_partition_is_compared_once_a_round_by_one_of_two() -> None:
     assert anti_entropy.rounds.compared_at() is None, "the third is down"
 
 
+@pytest.mark.unmeasured
 def test_the_age_of_a_round_is_that_of_the_slowest_peer() -> None:
     lone = SingleNode(2, n=2, up=[0])
     anti_entropy = lone.node.anti_entropy
@@ -125,6 +132,7 @@ def test_the_age_of_a_round_is_that_of_the_slowest_peer() -> None:
     assert age < 20.0
 
 
+@pytest.mark.unmeasured
 def test_a_return_is_followed_by_a_comparison() -> None:
     pair = Pair(some(3), some(3))
     pair.run()
@@ -139,6 +147,7 @@ def test_a_return_is_followed_by_a_comparison() -> None:
     assert pair.equal
 
 
+@pytest.mark.unmeasured
 def test_what_is_asked_for_is_compared() -> None:
     pair = Pair(some(3), some(3))
     pair.run()
@@ -149,6 +158,7 @@ def test_what_is_asked_for_is_compared() -> None:
     assert pair.one.count("trees_compared") + pair.other.count("trees_compared") == compared + 1
 
 
+@pytest.mark.unmeasured
 def test_what_has_no_tree_yet_waits() -> None:
     pair = Pair(some(3), some(3))
     anti_entropy, trees = pair.one.node.anti_entropy, pair.one.state.trees
@@ -160,6 +170,7 @@ def test_what_has_no_tree_yet_waits() -> None:
     assert anti_entropy.waiting == before + 1
 
 
+@pytest.mark.unmeasured
 def test_partitions_with_unhinted_writes_are_compared() -> None:
     pair = Pair(some(3), some(3))
     pair.run()
@@ -170,6 +181,7 @@ def test_partitions_with_unhinted_writes_are_compared() -> None:
     assert pair.one.count("trees_compared") + pair.other.count("trees_compared") >= compared + 2
 
 
+@pytest.mark.unmeasured
 def test_a_member_compares_only_partitions_that_it_owns() -> None:
     lone = SingleNode(5, n=1)
     theirs = next(p for p in range(8) if lone.me not in lone.state.owners[p])
@@ -179,6 +191,7 @@ def test_a_member_compares_only_partitions_that_it_owns() -> None:
     assert lone.node.anti_entropy.waiting == wanted
 
 
+@pytest.mark.unmeasured
 def test_a_next_owner_compares_its_copy_with_all_owners_and_they_do_not_ask_it() -> None:
     copying = Copying()
     copying.settle()
@@ -197,6 +210,7 @@ def test_a_next_owner_compares_its_copy_with_all_owners_and_they_do_not_ask_it()
     assert all(peer != NEW for peer, _ in owner.node.anti_entropy.sessions)
 
 
+@pytest.mark.unmeasured
 def test_so_many_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "EXCHANGES_PER_PEER", 2)
     monkeypatch.setattr(limits, "EXCHANGES_MAX", 3)
@@ -212,6 +226,7 @@ def test_so_many_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len({p for _, p in lone.node.anti_entropy.sessions}) == 3, "each with one peer"
 
 
+@pytest.mark.unmeasured
 def test_a_new_ring_begins_anew() -> None:
     lone = SingleNode()
     lone.after(0.1)
@@ -230,6 +245,7 @@ def test_a_new_ring_begins_anew() -> None:
 # --- two at once ----------------------------------------------------------------------------------
 
 
+@pytest.mark.unmeasured
 def test_a_question_about_a_partition_takes_the_place_of_ones_own() -> None:
     pair = Pair(some(3), some(4))
     for _ in range(5):

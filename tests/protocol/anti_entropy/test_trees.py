@@ -501,9 +501,6 @@ def test_plots_are_equal_when_all_of_them_is() -> None:
 # --- Trees over the end of a life: kept by a clean stop, and by nothing else.
 
 
-pytestmark = pytest.mark.unmeasured
-
-
 def alone(*, memory: bool) -> tuple[Cluster, Process]:
     cluster = Cluster(memory=memory)
     (member,) = cluster.ring(1, n=1)
@@ -518,6 +515,7 @@ def kept(process: Process) -> int:
 
 
 @pytest.mark.parametrize("memory", [False, True])
+@pytest.mark.unmeasured
 def test_a_clean_stop_keeps_them(memory: bool) -> None:
     cluster, member = alone(memory=memory)
     roots = [member.state.trees.root(partition) for partition in range(8)]
@@ -529,6 +527,7 @@ def test_a_clean_stop_keeps_them(memory: bool) -> None:
 
 
 @pytest.mark.parametrize("memory", [False, True])
+@pytest.mark.unmeasured
 def test_a_life_that_ends_otherwise_does_not(memory: bool) -> None:
     """Also if the life before it kept them, and it wrote since."""
     cluster, member = alone(memory=memory)
@@ -544,6 +543,7 @@ def test_a_life_that_ends_otherwise_does_not(memory: bool) -> None:
     assert not list(wrong_trees(again))
 
 
+@pytest.mark.unmeasured
 def test_what_is_on_its_way_when_a_member_stops_is_in_its_trees() -> None:
     cluster, member = alone(memory=False)
     for number in range(20):
@@ -555,6 +555,7 @@ def test_what_is_on_its_way_when_a_member_stops_is_in_its_trees() -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
+@pytest.mark.unmeasured
 def test_all_members_know_their_stores_whatever_ends_them(seed: int) -> None:
     cluster = Cluster(seed)
     cluster.ring(3)
@@ -578,6 +579,7 @@ def test_all_members_know_their_stores_whatever_ends_them(seed: int) -> None:
         assert not list(wrong_trees(process))
 
 
+@pytest.mark.unmeasured
 def test_the_first_write_after_a_clean_stop_invalidates_the_stored_trees() -> None:
     """Also where the disk has refused the identity of this life.
 

@@ -107,7 +107,7 @@ def looks_back() -> Bench:
 def test_an_answer_under_its_own_id_means_a_copy() -> None:
     bench = looks_back()
     (text,) = refusals(bench.receive(OLD_LINK, m.Identified(0, bench.me, 1)))
-    assert f"something answers at {OLD}" in text
+    assert f"another process answers at {OLD}" in text
     assert "one identity cannot run twice" in text
     bench.after(OLD_PLACE_SECONDS * 9)
     assert not wants(bench)

@@ -82,8 +82,6 @@ def test_founders_are_linked_at_once(seed: int) -> None:
 # told it, and believes hearsay for a limited time.
 
 
-pytestmark = pytest.mark.unmeasured
-
 NAMES = ("n1", "n2", "n3")
 HEARSAY = m.JoinAnswer(0, JoinReason.WAITING, "it waits for a place in the ring itself")
 NOTHING = m.JoinAnswer(0, JoinReason.NO_RING, "no ring here yet")
@@ -114,6 +112,7 @@ def redeployed(expect_members: int | None, order: tuple[str, ...]) -> tuple[Clus
 
 @pytest.mark.parametrize("expect_members", [None, 3])
 @pytest.mark.parametrize("order", [("n3", "n2", "n1"), ("n1", "n2", "n3"), ("n2", "n1", "n3")])
+@pytest.mark.unmeasured
 def test_restarting_the_processes_one_by_one_founds_a_new_ring(
     expect_members: int | None, order: tuple[str, ...]
 ) -> None:
@@ -131,6 +130,7 @@ def test_restarting_the_processes_one_by_one_founds_a_new_ring(
 
 
 @pytest.mark.parametrize("founder", [True, False])
+@pytest.mark.unmeasured
 def test_hearsay_of_a_ring_is_not_passed_on(founder: bool) -> None:
     seeker = seeking(founder=founder)
     seeker.receive(LINK, HEARSAY)
@@ -138,6 +138,7 @@ def test_hearsay_of_a_ring_is_not_passed_on(founder: bool) -> None:
         assert answered(seeker.receive(ROUTE, question))[0] == JoinReason.NO_RING
 
 
+@pytest.mark.unmeasured
 def test_hearsay_delays_a_founder_until_it_expires() -> None:
     founder = seeking()
     for _ in range(int(60.0 / TICK)):
@@ -180,7 +181,9 @@ def test_a_minority_founds_nothing_and_says_what_is_missing():
     alone = cluster.member("n2", **MOST)
     cluster.run(60.0)
     assert alone.state.topology is None
-    assert "expect_members=2, and 1 of them are here" in alone.core.why_not_ready()
+    assert (
+        "expect_members=2 processes are running, and it has found 1" in alone.core.why_not_ready()
+    )
 
 
 @pytest.mark.parametrize(
@@ -259,7 +262,7 @@ def test_only_the_winner_takes_the_news_of_an_election():
     bench.receive(LINK, m.JoinAnswer(0, JoinReason.ELECTED, "n7:1"))
     assert decided(bench.after(60.0)) is None
     assert answered(bench.receive(ROUTE, m.TopologyRequest(9, "test")))[0] == JoinReason.NO_RING
-    assert "n7:1 is elected" in bench.node.why_not_ready()
+    assert "n7:1 was elected" in bench.node.why_not_ready()
 
 
 def test_a_seed_stands_once_while_the_votes_are_under_way():

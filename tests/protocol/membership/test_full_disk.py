@@ -27,7 +27,7 @@ def test_a_newcomer_joins_through_a_voter_with_a_full_disk(number: int) -> None:
     ring.until(lambda: newcomer.ready, SOURCE_SILENT_SECONDS)
     ring.until(lambda: full.state.node_id not in record_of(newcomer).voters, 5.0)
     assert len(record_of(newcomer).voters) == 3
-    assert any("the disk refuses writes" in line for line in full.reports)
+    assert any("disk refuses writes" in line for line in full.reports)
     assert member_status(newcomer.state, full.state.node_id).why == "its disk refuses writes"
     ring.check()
 

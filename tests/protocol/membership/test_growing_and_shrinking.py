@@ -69,11 +69,11 @@ def test_a_member_that_has_left_says_so_and_needs_an_empty_directory() -> None:
     leaving = ring.members[1]
     ring.leave(leaving)
     assert leaving.refused == []
-    assert "it has left the ring" in core_of(leaving).life.replaced
+    assert "this member has left the ring" in core_of(leaving).life.replaced
     again = ring.back(leaving)
     ring.cluster.run(2.0)
     assert not again.ready
-    assert "start with an empty one" in again.refused[0]
+    assert "start with an empty" in again.refused[0]
     leaving.machine.wipe()
     again = ring.back(leaving)
     ring.until(lambda: again.ready)
@@ -92,6 +92,6 @@ def test_a_member_in_memory_cannot_be_left_alone_in_a_ring_on_disks() -> None:
     visitor = ring.join("n2", durable=False)[0]
     for caller in (ring.members[0], visitor):
         ticket = ring.call(caller, Management.LEAVE, "n1:1")
-        assert "last member that can decide" in ring.result(caller, ticket)
+        assert "last member that can vote" in ring.result(caller, ticket)
     assert record_of(visitor).members[0].state is MemberState.UP
     ring.check()

@@ -46,8 +46,8 @@ def identify(lone: SingleNode, node_id: bytes) -> None:
 def test_settings_that_differ_are_named() -> None:
     reason, text = answered(leading().receive(ROUTE, request(7, partitions=16, n=2)))
     assert reason == JoinReason.MISMATCH
-    assert "partitions is 8 in the ring and 16 at the joiner" in text
-    assert "n is 3 in the ring and 2 at the joiner" in text
+    assert "partitions is 8 in the ring and 16 in the joining process" in text
+    assert "n is 3 in the ring and 2 in the joining process" in text
 
 
 def test_a_member_with_its_present_settings_is_told_the_topology() -> None:
@@ -130,7 +130,7 @@ def test_a_new_id_at_the_address_of_a_member_waits_until_that_was_silent_for_lon
     for _ in range(round(REPLACE_SECONDS)):
         reason, text = answered(lone.receive(ROUTE, successor))
         assert reason == JoinReason.BUSY
-        assert "it is replaced if it stays away" in text
+        assert "replaces that member if it stays down" in text
         lone.wait(1.0)
     assert of(e.Report, lone.receive(ROUTE, successor))
     assert wanted(lone) == {successor.node_id}
@@ -240,10 +240,8 @@ def test_a_founder_refuses_it_too(changes: dict[str, Any]) -> None:
 # places.
 
 
-pytestmark = pytest.mark.unmeasured
-
-
 @pytest.mark.parametrize("left", range(3))
+@pytest.mark.unmeasured
 def test_a_recovery_gives_them_their_places(left: int) -> None:
     ring = ChangingRing(3)
     last = ring.members.pop(left)
@@ -253,7 +251,7 @@ def test_a_recovery_gives_them_their_places(left: int) -> None:
     ring.cluster.run(60.0)
     assert not any(process.ready for process in again)
     texts = [core_of(process).why_not_ready() for process in again]
-    assert any("2 of the 3 members that decide are down" in text for text in texts), texts
+    assert any("2 of the 3 voters are down" in text for text in texts), texts
     names = [machine.address for machine in machines]
     ticket = ring.call(last, Management.RECOVER, *names, accept_loss=True)
     assert ring.result(last, ticket) == {}

@@ -51,22 +51,28 @@ def planned(effects: list[Effect]) -> dict[str, Any]:
 
 def test_without_a_ring_there_is_nothing_to_manage() -> None:
     text = reply(manage(seeking(), Management.LEAVE, "n1:1")).detail
-    assert text == "this process has no ring yet"
+    assert text == "this process has not joined a ring yet: wait until it is ready"
 
 
 def test_members_are_named_by_address_or_id_and_one_by_one() -> None:
     lone = follower()
     addresses = [member.address for member in RING.members]
-    assert "no member is called 'n9:1'" in reply(manage(lone, Management.LEAVE, "n9:1")).detail
-    assert reply(manage(lone, Management.LEAVE, *addresses)).detail == "one member at a time"
-    assert "is up: let it leave()" in reply(manage(lone, Management.REMOVE, addresses[0])).detail
+    assert (
+        "no member has the address or id 'n9:1'"
+        in reply(manage(lone, Management.LEAVE, "n9:1")).detail
+    )
+    assert "one member at a time" in reply(manage(lone, Management.LEAVE, *addresses)).detail
+    assert "is up: call leave()" in reply(manage(lone, Management.REMOVE, addresses[0])).detail
 
 
 def test_an_action_of_a_later_release_is_refused() -> None:
     """The member would have left."""
     lone = follower()
     request = m.ManageRequest(0, 0, 0, 99, [lone.me.hex()])
-    assert "does not know the action 99" in reply(lone.step(e.Manage(TICKET, request))).detail
+    assert (
+        "does not know the management action 99"
+        in reply(lone.step(e.Manage(TICKET, request))).detail
+    )
 
 
 def test_a_request_is_repeated_until_the_topology_has_it() -> None:
@@ -211,7 +217,7 @@ def test_nobody_decides() -> None:
         if member != NEW:
             copying.step(e.PeerDown(member))
     text = changes(copying)[NEW.hex()]["blocked_by"]
-    assert text.startswith("3 of the 3 members that decide are down: start ")
+    assert text.startswith("3 of the 3 voters are down: start ")
 
 
 def test_the_progress_of_a_copy() -> None:

@@ -94,7 +94,7 @@ def test_seeds_that_would_both_found_agree_on_the_lesser_address() -> None:
 
 
 def test_it_says_what_to_do_where_it_does_not_reach_itself() -> None:
-    assert f"This process is {HERE}, which is none of the seeds" in named().node.why_not_ready()
+    assert f"{HERE}, is not among the seeds" in named().node.why_not_ready()
     bench = seeking(founder=False, seeds=(NAME, HERE))
     assert "none of the seeds" not in bench.node.why_not_ready()
 

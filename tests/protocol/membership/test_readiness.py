@@ -20,7 +20,9 @@ from tests.ring.records import newcomer, ring_record
 
 def test_a_founder_without_the_other_seeds() -> None:
     said = seeking().node.why_not_ready()
-    assert said.startswith(f"no place in a ring; asked: {THERE} (no answer). This seed has the")
+    assert said.startswith(
+        f"this process has not joined a ring; it asked: {THERE} (no answer). This seed has the"
+    )
     assert "start the others" in said
     assert "expect_members=1, but only if this ring never had data" in said
 
@@ -30,28 +32,28 @@ def test_a_founder_that_expects_more_than_there_are() -> None:
     bench.receive(LINK, m.JoinAnswer(0, JoinReason.NO_RING, "no ring here yet"))
     said = bench.node.why_not_ready()
     assert f"{THERE} (no ring here yet)" in said
-    assert "expect_members=3, and 1 of them are here" in said
+    assert "expect_members=3 processes are running, and it has found 1" in said
     bench.wait(FOUND_GRACE_SECONDS)
     alone = Bench(rings.node_id(0), None, address=HERE, expect_members=2)
     alone.durable()
-    assert "asked: none" in alone.node.why_not_ready()
+    assert "asked: no seed" in alone.node.why_not_ready()
 
 
 def test_whoever_looks_for_the_founder() -> None:
     bench = seeking(founder=False)
-    assert f"The seed with the least address, {THERE}, founds" in bench.node.why_not_ready()
+    assert f"The seed with the lowest address, {THERE}, founds" in bench.node.why_not_ready()
 
 
 def test_who_decides_and_what_it_says() -> None:
     bench = seeking()
     decider = rings.member(2).address
     bench.receive(LINK, m.JoinAnswer(0, JoinReason.ASK, decider))
-    assert f"{THERE} ({decider} decides)" in bench.node.why_not_ready()
+    assert f"{THERE} (the leader is {decider})" in bench.node.why_not_ready()
     assert f"{decider} (no answer)" in bench.node.why_not_ready()
     bench.receive(decider.encode(), m.JoinAnswer(0, JoinReason.BUSY, "asking who is there"))
     said = bench.node.why_not_ready()
     assert f"{decider} (asking who is there)" in said
-    assert f"The member at {decider} decides" in said
+    assert f"The member at {decider} admits" in said
     before = said
     bench.receive(b"a member", m.JoinAnswer(0, JoinReason.BUSY, "hello"))
     assert bench.node.why_not_ready() == before, "it was not asked"
@@ -69,26 +71,26 @@ def test_one_that_copies() -> None:
         copy.equal.add(first)
     said = bench.node.why_not_ready()
     for node_id, state in (
-        (first, "read to the end"),
-        (second, "there"),
+        (first, "fully copied"),
+        (second, "reachable"),
         (third, "not reached"),
     ):
         assert f"{bench.state.address_of(node_id)} ({state})" in said
     assert "0 rows so far, 8 partitions left" in said
-    assert "goes on where it stopped" in said
+    assert "continues where it stopped" in said
 
 
 def test_one_that_has_moved() -> None:
     lone = SingleNode(address="10.0.0.9:1", number=1)
     said = lone.node.why_not_ready()
-    assert f"at {rings.member(1).address}, and it is at 10.0.0.9:1 now" in said
-    assert "most of the members that decide have to be up" in said
+    assert f"from {rings.member(1).address} to 10.0.0.9:1" in said
+    assert "a majority of the voters must be up" in said
     assert rings.member(0).address in said
 
 
 def test_one_with_another_zone() -> None:
     said = SingleNode(zone="b", number=1).node.why_not_ready()
-    assert said.startswith("the ring has to take in its new zone or weight; ")
+    assert said.startswith("the voters have not recorded this member's new zone or weight yet: ")
 
 
 def test_one_whose_disk_refuses_its_identity() -> None:
@@ -96,7 +98,7 @@ def test_one_whose_disk_refuses_its_identity() -> None:
     bench = Bench(rings.node_id(0), ring, address=rings.member(0).address)
     assert bench.last
     bench.step(e.Tick())
-    assert bench.node.why_not_ready() == "the disk has not taken this member's identity yet"
+    assert bench.node.why_not_ready() == "this member's identity is not written to its disk yet"
 
 
 def test_a_founder_that_knows_of_a_ring_says_so_to_who_asks_it() -> None:
@@ -110,7 +112,7 @@ def test_a_founder_that_knows_of_a_ring_says_so_to_who_asks_it() -> None:
         context_key=b"",
     )
     bench.receive(LINK, m.TopologyReply(0, encode(ring)))
-    assert answered(bench.receive(ROUTE, request()))[1] == "it waits for a place in the ring itself"
+    assert answered(bench.receive(ROUTE, request()))[1] == "is waiting to join the ring too"
     assert f"{THERE} (there is a ring)" in bench.node.why_not_ready()
 
 
@@ -120,17 +122,17 @@ def test_who_is_told_of_a_ring_only_by_others_that_wait(founder: bool) -> None:
     bench.receive(LINK, m.JoinAnswer(0, JoinReason.WAITING, "it waits for a place"))
     said = bench.node.why_not_ready()
     assert f"{THERE} (it waits for a place)" in said
-    assert "start those again that wait for it" in said
+    assert "restart the waiting processes" in said
     bench.wait(HEARSAY_SECONDS)
-    assert "start those again" not in bench.node.why_not_ready()
+    assert "restart the waiting processes" not in bench.node.why_not_ready()
 
 
 def test_whom_a_member_told_to_wait() -> None:
     bench = seeking(founder=False)
     bench.receive(LINK, m.JoinAnswer(0, JoinReason.BUSY, "another one is being filled"))
     said = bench.node.why_not_ready()
-    assert "A member of the ring has told it to wait" in said
-    assert "if the whole ring is gone, start this process again" in said
+    assert "A member of the ring told this process to wait" in said
+    assert "if the whole ring is gone, restart this process" in said
 
 
 def test_a_client() -> None:

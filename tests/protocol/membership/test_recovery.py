@@ -84,7 +84,7 @@ def test_every_other_member_has_to_answer() -> None:
     ring.cluster.run(1.0)
     ticket = ring.call(caller, RECOVER, *lost, accept_loss=True)
     refused = ring.result(caller, ticket, FOUND_GRACE_SECONDS * 3)
-    assert refused.startswith(f"no answer from {silent.address}")
+    assert refused.startswith(f"the recovery got no answer from {silent.address}")
     assert record_of(caller).epoch < RECOVERY_STEP
     ring.members.append(again := ring.back(silent))
     ring.cluster.run(1.0)
@@ -122,7 +122,7 @@ def test_a_member_that_was_given_up_is_out_when_it_returns() -> None:
     again = ring.back(gone)
     ring.cluster.run(2.0)
     assert not core_of(again).ready
-    assert "start with an empty one" in again.refused[0]
+    assert "start with an empty" in again.refused[0]
     ring.check()
 
 
@@ -130,7 +130,9 @@ def test_members_that_are_up_or_unknown_cannot_be_given_up() -> None:
     ring = ChangingRing(3)
     caller = ring.members[0]
     assert "is up" in ring.result(caller, ring.call(caller, RECOVER, "n2:1"))
-    assert "no member is called" in ring.result(caller, ring.call(caller, RECOVER, "n9:1"))
+    assert "no member has the address or id" in ring.result(
+        caller, ring.call(caller, RECOVER, "n9:1")
+    )
 
 
 def test_members_that_cannot_vote_cannot_recover() -> None:
@@ -139,7 +141,7 @@ def test_members_that_cannot_vote_cannot_recover() -> None:
     ring.kill(ring.members[0])
     ring.cluster.run(1.0)
     ticket = ring.call(visitor, RECOVER, "n1:1", accept_loss=True)
-    assert "none of the members that are left can vote" in ring.result(visitor, ticket)
+    assert "no remaining member can vote" in ring.result(visitor, ticket)
 
 
 def test_a_second_recovery_ends_the_first() -> None:
@@ -149,7 +151,7 @@ def test_a_second_recovery_ends_the_first() -> None:
     ring.cluster.run(1.0)
     first = ring.call(caller, RECOVER, *lost)
     second = ring.call(caller, RECOVER, *lost, silent.address, accept_loss=True)
-    assert ring.result(caller, first) == "another recovery has begun"
+    assert ring.result(caller, first) == "this recovery was superseded by another recovery call"
     assert ring.result(caller, second) == {}
 
 
@@ -203,7 +205,7 @@ def test_the_topology_shows_that_it_is_done() -> None:
 
 def test_a_second_call_ends_the_first() -> None:
     lone = recovering()
-    assert reply(ask(lone, 6)).detail == "another recovery has begun"
+    assert reply(ask(lone, 6)).detail == "this recovery was superseded by another recovery call"
 
 
 def test_it_ends_if_no_record_is_chosen() -> None:
@@ -212,7 +214,7 @@ def test_it_ends_if_no_record_is_chosen() -> None:
         lone.step(e.PeerDown(peer))
     lone.state.up.discard(lone.me)
     assert no_reply(lone.after(UPKEEP_SECONDS)), "a voter may return"
-    assert "have not chosen the record" in reply(lone.after(CHOICE_SECONDS)).detail
+    assert "have not agreed on the recovery" in reply(lone.after(CHOICE_SECONDS)).detail
 
 
 def test_the_member_that_decides_refuses() -> None:
@@ -281,7 +283,7 @@ def test_damaged_and_late_answers_do_not_count(record: list[Any]) -> None:
     assert no_reply(lone.receive(peer, m.RecoverState(id + 1, encode(ONE_VOTER), b"")))
     lone.wait(FOUND_GRACE_SECONDS)
     effects = lone.after(1.0)
-    assert reply(effects).detail.startswith("no answer from")
+    assert reply(effects).detail.startswith("the recovery got no answer from")
     assert no_reply(lone.receive(peer, m.RecoverState(id, encode(ONE_VOTER), b"")))
     assert topology(lone).epoch == 1
 

@@ -185,9 +185,6 @@ def test_a_partition_that_this_node_does_not_know_is_not_agreed_on() -> None:
 # have left must not answer.
 
 
-pytestmark = pytest.mark.unmeasured
-
-
 def keys_without(ring: ChangingRing, reader: Process, former: Process) -> list[str]:
     """The keys that the reader still owns, and this member does not any more."""
     found, after = [], record_of(former)
@@ -198,6 +195,7 @@ def keys_without(ring: ChangingRing, reader: Process, former: Process) -> list[s
     return found
 
 
+@pytest.mark.unmeasured
 def test_a_read_that_began_before_it_heard_of_a_move_misses_no_write() -> None:
     """Its first question was lost. The second one went to a former owner, under the new version:
     two old copies were a quorum."""
@@ -228,6 +226,7 @@ def test_a_read_that_began_before_it_heard_of_a_move_misses_no_write() -> None:
 
 
 @pytest.mark.parametrize("fast_path", [True, False])
+@pytest.mark.unmeasured
 def test_a_hedge_names_the_version_under_which_the_read_began(fast_path: bool) -> None:
     lone = SingleNode(4, fast_path=fast_path)
     name = lone.name(mine=True)
@@ -239,6 +238,7 @@ def test_a_hedge_names_the_version_under_which_the_read_began(fast_path: bool) -
     assert again.epoch == first.epoch == 1
 
 
+@pytest.mark.unmeasured
 def test_a_write_that_is_passed_on_again_names_the_version_of_its_owners() -> None:
     """An owner that had left said that the caller had made a mistake."""
     lone = SingleNode(5)

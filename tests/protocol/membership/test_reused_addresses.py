@@ -175,7 +175,7 @@ def test_a_live_member_is_never_replaced() -> None:
         assert "belongs to member" in newcomer.refused[0]
     unknown = ring.start("m4", replace="n9:1")
     ring.cluster.run(3.0)
-    assert "no member is called 'n9:1'" in unknown.refused[0]
+    assert "cannot replace 'n9:1'" in unknown.refused[0]
     assert len(record_of(ring.members[0]).members) == 3
 
 
@@ -187,9 +187,9 @@ def test_a_live_member_is_never_removed() -> None:
     ring.cluster.network.cut(caller.address, other.address)
     ring.cluster.run(3.0)
     ticket = ring.call(caller, Management.REMOVE, other.address)
-    assert "is up: let it leave()" in ring.result(caller, ticket)
+    assert "is up: call leave()" in ring.result(caller, ticket)
     ticket = ring.call(leader, Management.REMOVE, other.address)
-    assert "is up: let it leave()" in ring.result(leader, ticket)
+    assert "is up: call leave()" in ring.result(leader, ticket)
     assert core_of(other).ready
 
 

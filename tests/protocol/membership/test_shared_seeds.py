@@ -109,7 +109,7 @@ def test_without_expect_members_they_found_nothing_and_say_what_to_do() -> None:
     cluster.run(20.0)
     assert not any(member.ready for member in members)
     for member in members:
-        assert f"{SERVICE} stands for several processes" in member.core.why_not_ready()
+        assert f"{SERVICE} resolves to several processes" in member.core.why_not_ready()
         assert "expect_members" in member.core.why_not_ready()
 
 

@@ -250,8 +250,6 @@ def test_it_is_shown() -> None:
 # its turn, and then got a thousandth of the rate.
 
 
-pytestmark = pytest.mark.unmeasured
-
 SHARED_RATE = 16 << 20
 SECONDS = 20
 PAGE_BYTES = 64 << 10
@@ -281,12 +279,14 @@ def moved(repairs_per_second: int, repair_bytes: int) -> dict[str, float]:
 
 @pytest.mark.parametrize("repair_bytes", [3 << 10, 1 << 20])
 @pytest.mark.parametrize("repairs_per_second", [1000, 5000])
+@pytest.mark.unmeasured
 def test_no_kind_takes_the_whole_rate(repairs_per_second: int, repair_bytes: int) -> None:
     shares = moved(repairs_per_second, repair_bytes)
     assert sum(shares.values()) == pytest.approx(1, abs=0.1)
     assert min(shares.values()) > 0.2, shares
 
 
+@pytest.mark.unmeasured
 def test_a_few_repairs_are_not_delayed() -> None:
     shares = moved(100, 3 << 10)
     wanted = 100 * (3 << 10) / (SHARED_RATE * BACKGROUND_FLOOR)
