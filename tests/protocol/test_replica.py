@@ -185,7 +185,7 @@ def test_a_record_from_too_far_ahead_is_refused_whole_and_moves_no_clock() -> No
     assert of(e.Write, effects) == []
     refused = only(m.Refused, effects)
     assert (refused.id, refused.reason) == (7, RefusedReason.CLOCK_DRIFT)
-    assert refused.detail == "stamped 10.0 s ahead of this node's clock"
+    assert "10.0 s ahead of this member's clock" in refused.detail
     assert lone.state.counters["clock_drift_refused"] == 1
     lone.put()
     assert lone.held().context[ACTOR] < NOW + (1 << 20)

@@ -104,33 +104,45 @@ def test_an_abort_changes_the_version_only_if_the_next_owners_counted() -> None:
 
 
 REFUSED_STEPS: list[tuple[str, Step, str]] = [
-    ("begun twice", lambda r: r.begun({0: ids(4)}), "partition 0 is moving already"),
-    ("to its owners", lambda r: r.begun({2: ids(2, 1, 0)}), "moves to the owners that it has"),
+    ("begun twice", lambda r: r.begun({0: ids(4)}), "partition 0: it is already moving"),
+    (
+        "to its owners",
+        lambda r: r.begun({2: ids(2, 1, 0)}),
+        "moves to the owners that it already has",
+    ),
     ("to a stranger", lambda r: r.begun({2: ids(9)}), "is not a member"),
     ("to a leaving member", lambda r: r.begun({2: ids(0, 3)}), "leaving or lost"),
     ("to too many", lambda r: r.begun({2: ids(0, 1, 2, 4)}), "partition 2 must have 1 to 3 owners"),
     ("to none", lambda r: r.begun({2: ()}), "partition 2 must have 1 to 3 owners"),
-    ("to one twice", lambda r: r.begun({2: ids(4, 4)}), "partition 2 has an owner twice"),
+    ("to one twice", lambda r: r.begun({2: ids(4, 4)}), "partition 2 lists the same owner twice"),
     ("no such partition", lambda r: r.begun({4: ids(4)}), "partition must be .* 0 to 3, not 4"),
     ("from behind", lambda r: r.begun({-1: ids(4)}), "partition must be .* 0 to 3, not -1"),
     ("joint, from behind", lambda r: r.joint([-4]), "partition must be .* 0 to 3, not -4"),
-    ("joint, but idle", lambda r: r.joint([2]), "partition 2 is not copying"),
-    ("joint twice", lambda r: r.joint([1]), "partition 1 is not copying"),
-    ("settled too early", lambda r: r.settled([0]), "partition 0 is not joint"),
-    ("back too early", lambda r: r.postponed([0]), "partition 0 is not joint"),
+    ("joint, but idle", lambda r: r.joint([2]), "partition 2: the partition is not copying"),
+    ("joint twice", lambda r: r.joint([1]), "partition 1: the partition is not copying"),
+    ("settled too early", lambda r: r.settled([0]), "partition 0: the partition is not joint"),
+    ("back too early", lambda r: r.postponed([0]), "partition 0: the partition is not joint"),
     ("back from behind", lambda r: r.postponed([-1]), "partition must be .* 0 to 3, not -1"),
-    ("aborted, but idle", lambda r: r.aborted([2]), "partition 2 is not copying or joint"),
+    (
+        "aborted, but idle",
+        lambda r: r.aborted([2]),
+        "partition 2: the partition is not copying or joint",
+    ),
     ("a voter is lost", lambda r: r.marked(node_id(0), LOST), "choose other voters first"),
     ("a voter is removed", lambda r: r.without_member(node_id(0)), "choose other voters first"),
     ("an owner is removed", lambda r: r.without_member(node_id(1)), "owner that is not a member"),
     ("a next owner is removed", lambda r: r.without_member(node_id(4)), "owner that is not a mem"),
     ("a stranger is removed", lambda r: r.without_member(node_id(9)), "is not a member"),
     ("a stranger is marked", lambda r: r.marked(node_id(9), LOST), "is not a member"),
-    ("no voter", lambda r: r.with_voters(ids(9)), "none of the candidates"),
+    ("no voter", lambda r: r.with_voters(ids(9)), "no candidate is a member that can vote"),
     ("bits", lambda r: r.recovered(2**31, ids(0)), "random_bits must be an integer from 0"),
     ("no bits", lambda r: r.recovered(-1, ids(0)), "random_bits must be an integer from 0"),
     ("a stranger is given up", lambda r: r.recovered(0, ids(0), ids(9)), "is not a member"),
-    ("all are given up", lambda r: r.recovered(0, ids(0, 1), ids(0, 1)), "none of the candidates"),
+    (
+        "all are given up",
+        lambda r: r.recovered(0, ids(0, 1), ids(0, 1)),
+        "no candidate is a member that can vote",
+    ),
 ]
 
 
@@ -174,9 +186,9 @@ def test_members_may_swap_addresses() -> None:
 
 def test_only_a_mark_changes_a_state() -> None:
     record = settled_record(3)
-    with pytest.raises(ValueError, match="the member's state is UP"):
+    with pytest.raises(ValueError, match="state, which is UP"):
         record.with_member(replace(record.members[1], state=LOST))
-    with pytest.raises(ValueError, match="the member's state is UP"):
+    with pytest.raises(ValueError, match="state, which is UP"):
         record.with_member(replace(newcomer(4), state=LEAVING))
 
 
@@ -186,7 +198,7 @@ def test_a_member_may_change_its_mind_about_leaving_but_stays_lost() -> None:
     assert leaving.marked(node_id(1), UP) == replace(settled_record(3), epoch=3)
     lost = leaving.marked(node_id(1), LOST)
     assert [member.state for member in lost.members] == [UP, LOST, UP]
-    with pytest.raises(ValueError, match="is lost, and stays so"):
+    with pytest.raises(ValueError, match="lost, which cannot be undone"):
         lost.marked(node_id(1), UP)
 
 
@@ -279,12 +291,12 @@ def test_several_steps_make_one_record() -> None:
 def test_no_record_takes_a_partition_past_joint() -> None:
     """Owners before and after would have no quorum in common."""
     record = owned(0, 1, 2).begun({0: ids(3), 1: ids(3)})
-    with pytest.raises(ValueError, match="partition 1 needs a record for each phase"):
+    with pytest.raises(ValueError, match="partition 1 cannot pass two phases"):
         record.batched(lambda r: r.joint([1]), lambda r: r.joint([0]), lambda r: r.settled([1]))
 
 
 def test_a_batch_has_no_recovery() -> None:
-    with pytest.raises(ValueError, match="steps to the next epoch only"):
+    with pytest.raises(ValueError, match="raise the epoch by exactly one"):
         settled_record(1).batched(lambda r: r.recovered(5, ids(0)))
 
 
@@ -349,20 +361,32 @@ REFUSED: list[tuple[str, Callable[[RingRecord], RingRecord], str]] = [
     ("too many", put(members=MEMBERS * 400), "1 to 1024 members, not 1200"),
     ("member twice", put(members=(*MEMBERS, MEMBERS[0])), "two members have the same node_id"),
     ("voters are a list", put(voters=[node_id(0)]), "voters must be a tuple of 1, 3 or 5"),
-    ("no voters", put(voters=()), "voters must be a tuple of 1, 3 or 5, not tuple of length 0"),
+    (
+        "no voters",
+        put(voters=()),
+        "voters must be a tuple of 1, 3 or 5 node ids, not tuple of length 0",
+    ),
     ("two voters", put(voters=ids(0, 1)), "voters must be a tuple of 1, 3 or 5"),
     ("seven voters", put(voters=ids(*range(7))), "voters must be a tuple of 1, 3 or 5"),
     ("voter twice", put(voters=ids(0, 0, 0)), "voters must be distinct"),
     ("order of voters", put(voters=tuple(sorted(ids(0, 1, 2)))[::-1]), "in ascending order"),
     ("voter is a stranger", put(voters=ids(9)), "a voter is lost or not a member"),
-    ("owners are short", put(owners=(ids(0),) * 3), "owners must be a tuple of 4, not tuple of l"),
-    ("owners are a list", put(owners=[ids(0)] * 4), "owners must be a tuple of 4, not list"),
+    (
+        "owners are short",
+        put(owners=(ids(0),) * 3),
+        "owners must be a tuple .* 4 partitions, not tuple of l",
+    ),
+    (
+        "owners are a list",
+        put(owners=[ids(0)] * 4),
+        "owners must be a tuple .* 4 partitions, not list",
+    ),
     ("no owner", put(owners=(ids(0), (), ids(0), ids(0))), "partition 1 must have 1 to 3 owners"),
     ("owners of one", put(owners=([node_id(0)],) * 4), "partition 0 must have .* not list"),
-    ("versions are short", put(versions=(1,)), "versions must be a tuple of 4"),
+    ("versions are short", put(versions=(1,)), "versions must be a tuple .* 4 partitions"),
     ("version 0", put(versions=(1, 1, 1, 0)), "version must be an integer from 1 to 9"),
     ("version is new", put(versions=(1, 1, 1, 10)), "version must be an integer from 1 to 9"),
-    ("moves are long", put(moves=(None,) * 5), "moves must be a tuple of 4"),
+    ("moves are long", put(moves=(None,) * 5), "moves must be a tuple .* 4 partitions"),
     ("a move is false", moving(False), "move must be PartitionMove, not False"),
     ("next owner", moving(PartitionMove(ids(9), COPYING, 1)), "owner that is not a member"),
     ("began later", moving(PartitionMove(ids(0), COPYING, 10)), "began must be .* 1 to 9, not 10"),

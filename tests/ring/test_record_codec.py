@@ -129,7 +129,7 @@ def test_a_known_record_is_recognised_without_decoding_it() -> None:
 
 def test_a_truncated_record_is_refused() -> None:
     for size in range(len(GOLDEN)):
-        with pytest.raises(ValueError, match="not in the protocol's CBOR"):
+        with pytest.raises(ValueError, match="not valid CBOR"):
             codec.decode(GOLDEN[:size])
     fields = encode(EXAMPLE)
     for size in range(len(fields)):
@@ -196,7 +196,7 @@ REFUSED: list[tuple[str, Damage, str]] = [
     ("owners are text", put(11, "xx"), "owners must be up to .* bytes, not str"),
     ("half an owner", put(11, b"\x80"), "owners must be up to .* bytes, not bytes of length 1"),
     ("owners are huge", put(11, bytes(600_000)), "owners must be up to 589824 bytes, not bytes"),
-    ("owner 3", put(11, b"\x80\x03"), "owners refer to member 3 of 3"),
+    ("owner 3", put(11, b"\x80\x03"), "owners refer to member 3, but there are only 3"),
     ("no end", put(11, b"\x80\x00" * 4 + b"\x00\x00"), "owners must have 4 complete rows, not 4"),
     ("few owners", put(11, b"\x80\x00"), "owners must have 4 complete rows, not 1"),
     ("few versions", put(12, [0]), "versions must be a list of 4 to 4 items"),
@@ -255,7 +255,9 @@ def test_a_replaced_place_keeps_its_partitions() -> None:
 
 def test_a_topology_with_a_change_under_way_is_refused_with_a_hint() -> None:
     topology = ring(3)._replace(change=node_id(2))
-    with pytest.raises(ConversionError, match=r"still being filled: start .* earlier release, w"):
+    with pytest.raises(
+        ConversionError, match=r"still copying its data: start .* earlier release, w"
+    ):
         read_stored(stored(topology))
     assert len(convert(topology._replace(change=None)).members) == 3
 

@@ -133,5 +133,5 @@ def test_a_sealed_context_is_still_a_context(kind: bytes) -> None:
     dot = b"" if kind == READ_TOKEN else B + (400).to_bytes(8)
     for entries in (b"x", bytes(16)):
         token = kind + seal_of(dot + entries, KEY, RING, kind) + dot + entries
-        with pytest.raises(ValueError, match="context"):
+        with pytest.raises(ValueError, match="version vector"):
             open_token(token, KEY, RING)

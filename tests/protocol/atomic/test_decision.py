@@ -127,9 +127,9 @@ def test_the_ttl_of_an_increment_counts_once() -> None:
 
 
 def test_only_integers_are_incremented() -> None:
-    with pytest.raises(ValueError, match="holds no integer"):
+    with pytest.raises(ValueError, match="not an integer"):
         decide(after(write(b"\0v")), increment(1), VERSION, NOW)
-    with pytest.raises(ValueError, match="outside of 64 bits"):
+    with pytest.raises(ValueError, match="signed 64-bit"):
         decide(after(increment(atomic.INTEGER_MAX)), increment(1), VERSION, NOW)
 
 

@@ -201,7 +201,7 @@ def test_a_topology_that_keeps_changing_ends_it() -> None:
         assert no_reply(effects)
         effects = refresh(passing, passing.next_target(effects))
     assert failed(effects) == FailedCode.UNAVAILABLE
-    assert reply(effects).detail == "the topology kept changing"
+    assert "topology changed too often" in reply(effects).detail
 
 
 # --- a disk that refuses --------------------------------------------------------------------------

@@ -160,7 +160,7 @@ def test_an_answer_that_cannot_be_held_against_the_copy_is_none() -> None:
     assert second != first
     effects = lone.receive(second, m.Fetched(again.id, [BESIDE]))
     assert failed(effects) == FailedCode.READ_FAILED
-    assert "cannot be held against this copy" in reply(effects).failed[0]
+    assert "own copy is unreadable" in reply(effects).failed[0]
 
 
 def test_the_context_of_a_read_is_sealed_for_its_key_when_asked_for() -> None:

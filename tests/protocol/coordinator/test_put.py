@@ -143,7 +143,7 @@ def test_unavailable_says_how_many_owners_there_are_left() -> None:
     """How many did answer is another number: none was asked, but for the one that is here."""
     for effects in (SingleNode(up=[0]).put(level=3), SingleNode(up=[0]).get(level=3)):
         assert failed(effects) == FailedCode.UNAVAILABLE
-        assert reply(effects).detail == "2 of 3 owners can answer"
+        assert reply(effects).detail == "only 2 of 3 owners can answer"
 
 
 def test_a_level_above_the_copies_there_are_is_unavailable() -> None:

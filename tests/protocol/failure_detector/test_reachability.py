@@ -58,7 +58,7 @@ def test_a_link_is_probed_and_an_answer_makes_its_member_up() -> None:
     first, second = lone.peers
     assert lone.state.linked == lone.state.up == {lone.me, first, second}
     assert lone.state.slow == {first, second}, "no member has answered yet"
-    assert reports(ack(lone, first)) == [f"{first.hex()[:8]} is up: answers"]
+    assert reports(ack(lone, first)) == [f"member {first.hex()[:8]} is up: answers"]
     assert lone.state.slow == {second}
     assert lone.state.up == {lone.me, first, second}
 
@@ -69,7 +69,7 @@ def test_a_link_that_breaks_takes_its_member_away_at_once() -> None:
     effects = lone.step(e.PeerDown(peer))
     assert lone.state.up == lone.state.linked == {lone.me, lone.peers[1]}
     [text] = reports(effects)
-    assert text.startswith(f"{peer.hex()[:8]} is down: no link to it")
+    assert text.startswith(f"member {peer.hex()[:8]} is down: no link to it")
     assert ProbeFor in {type(probe.message) for probe in lone.probes}, "do others reach it?"
 
 
@@ -85,7 +85,7 @@ def test_who_does_not_answer_over_a_link_that_works_is_slow_and_up() -> None:
     assert member_status(lone.state, held).why == "does not answer in time"
     assert member_status(lone.state, held).since > member_status(lone.state, other).since
     # It returns, and answers all that it was asked.
-    assert reports(ack(lone, held)) == [f"{held.hex()[:8]} is up: answers"]
+    assert reports(ack(lone, held)) == [f"member {held.hex()[:8]} is up: answers"]
     assert lone.state.slow == set()
 
 

@@ -104,7 +104,7 @@ def test_without_room_new_ones_are_refused_and_none_is_dropped() -> None:
     holder.keep()
     kept = holder.kept()
     effects = holder.hint(OLD, OLD)
-    assert only(m.Refused, effects).detail == "no room for more hints"
+    assert only(m.Refused, effects).detail == "the storage limit for hints is reached"
     assert (holder.kept(), holder.state.counters["hints_refused"]) == (kept, 2)
 
 

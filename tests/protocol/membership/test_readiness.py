@@ -23,7 +23,7 @@ def test_a_founder_without_the_other_seeds() -> None:
     assert said.startswith(
         f"this process has not joined a ring; it asked: {THERE} (no answer). This seed has the"
     )
-    assert "start the others" in said
+    assert "start the other seeds" in said
     assert "expect_members=1, but only if this ring never had data" in said
 
 
@@ -113,7 +113,7 @@ def test_a_founder_that_knows_of_a_ring_says_so_to_who_asks_it() -> None:
     )
     bench.receive(LINK, m.TopologyReply(0, encode(ring)))
     assert answered(bench.receive(ROUTE, request()))[1] == "is waiting to join the ring too"
-    assert f"{THERE} (there is a ring)" in bench.node.why_not_ready()
+    assert f"{THERE} (a ring exists)" in bench.node.why_not_ready()
 
 
 @pytest.mark.parametrize("founder", [True, False])

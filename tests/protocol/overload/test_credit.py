@@ -228,8 +228,8 @@ def test_a_write_whose_owners_have_none_is_refused_before_any_work() -> None:
     assert failed(effects) == FailedCode.OVERLOADED
     counters = lone.state.counters
     assert (counters["overloaded"], counters["overloaded_owners"]) == (2, 2)
-    assert "5 of at most 5 questions, with " in reply(effects).detail
-    assert f" of {CREDIT_BYTES:,} bytes" in reply(effects).detail
+    assert "5 of at most 5 requests, with " in reply(effects).detail
+    assert f" of at most {CREDIT_BYTES:,} bytes" in reply(effects).detail
 
 
 def test_a_read_asks_another_or_is_refused() -> None:
