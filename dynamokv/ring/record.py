@@ -288,7 +288,7 @@ class RingRecord(ByFields):
             is secret, and never printed.
         durable: whether the ring was founded with data directories.
         members: 1 or more, in join order.
-        voters: the members that decide the next record: 1, 3 or 5, in ascending order.
+        voters: the members that vote on the next record: 1, 3 or 5, in ascending order.
         owners: for each partition its 1 to n owners, the primary first.
         versions: for each partition the epoch at which those who count for it last changed.
         moves: for each partition its move, or None.

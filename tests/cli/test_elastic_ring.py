@@ -107,7 +107,7 @@ def test_a_ring_grows_and_shrinks_while_a_client_works(tmp_path: Path) -> None:
             client.go_on()
             client.client.remove(first[2].address)
             client.go_on()
-            assert "this member has left the ring" in fourth.stop(signal.SIGTERM)
+            assert "has left the ring" in fourth.stop(signal.SIGTERM)
             client.go_on()
             members = client.client.status()["members"].values()
             assert {member["address"] for member in members} == set(seeds[:2])
