@@ -26,13 +26,10 @@ def time_at(wall_ms: int) -> int:
 
 
 def wall_ms_of(time: int) -> int:
-    """The milliseconds of a hybrid time."""
     return time >> COUNTER_BITS
 
 
 class HybridClock:
-    """The hybrid logical clock of one node."""
-
     __slots__ = ("ceiling", "drift_max_ms", "last")
 
     def __init__(self, *, last: int, drift_max_ms: int) -> None:

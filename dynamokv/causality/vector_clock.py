@@ -73,7 +73,6 @@ EMPTY = KeyState((), {})
 
 
 def covers(context: Context, dot: Dot) -> bool:
-    """Whether the context includes the write."""
     return context.get(dot.actor, 0) >= dot.time
 
 

@@ -106,11 +106,9 @@ class Tree:
         _SUM.pack_into(leaves, leaf * SUM_BYTES, total >> 64 & _U64_MAX, total & _U64_MAX)
 
     def root(self) -> bytes:
-        """The root hash, ``SUM_BYTES`` long."""
         return (sum(self._branches) % _MODULUS).to_bytes(SUM_BYTES)
 
     def branches(self) -> bytes:
-        """The hashes of all branches, concatenated."""
         return b"".join(branch.to_bytes(SUM_BYTES) for branch in self._branches)
 
     def leaves(self, branch: int) -> bytes:

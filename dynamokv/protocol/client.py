@@ -62,7 +62,6 @@ class ClientNode:
         return [e.Connect(link, address) for link, address in self._seeds.items()]
 
     def step(self, event: Event) -> list[Effect]:
-        """The effects of an event."""
         if type(event) is e.Received:
             return self.receive(*event)
         if type(event) is e.Request:

@@ -36,7 +36,6 @@ class Identity(NamedTuple):
     ceiling: int
 
     def encode(self) -> bytes:
-        """The row's value."""
         return codec.encode([IDENTITY_VERSION, *self])
 
     @classmethod

@@ -192,7 +192,6 @@ class Node:
 
     @property
     def ready(self) -> bool:
-        """Whether this member serves requests."""
         return self.life.ready
 
     def start(self) -> list[Effect]:
@@ -207,7 +206,6 @@ class Node:
         return state.horizons.before(self.life.start())
 
     def step(self, event: Event) -> list[Effect]:
-        """The effects of an event."""
         if type(event) is e.Received:
             return self.receive(*event)
         if type(event) is e.Request:

@@ -107,7 +107,6 @@ class NodeState(ProcessState):
         )
 
     def adopt(self, topology: RingRecord) -> None:
-        """Make this topology the current one."""
         changed = self.set_topology(topology)
         held = filter(self.holds, range(topology.partitions)) if self.node_id else ()
         self.trees.adopt(topology, held, self.actor)

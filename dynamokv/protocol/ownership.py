@@ -1,7 +1,4 @@
-"""Ownership: who owns a key, and who takes its writes, as this node's topology says.
-
-It answers what follows from the topology alone.
-"""
+"""Ownership: which members own a key, and which take its writes, by this node's topology alone."""
 
 from __future__ import annotations
 
@@ -105,7 +102,6 @@ class Ownership:
         return [key for key, _ in found], shared.pop() if len(shared) == 1 else None
 
     def owner_sets(self, keys: Iterable[bytes]) -> tuple[tuple[NodeId, ...], ...]:
-        """The different owners of these row keys."""
         return tuple(dict.fromkeys([self._owners[row_keys.partition_of(key)] for key in keys]))
 
     @property
@@ -140,7 +136,6 @@ class Ownership:
         )
 
     def address_of(self, node_id: NodeId) -> str:
-        """The address of a member, for texts."""
         member = self.topology.member(node_id) if self.topology is not None else None
         return member.address if member is not None else node_id.hex()[:8]
 
@@ -153,7 +148,6 @@ class Ownership:
         return topology.versions[partition] <= epoch <= topology.epoch
 
     def is_moving(self, partition: int) -> bool:
-        """Whether a partition is getting other owners."""
         assert self.topology is not None
         return self.topology.moves[partition] is not None
 

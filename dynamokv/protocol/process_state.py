@@ -1,6 +1,6 @@
-"""Process state: what every process of a ring knows, a client as well as a member.
+"""Process state: the topology, links and load, which clients have as well as members.
 
-That is the topology, the links to the members, and the load.
+The store is not part of it, so that a client never imports what only a member needs.
 """
 
 from __future__ import annotations

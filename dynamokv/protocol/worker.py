@@ -104,11 +104,9 @@ class WorkerNode:
         self._next_deadline = inf
 
     def start(self) -> list[Effect]:
-        """Connect to the member."""
         return [e.Connect(MEMBER, self._address)]
 
     def step(self, event: Event) -> list[Effect]:
-        """The effects of an event."""
         kind = type(event)
         if kind is e.Received:
             return self.receive(*event)

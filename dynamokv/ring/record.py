@@ -32,7 +32,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.classes import ByFields
@@ -142,15 +142,7 @@ def holders_of(owners: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
     return tuple(dict.fromkeys((*owners, *owners.next_owners)))
 
 
-class HasMembers(Protocol):
-    """A ring record."""
-
-    @property
-    def members(self) -> tuple[RingMember, ...]:
-        """In join order."""
-
-
-def named(record: HasMembers, name: str, *, lost: bool = False) -> RingMember | None:
+def named(record: RingRecord, name: str, *, lost: bool = False) -> RingMember | None:
     """The member with this address, or the only one whose id begins so; ``lost``: also one that is
     lost, if there is no other."""
     members = [m for m in record.members if (m.state is MemberState.LOST) == lost]
@@ -161,7 +153,7 @@ def named(record: HasMembers, name: str, *, lost: bool = False) -> RingMember | 
     return found[0] if len(found) == 1 else None
 
 
-def addresses_of(record: HasMembers | None) -> dict[NodeId, str]:
+def addresses_of(record: RingRecord | None) -> dict[NodeId, str]:
     """The addresses of the members that are not lost; none without a record."""
     members = record.members if record is not None else ()
     return {m.node_id: m.address for m in members if m.state is not MemberState.LOST}

@@ -107,11 +107,6 @@ class AtomicRequest(NamedTuple):
         return NO_LEVEL
 
 
-def is_uncertain(request: AtomicRequest) -> bool:
-    """Whether an earlier attempt of this request may have changed the key."""
-    return request.again and request.action != Action.READ
-
-
 class AtomicDone(NamedTuple):
     """The outcome of an ``AtomicRequest``, decided by a majority.
 
@@ -187,7 +182,6 @@ class Register(NamedTuple):
     content: bytes
 
     def encode(self) -> bytes:
-        """The value of the record."""
         term, version, expires_ms, crowded_ms, applied, content = self
         count = len(applied) // _APPLIED.size
         head = _HEAD.pack(FORMAT, term, version, expires_ms, crowded_ms, count)
@@ -264,7 +258,6 @@ def date_of(token: bytes) -> int | None:
 
 
 def term_of(version: int, counter: int, actor: Actor | bytes) -> bytes:
-    """A term."""
     return _TERM.pack(version, counter, actor)
 
 
@@ -395,25 +388,21 @@ def encode_call(request: AtomicRequest) -> bytes:
 
 
 def decode_call(name: bytes, call: bytes) -> AtomicRequest:
-    """The request of one call."""
     action, keeps_expiry, expected, ttl_ms, token = _CALL.unpack_from(call)
     options = (action, call[CALL_BYTES:], expected, ttl_ms, keeps_expiry, token, False)
     return _new(AtomicRequest, (0, 0, 0, [name], *options))
 
 
 def encode_outcome(applied: bool, version: int, content: bytes, expires_ms: int) -> bytes:
-    """The outcome of a call."""
     return _OUTCOME.pack(applied, version, expires_ms) + content
 
 
 def decode_outcome(id: int, outcome: bytes) -> AtomicDone:
-    """The answer to one call."""
     applied, version, expires_ms = _OUTCOME.unpack_from(outcome)
     return _new(AtomicDone, (id, applied, version, outcome[_OUTCOME.size :], expires_ms))
 
 
 def is_call(call: bytes) -> bool:
-    """Whether a batch may have this call."""
     if not CALL_BYTES <= len(call) <= CALL_BYTES + 1 + limits.VALUE_BYTES_MAX:
         return False
     action, _, _, ttl_ms, _ = _CALL.unpack_from(call)
@@ -421,5 +410,4 @@ def is_call(call: bytes) -> bool:
 
 
 def is_outcome(outcome: bytes) -> bool:
-    """Whether an answer may have this outcome."""
     return not outcome or len(outcome) >= _OUTCOME.size

@@ -35,7 +35,6 @@ _TAG_END = len(_VERSION) + TAG_BYTES
 
 
 def tag_of(cluster_id: ClusterId) -> bytes:
-    """The ring tag of a cluster."""
     return cluster_id[:TAG_BYTES]
 
 
@@ -45,7 +44,6 @@ def head(tag: bytes, sender: bytes) -> bytes:
 
 
 def encode_frame(frame_head: bytes, messages: Sequence[Message]) -> bytes:
-    """Encode messages as one frame."""
     parts = [frame_head, fast_codec.list_of(len(messages))]
     for message in messages:
         write = fast_codec.WRITERS.get(type(message))

@@ -83,12 +83,10 @@ def name_of(bucket: bytes, key: bytes) -> bytes:
 
 
 def atomic_name(bucket: bytes, key: bytes) -> bytes:
-    """The name of an atomic key."""
     return bytes((_ATOMIC + len(bucket),)) + bucket + key
 
 
 def row_key(partition: int, name: bytes) -> bytes:
-    """The row key of a name."""
     return partition.to_bytes(2) + b"\x01" + name
 
 
@@ -131,7 +129,6 @@ def term_row(partition: int) -> bytes:
 
 
 def horizon_row(partition: int) -> bytes:
-    """The row key of a partition's horizon."""
     return HORIZONS + partition.to_bytes(2)
 
 

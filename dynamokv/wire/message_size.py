@@ -69,7 +69,6 @@ _GETTERS: Final = {cls: _getter(cls, names) for cls, names in _LISTS.items()}
 
 
 def message_bytes(message: Message) -> int:
-    """Estimated size of a message in bytes."""
     found = _GETTERS.get(type(message))
     if found is None:
         other_bytes = _OTHERS.get(type(message))

@@ -76,7 +76,6 @@ ABSENT = b""
 
 
 def encode(state: KeyState) -> bytes:
-    """Encode a state."""
     versions, context = state
     parts = [_HEAD.pack(RECORD_VERSION, 0, len(versions), len(context))]
     pack_entry, pack_version = _ENTRY.pack, _VERSION.pack
@@ -272,7 +271,6 @@ def is_passing(record: bytes) -> bool:
 
 
 def context_of(record: bytes) -> Context:
-    """The context of a valid record."""
     return dict(_ENTRY.iter_unpack(context_bytes(record)))
 
 

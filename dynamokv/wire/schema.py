@@ -382,8 +382,6 @@ def check_message(fields: Any) -> Message:
 
 
 class Trait(Flag):
-    """One fact about a type of request."""
-
     NONE = 0
 
     CALL = auto()

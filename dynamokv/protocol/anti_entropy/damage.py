@@ -30,7 +30,6 @@ class UnreadableTree(Tree):
     """An empty tree, so that both sides of an exchange list all rows that they can read."""
 
     def root(self) -> bytes:
-        """``UNREADABLE``."""
         return UNREADABLE
 
 

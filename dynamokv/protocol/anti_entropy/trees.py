@@ -96,7 +96,6 @@ class PartitionTree:
 
     @property
     def rows(self) -> int:
-        """Number of rows in the partition."""
         before, rows = self._before, self._rows
         for key, new in self.after.items():
             rows += (new is not None) - (before[key] is not None)
@@ -112,22 +111,18 @@ class PartitionTree:
         return passing
 
     def root(self) -> bytes:
-        """See ``merkle.tree.Sums``."""
         self._apply_pending()
         return self._tree.root()
 
     def branches(self) -> bytes:
-        """See ``merkle.tree.Sums``."""
         self._apply_pending()
         return self._tree.branches()
 
     def leaves(self, branch: int) -> bytes:
-        """See ``merkle.tree.Sums``."""
         self._apply_pending()
         return self._tree.leaves(branch)
 
     def encode(self) -> bytes:
-        """See ``merkle.tree.Tree``."""
         self._apply_pending()
         return self._tree.encode()
 

@@ -106,7 +106,6 @@ class AtomicBatchOp(AtomicSteps):
     def on_failure(
         self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
     ) -> list[Effect]:
-        """An owner refuses, or will not answer."""
         self.quorum.fail(NodeId(peer), reason)
         if peer == state.node_id:
             return self._repeat(reason)

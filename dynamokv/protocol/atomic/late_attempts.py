@@ -1,7 +1,7 @@
 """Late first attempts: a request may reach its coordinator after its repetition was applied.
 
-It has waited in the socket of a frozen member, and its sender has turned to the next owner. If
-later writes have crowded out its token, the request looks new, and would be applied twice.
+The request has waited in the socket of a frozen member, while its sender retried at the next owner.
+If later writes have evicted its token, the request looks new, and would be applied twice.
 
 Rules:
     - Only two things can have applied a first attempt: another term, or a repetition at this node.

@@ -29,7 +29,6 @@ from dynamokv.protocol.effects import (
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire import atomic
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import (
     Action,
@@ -43,6 +42,7 @@ from dynamokv.wire.atomic import (
 )
 from dynamokv.wire.keys import is_lease_row, partition_of
 from dynamokv.wire.messages import Failed, FailedCode, Message
+from dynamokv.wire.schema import is_repeated_write
 
 
 def own_term(state: NodeState, key: bytes) -> bytes:
@@ -255,7 +255,6 @@ class AtomicOp(AtomicSteps):
     def on_failure(
         self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
     ) -> list[Effect]:
-        """An owner will not answer."""
         self.quorum.fail(NodeId(peer), reason)
         if peer == state.node_id:
             return self._fail(reason)
@@ -392,7 +391,7 @@ class AtomicOp(AtomicSteps):
 
     def _end(self, code: FailedCode, detail: str) -> list[Effect]:
         self.done = True
-        if atomic.is_uncertain(self.request._replace(again=self.request.again or self.proposed)):
+        if is_repeated_write(self.request._replace(again=self.request.again or self.proposed)):
             code = code.if_uncertain
         failed: Failed = self.quorum.failed_as(
             self.origin.id, code, detail[: limits.TEXT_BYTES_MAX]

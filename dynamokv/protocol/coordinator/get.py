@@ -285,7 +285,6 @@ class GetOp:
         return effects
 
     def _unanimous(self) -> bool:
-        """Whether all answers equal the local copy."""
         return all(answered is self.local for answered in self.answers.values())
 
     def _joined(self) -> list[bytes]:

@@ -56,17 +56,11 @@ class Operation(Protocol[OperationState]):
     done: bool
 
     @property
-    def request(self) -> Message:
-        """The request as it came in."""
-        ...
+    def request(self) -> Message: ...
 
-    def start(self, state: OperationState) -> list[Effect]:
-        """Start, or restart under a new topology."""
-        ...
+    def start(self, state: OperationState) -> list[Effect]: ...
 
-    def on_reply(self, state: OperationState, peer: bytes, message: Message) -> list[Effect]:
-        """Handle a peer's answer."""
-        ...
+    def on_reply(self, state: OperationState, peer: bytes, message: Message) -> list[Effect]: ...
 
     def on_failure(
         self, state: OperationState, peer: bytes, reason: str, *, untouched: bool
@@ -173,7 +167,6 @@ class PendingRequests(Generic[State]):
         heapq.heappush(self._timers, (min(operation.turn, operation.deadline), id))
 
     def reply(self, id: int, peer: bytes, message: Message) -> list[Effect]:
-        """Pass a peer's answer to its request."""
         load, now = self.state.load, self.state.clock.monotonic()
         asked = load.credit.give_back(peer, id, now)
         if asked is not None:
@@ -291,7 +284,6 @@ class PendingRequests(Generic[State]):
         return []
 
     def expire(self, now: float) -> list[Effect]:
-        """Run all timers that are due."""
         effects: list[Effect] = []
         timers = self._timers
         while timers and timers[0][0] <= now:

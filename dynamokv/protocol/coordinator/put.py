@@ -260,7 +260,6 @@ class PutOp:
         return effects
 
     def _part(self, owner: NodeId) -> tuple[list[bytes], list[bytes]]:
-        """The keys and records for one owner."""
         if not self.parts:
             return self.keys, self.records
         indexes = self.parts[owner]

@@ -148,7 +148,6 @@ class Quorum:
             owners.sort(key=lambda owner: -sum(owner in group for group, _ in self.groups))
 
     def _is_met(self, answered: Collection[NodeId]) -> bool:
-        """Whether answers of these owners are enough."""
         if not self.groups:
             return len(answered) >= self.needed
         return all(
@@ -160,7 +159,6 @@ class Quorum:
 
     @property
     def sloppy(self) -> bool:
-        """Whether the quorum depends on fallback replicas."""
         return bool(self.fallbacks) and not self._is_met(
             [owner for owner in self.yes if owner not in self.fallbacks]
         )

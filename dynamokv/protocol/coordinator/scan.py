@@ -72,8 +72,6 @@ class _Page:
 
 
 class Scans:
-    """The pages that a node gathers."""
-
     def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
         self._state = state
         self._new_id = new_id
@@ -94,7 +92,6 @@ class Scans:
         )
 
     def begin(self, origin: Origin, scan: Scan) -> list[Effect]:
-        """Gather a page."""
         state, now = self._state, self._state.clock.monotonic()
         until = min(scan.until, len(state.owners))
         scan = scan._replace(own=True, until=until)
@@ -109,7 +106,6 @@ class Scans:
         return self._ask(page, now)
 
     def tick(self, now: float) -> list[Effect]:
-        """Begin the attempts that are due."""
         effects: list[Effect] = []
         for page in [page for page in self._pages if page.due <= now]:
             for owner in page.waiting:

@@ -46,22 +46,18 @@ class TouchOp:
         self.id, self.turn, self.epoch = id, self._part.turn, 0
 
     def start(self, state: NodeState) -> list[Effect]:
-        """Start, or restart under a new topology."""
         return self._went_on(state, self._part.start(state))
 
     def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
-        """Handle an owner's answer."""
         return self._went_on(state, self._part.on_reply(state, peer, message))
 
     def on_failure(
         self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
     ) -> list[Effect]:
-        """Handle that an owner will not answer."""
         effects = self._part.on_failure(state, peer, reason, untouched=untouched)
         return self._went_on(state, effects)
 
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
-        """Handle a timer, or the deadline."""
         return self._went_on(state, self._part.on_timer(state, now))
 
     def waits_for(self, peer: bytes) -> bool:

@@ -56,7 +56,6 @@ class Update(NamedTuple):
 
     @property
     def incarnation(self) -> Incarnation:
-        """The incarnation that this update is about."""
         return Incarnation(self.boot_ms, self.counter)
 
     @property
@@ -98,7 +97,6 @@ class Dissemination:
         return len(self._told)
 
     def add(self, id: NodeId) -> None:
-        """Spread a new update about this member."""
         self._told[id] = 0
 
     def again(self, id: NodeId, times: int) -> None:

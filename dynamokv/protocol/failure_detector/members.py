@@ -167,7 +167,6 @@ class Peer:
 
     @property
     def known(self) -> bool:
-        """Whether any update about it has arrived."""
         return self.update.incarnation != NEVER
 
     @property
@@ -294,7 +293,6 @@ class MemberTable:
                 self._adopt(peer, peer.update._replace(state=State.DOWN, by=self.me), now)
 
     def missed(self, id: NodeId, probe: int, now: float) -> None:
-        """A probe of this member is overdue."""
         peer = self.peers[id]
         peer.missed = probe
         if peer.silent_since is None:

@@ -56,8 +56,6 @@ ProbeT = TypeVar("ProbeT", Asked, Relay)
 
 
 class Table(Generic[ProbeT]):
-    """Outstanding probes, by message id."""
-
     def __init__(self) -> None:
         self._probes: dict[int, ProbeT] = {}
 
@@ -75,15 +73,12 @@ class Table(Generic[ProbeT]):
         return self._probes.get(id)
 
     def pop(self, id: int) -> ProbeT:
-        """Remove a probe that has ended."""
         return self._probes.pop(id)
 
     def expired(self, now: float) -> list[int]:
-        """Ids of overdue probes."""
         return [id for id, probe in self._probes.items() if probe.deadline <= now]
 
     def of(self, target: NodeId) -> list[int]:
-        """Ids of the probes of one target."""
         return [id for id, probe in self._probes.items() if probe.target == target]
 
     def keep(self, members: Mapping[NodeId, object]) -> None:
@@ -91,7 +86,6 @@ class Table(Generic[ProbeT]):
         self._probes = {id: p for id, p in self._probes.items() if p.target in members}
 
     def extend(self, seconds: float) -> None:
-        """Extend all deadlines."""
         for probe in self._probes.values():
             probe.deadline += seconds
 
@@ -137,7 +131,6 @@ class Health:
 
     @property
     def timeout_factor(self) -> int:
-        """Factor for the probe timeouts."""
         return self.score + 1
 
 
@@ -161,5 +154,4 @@ class Lateness:
 
 
 def shuffled(ids: Iterable[NodeId], rng: Rng) -> list[NodeId]:
-    """A new list in random order."""
     return [id for _, id in sorted((rng.random(), id) for id in ids)]

@@ -107,7 +107,6 @@ class Reachability:
         state.full = self.detector.member_table.full
 
     def adopt(self, member_ids: Iterable[NodeId]) -> None:
-        """Set the members."""
         self.detector.members(member_ids, self.state.clock.monotonic())
 
     def begin(self) -> list[Effect]:
@@ -142,7 +141,6 @@ class Reachability:
         return self._update_routing(peer) + self._route(out)
 
     def on_message(self, peer: bytes, message: LivenessMessage) -> list[Effect]:
-        """Handle a message of the failure detector."""
         if not self.speaks:
             return []
         now = self.state.clock.monotonic()

@@ -74,19 +74,16 @@ class Hint(NamedTuple):
 
     @classmethod
     def read(cls, at: bytes, value: bytes) -> Hint:
-        """Decode a row."""
         target, key = row_keys.split_hint_row(at)
         kind, since_ms = _HEAD.unpack_from(value)
         return cls(target, key, Kind(kind), since_ms, value[_HEAD.size :])
 
     @staticmethod
     def pack(kind: Kind, since_ms: int, content: bytes) -> bytes:
-        """Encode the value of a row."""
         return _HEAD.pack(kind, since_ms) + content
 
     @property
     def partition(self) -> int:
-        """The partition of the missed write."""
         return row_keys.partition_of(self.key)
 
 
@@ -112,7 +109,7 @@ def after_window(cursor: bytes, partitions: int) -> bytes:
 
 
 STRAY_ITEMS = 8
-"""To reassign a hint takes as long as to count this many."""
+"""Reassigning one hint takes as long as counting this many hints."""
 
 _DIGEST_BYTES = 8
 _END = row_keys.END_OF_HINTS

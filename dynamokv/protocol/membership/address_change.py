@@ -49,8 +49,6 @@ class _OldAddress(NamedTuple):
 
 
 class Move:
-    """The correction of this member's entry."""
-
     def __init__(self, state: NodeState, changes: Changes) -> None:
         self.state = state
         self.changes = changes
@@ -115,7 +113,6 @@ class Move:
         return [Send(link, m.Identify(0))]
 
     def on_identified(self, link: bytes, node_id: NodeId) -> list[Effect]:
-        """A process has told its id."""
         old = self._old_address
         if old is None or link != old.link:
             return []

@@ -52,8 +52,7 @@ from dynamokv.wire.messages import CopyReport, JoinAnswer, JoinReason, TopologyR
 QUORUM: Final = Consistency.QUORUM
 
 JOINT_SHARE: Final = 4
-"""One in this many of all partitions is joint at most, because a request for these needs more
-replicas."""
+"""At most one in this many partitions is joint, because their requests need more replicas."""
 
 JOINT_MIN: Final = 64
 """But this many partitions may be joint in any ring."""
@@ -133,7 +132,6 @@ class Changes:
         self._planned: tuple[tuple[RingMember, ...], frozenset[NodeId], int] | None = None
 
     def want(self, node_id: bytes, wanted: Wanted) -> None:
-        """Remember a change that was asked for."""
         self.wanted[node_id] = wanted
         self.due = min(self.due, self.state.clock.monotonic())
 

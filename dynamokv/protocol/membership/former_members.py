@@ -1,7 +1,7 @@
-"""Former members: the links to members that have left are kept for a while.
+"""Former members: the connections to members that have left are kept for a while.
 
-Such a member learns last that it is none any more. Until then it coordinates writes, and the others
-still have to answer it. Without the link, their answers are lost, and so is the record without it.
+A member that leaves is the last to learn of it, and coordinates writes until then. Without the
+connection, it would miss the replicas' answers, and the topology that removes it.
 """
 
 from __future__ import annotations

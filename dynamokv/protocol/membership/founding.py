@@ -101,7 +101,6 @@ class FounderElection:
         return is_fixed and expected < len(state.seeds) < 2 * expected
 
     def heard(self, seed: bytes) -> None:
-        """This seed has answered."""
         self._heard_at[seed] = self._state.clock.monotonic()
 
     def is_turn_of(self, own: Collection[str], now: float) -> bool:

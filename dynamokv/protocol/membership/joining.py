@@ -283,7 +283,6 @@ class Seeker:
             self.candidates = {**others, asker.node_id: (asker, state.clock.monotonic())}
 
     def _still_asking(self, now: float) -> list[RingMember]:
-        """The candidates that asked recently."""
         horizon = now - limits.FOUND_GRACE_SECONDS
         self.candidates = {
             node_id: entry for node_id, entry in self.candidates.items() if entry[1] > horizon

@@ -175,7 +175,6 @@ class Lifecycle:
         return effects + self.seeker.connect()
 
     def tick(self, now: float) -> list[Effect]:
-        """Run the periodic tasks that are due."""
         if self.replaced:
             return []
         effects: list[Effect] = []
@@ -408,7 +407,6 @@ class Lifecycle:
         return effects + [Send(peer, message) for peer in told if peer != self.state.node_id]
 
     def on_identified(self, peer: bytes, message: m.Identified) -> list[Effect]:
-        """A process has told its id."""
         if self.seeker is not None:
             return self.seeker.on_identified(self.state, peer, message)
         self.join_server.on_identified(peer, message)

@@ -70,7 +70,6 @@ class Manager:
         self._waiting: dict[Origin, _Departure] = {}
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
-        """Serve a call."""
         topology = self.state.topology
         if topology is None:
             return refused(origin, "this process has not joined a ring yet: wait until it is ready")
@@ -114,7 +113,6 @@ class Manager:
         return self.tick(self.state.clock.monotonic(), anyway=True)
 
     def forget(self, ticket: int) -> list[Effect]:
-        """The application does not wait any more."""
         call = self._waiting.get(Origin(LOCAL, ticket))
         if call is not None:
             self._end(call)

@@ -1,8 +1,4 @@
-"""Progress of membership changes, for ``status()``: who joins or leaves, what is left to move, and
-what it waits for.
-
-This module only reads state. ``readiness`` explains a process that is not ready.
-"""
+"""Progress of membership changes, for ``status()``: what is left to move, and what blocks it."""
 
 from __future__ import annotations
 

@@ -1,9 +1,4 @@
-"""Readiness messages: explain what a process that is not ready waits for, and what an operator can
-do.
-
-They name the addresses that were asked, and each answer. This module only reads state. It must not
-change any, or know the caller's timeout.
-"""
+"""Readiness messages: what a process that is not ready waits for, and what an operator can do."""
 
 from __future__ import annotations
 
@@ -19,7 +14,6 @@ GONE = "if the whole ring is gone, restart this process"
 
 
 def why_not_ready(life: Lifecycle) -> str:
-    """What this member waits for."""
     state, topology = life.state, life.state.topology
     if life.seeker is not None:
         return f"{_asked(life.seeker)}. {_to_do(state, life.seeker)}"

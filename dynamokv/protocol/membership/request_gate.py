@@ -42,7 +42,6 @@ _BY_NAMES: Final = having(Trait.BY_NAMES)
 
 
 def partitions_of(state: NodeState, message: Any) -> Iterable[int]:
-    """The partitions that a request is about."""
     if type(message) in _BY_KEYS:
         return map(partition_of, message.keys)
     if type(message) in _BY_NAMES:
@@ -111,7 +110,6 @@ class RequestGate:
         self._fetching = (0, 0.0)
 
     def serve(self, handler: Handler) -> Callable[[bytes, Any], list[Effect]]:
-        """The handler behind the gate."""
         state = self.state
 
         def serve(peer: bytes, message: Any) -> list[Effect]:

@@ -90,14 +90,12 @@ class Admission:
         return None
 
     def enter(self, id: int, now: float, size: int, *, reads: bool) -> None:
-        """Register an admitted request."""
         reserved = size + int(self._typical_answers) if reads else size
         self._held[id] = _Held(now, size, reserved, reads)
         self.requests += 1
         self.bytes += reserved
 
     def rename(self, id: int, new_id: int) -> None:
-        """Move a request to its new id."""
         self._held[new_id] = self._held.pop(id)
 
     def grow(self, id: int, size: int) -> None:

@@ -114,7 +114,6 @@ class BackgroundRate:
 
     @property
     def bytes_per_second(self) -> float:
-        """The current rate."""
         return self._full_rate * self.share
 
     def part_of(self, count: int) -> int:
@@ -129,7 +128,6 @@ class BackgroundRate:
     # --- measurements of the foreground -----------------------------------------------------------
 
     def answered(self, seconds: float) -> None:
-        """Record the latency of a foreground request."""
         self._total += seconds
         self._count += 1
 

@@ -1,8 +1,4 @@
-"""Load control of one node: holds the state of admission, credit, hedging, retries, background rate
-and queue delay.
-
-Each mechanism and its rules are in a module of their own.
-"""
+"""Load control: admission, credit, hedging, retries, background rate and queue delay of a node."""
 
 from __future__ import annotations
 
@@ -36,7 +32,6 @@ class LoadControl:
         self.queue_delay = QueueDelay()
 
     def figures(self) -> dict[str, int | float]:
-        """Current values, for ``metrics()``."""
         requests, seconds = self.background_rate.answers()
         return {
             "requests": requests,

@@ -58,7 +58,6 @@ class _Sender:
         self.steady_since = now
 
     def saw(self, difference_ms: float, now: float) -> None:
-        """Add the clock difference of one frame."""
         if now - self.began >= WINDOW_SECONDS:
             self.before_ms, self.least_ms = self.least_ms, difference_ms
             self.began = now

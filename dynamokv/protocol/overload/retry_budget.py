@@ -1,8 +1,6 @@
-"""A token bucket that is refilled by requests instead of time: it limits extra work to a share of
-all work.
+"""Retry budget: a token bucket that limits extra work to a share of all work.
 
-Rule: requests earn the tokens, so the bucket needs no clock. An idle node saves no more than the
-burst.
+Requests earn the tokens, so the bucket needs no clock. An idle node saves no more than the burst.
 """
 
 from __future__ import annotations
@@ -25,7 +23,6 @@ class RetryBudget:
         self.refused = 0
 
     def earn(self) -> None:
-        """Add one request's share of a token."""
         self.tokens = min(self.burst, self.tokens + self.share)
 
     def spend(self, wanted: int) -> int:

@@ -185,7 +185,6 @@ class PartitionCopies:
                 copy.since = now
 
     def on_stored(self, event: CopiesStored) -> list[Effect]:
-        """These copies are on the disk."""
         for partition, mark in event.marks.items():
             copy = self.moving.get(partition)
             if copy is not None and copy.mark == mark:

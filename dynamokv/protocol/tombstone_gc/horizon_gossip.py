@@ -75,7 +75,6 @@ class HorizonGossip:
         )
 
     def on_horizons(self, peer: bytes, message: Horizons) -> list[Effect]:
-        """Handle the horizons of another member."""
         state, horizons = self.state, self.state.horizons
         if not state.is_member(peer):
             state.counters["unexpected_messages"] += 1

@@ -222,7 +222,6 @@ class Horizons:
             del self._fences[partition]
 
     def lift_all(self, partitions: Collection[int]) -> None:
-        """Remove the fences of these partitions."""
         for partition in self._fences.keys() & partitions:
             del self._fences[partition]
 

@@ -7,8 +7,6 @@ from typing import Protocol
 
 
 class Trees(Protocol):
-    """The Merkle trees of this node."""
-
     def root(self, partition: int) -> bytes | None:
         """Root hash of a partition; ``None`` while its tree is not known."""
         ...
@@ -27,8 +25,6 @@ class PendingHints(Protocol):
 
 
 class Reads(Protocol):
-    """The reads that this node coordinates."""
-
     def partitions_read(self, partitions: Collection[int], before: int) -> set[int]:
         """The partitions, among these, that unanswered reads with ids below ``before`` need. No
         such read repairs a key in the other partitions afterwards."""

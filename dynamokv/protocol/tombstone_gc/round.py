@@ -115,7 +115,6 @@ class RoundDriver:
         return effects + (self._ask(RoundStep.CONFIRM, others) if others else self._adopt())
 
     def give_up(self) -> list[Effect]:
-        """End the round without a result."""
         self.done = True
         self.state.counters["rounds_given_up"] += 1
         return self._drop(set(self.left))

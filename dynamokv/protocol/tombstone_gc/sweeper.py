@@ -44,8 +44,6 @@ class ScanResult(NamedTuple):
 
 
 class _Pass:
-    """A scan in progress."""
-
     __slots__ = ("at", "collectable_at", "cursor", "root")
 
     def __init__(self, cursor: bytes, at: int, root: bytes | None) -> None:
@@ -71,7 +69,6 @@ class TombstoneSweeper:
         self._passes: dict[int, _Pass] = {}
 
     def begin(self, partition: int) -> None:
-        """Scan a partition from its first row."""
         start = row_keys.partition_range(partition)[0]
         root = self.trees.root(partition)
         self._passes[partition] = _Pass(start, self.state.hybrid.last, root)
