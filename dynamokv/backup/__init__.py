@@ -1,6 +1,7 @@
-"""Backups: incremental copies of a whole ring, made by a client through ordinary requests.
+"""Backup, restore, export and import of all keys of a ring.
 
-So a backup does not depend on the number of members, on their engines, or on their disks.
+These functions use ordinary client requests. So a backup does not depend on the number of members,
+on their storage engines, or on their disks.
 """
 
 from dynamokv.backup.creation import Progress, Summary, create

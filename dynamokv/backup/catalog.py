@@ -1,4 +1,4 @@
-"""The catalog of a target: which backups it has, which files each needs, and which can go.
+"""The catalog of a target: which backups it has, which files each needs, and pruning.
 
 ::
 
@@ -10,11 +10,11 @@ A backup is named after the time at which it began.
 
 Rules:
     - A list is written after the data that it refers to. So the lists of an interrupted backup are
-      valid, and the next backup takes their values over.
-    - What no manifest refers to may be deleted. Manifests go first: a deletion that is interrupted
-      leaves files too many, never a backup with a file too few.
-    - A file is deleted only if it has one of these names, and begins as files of backups do. Other
-      programs name their folders after the time, too.
+      valid, and the next backup reuses their values.
+    - Pruning deletes the files that no manifest refers to, and deletes manifests first. So an
+      interrupted pruning leaves surplus files, never a backup with a missing file.
+    - A file is deleted only if it has one of these names and starts with the magic bytes of a
+      backup, because other programs also name their folders after the time.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class Manifest(NamedTuple):
 
 
 class Catalog:
-    """The backups of a target, as of the last look.
+    """The backups of a target, as of the last ``refresh``.
 
     Attributes:
         sizes: of all files, by name.
@@ -80,9 +80,9 @@ class Catalog:
 
     def __init__(self, target: Target) -> None:
         self.target = target
-        self.look()
+        self.refresh()
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Read the names of all files."""
         sizes = self.target.names()
         self.sizes = {name: size for name, size in sizes.items() if FILE_NAME.fullmatch(name)}
@@ -107,12 +107,17 @@ class Catalog:
             BackupError: there is none.
         """
         if not self.finished:
-            begun = ", only an unfinished one" if self.unfinished else ""
-            raise BackupError(f"there is no backup here{begun}: make one with `dynamokv backup`")
+            begun = ", only an unfinished backup" if self.unfinished else ""
+            raise BackupError(
+                f"there is no backup in this location{begun}: create one with `dynamokv backup`"
+            )
         if name is None:
             return self.finished[-1]
         if name not in self.finished:
-            raise BackupError(f"there is no backup {name!r} here, only {', '.join(self.finished)}")
+            raise BackupError(
+                f"there is no backup named {name!r} in this location; the available backups are "
+                f"{', '.join(self.finished)}"
+            )
         return name
 
     def manifest(self, backup: str) -> Manifest:
@@ -134,8 +139,10 @@ class Catalog:
         for name, size in manifest.sizes.items():
             if self.sizes.get(name) != size:
                 found = self.sizes.get(name)
-                state = "is gone" if found is None else f"has {found:,} bytes instead of {size:,}"
-                raise BackupDamaged(f"{name} {state}: {CURE}")
+                state = (
+                    "is missing" if found is None else f"has {found:,} bytes instead of {size:,}"
+                )
+                raise BackupDamaged(f"backup file {name} {state}: {CURE}")
 
     def entries(self, names: list[str]) -> Iterator[Entry]:
         """The keys in these lists. Raises ``BackupDamaged``."""
@@ -171,7 +178,7 @@ class Catalog:
         others = [name for name in self.sizes if name not in needed and name not in manifests]
         for name in filter(self._is_own, (*manifests, *others)):
             self.target.delete(name)
-        self.look()
+        self.refresh()
         return [backup for backup in gone if backup not in self.finished]
 
     def _is_own(self, name: str) -> bool:
@@ -187,17 +194,20 @@ def manifest_in(item: Any) -> Manifest:
         ValueError: it is none.
     """
     if type(item) is not list or [type(field) for field in item] != _FIELDS:
-        raise ValueError("a manifest has seven fields")
+        raise ValueError("the backup manifest does not have the expected seven fields")
     manifest = Manifest(*item)
     for column, types in ((manifest.lists, [str, int]), (manifest.data, [str, int, int])):
         for file in column:
             if type(file) is not list or [type(field) for field in file] != types:
-                raise ValueError("a manifest names its files and their sizes")
+                raise ValueError("a file entry in the backup manifest is not a name with sizes")
             if not FILE_NAME.fullmatch(file[0]):
-                raise ValueError(f"a manifest names {file[0]!r}, which is no file of a backup")
+                raise ValueError(
+                    f"the backup manifest lists {file[0]!r}, which is not a valid name for a "
+                    "backup file"
+                )
     return manifest
 
 
 def damaged(name: str, error: ValueError) -> BackupDamaged:
     """The error for a damaged file."""
-    return BackupDamaged(f"{name} is damaged ({error}): {CURE}")
+    return BackupDamaged(f"backup file {name} is damaged ({error}): {CURE}")

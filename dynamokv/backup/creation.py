@@ -2,14 +2,14 @@
 records that have changed are read.
 
 Rules:
-    - The dots of a record tell whether it has changed: a dot names one write for ever. So a key
+    - The dots of a record show whether it has changed, because a dot identifies one write. So a key
       whose expiry was extended is not copied again, and only its list entry is new.
-    - Each backup has a list of all its keys, so it can be restored without the others' lists.
-      Deleted keys are not in it.
-    - The values of an interrupted backup are taken over, and the keys are listed anew. So a backup
+    - Each backup lists all its keys, so it can be restored without the lists of other backups.
+      Deleted keys are not listed.
+    - The values of an interrupted backup are reused, but the keys are listed again. So a backup
       shows the ring as it was during its own run, not partly as it was days before.
-    - A data file that is needed for little more than its size is not referred to any more. Its last
-      values are copied, so that old backups can free their space.
+    - A data file of which only a small part is still needed is no longer referred to. Its remaining
+      values are copied, so that pruning can free its space.
 """
 
 from __future__ import annotations
@@ -45,19 +45,20 @@ ROWS_AT_ONCE: Final = 4096
 
 _log = get_logger("dynamokv.backup")
 
-_COPIED_AGAIN: Final = "keys of an earlier backup are copied again: %s"
+_COPIED_AGAIN: Final = "an earlier backup is damaged, so its keys are copied again: %s"
 
 
 class Summary(NamedTuple):
-    """A finished backup.
+    """The result of ``create``: the name and size of the new backup.
 
     Attributes:
-        name: by which ``restore`` finds it.
-        keys: how many it has.
-        read: keys that were read from the ring; the others were in earlier backups.
-        copied: bytes that were written.
-        size: bytes that the backup needs, with its share of earlier files.
-        pruned: names of older backups that were deleted.
+        name: the name of the backup; pass it to ``restore`` or ``verify``.
+        keys: the number of keys in the backup.
+        read: the number of keys read from the ring; the other keys were unchanged since an earlier
+            backup.
+        copied: the number of bytes written by this backup.
+        size: the bytes needed to restore the backup, including data reused from earlier backups.
+        pruned: the names of the older backups that were deleted.
     """
 
     name: str
@@ -69,7 +70,13 @@ class Summary(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """How far a task is: the part that is done, from 0 to 1, the keys, and the bytes copied."""
+    """A progress report of a backup, restore, verification, export or import.
+
+    Attributes:
+        done: the completed fraction, from 0 to 1. Always 0 for an import.
+        keys: the number of keys processed so far.
+        copied: the bytes written to the backup so far. 0 except in ``create``.
+    """
 
     done: float
     keys: int
@@ -87,21 +94,30 @@ def create(
     share: float = SHARE,
     progress: Report = lambda _: None,
 ) -> Summary:
-    """Back up the whole ring of this member or client, while it serves.
+    """Make an incremental backup of the whole ring, which keeps serving requests meanwhile.
 
     Args:
-        place: a directory, or ``s3://BUCKET/PATH``. Files of earlier backups there are not copied
-            again.
-        keep: how many backups stay, with this one; older ones are deleted. None keeps all.
-        share: of the time, for requests; the rest belongs to the applications.
-        progress: called after each page of keys.
+        store: a member or client of the ring.
+        place: the backup target: a directory, or ``s3://BUCKET/PATH``. Values that earlier backups
+            have stored there are not copied again.
+        keep: the number of backups to retain, including the new backup. Older backups are deleted.
+            None retains all.
+        share: the fraction of time spent sending requests, above 0 and at most 1. The backup pauses
+            for the rest, to limit the load on the ring.
+        progress: called with a ``Progress`` after each page of keys.
+
+    Returns:
+        A ``Summary`` with the name and size of the backup.
 
     Raises:
-        BackupError: the place cannot be used.
-        QuorumError, Overloaded: the ring did not answer for two minutes. The next backup goes on.
+        UsageError: an argument is invalid.
+        BackupError: the target cannot be read or written.
+        DiskFull: the target directory is out of space.
+        QuorumError, Overloaded: the ring did not answer for two minutes. The next backup reuses the
+            data that was already copied.
     """
     if keep is not None and (type(keep) is not int or keep < 1):
-        raise UsageError(f"keep must be a number of backups from 1 up, not {keep!r}")
+        raise UsageError(f"keep must be the number of backups to retain, 1 or more, not {keep!r}")
     pace = Pace(store, share)
     with closing(open_target(place, writes=True)) as target:
         catalog, rows = Catalog(target), RingRows(store, pace)
@@ -114,7 +130,7 @@ def create(
             copier.take(page)
             progress(Progress(rows.done, writer.keys, writer.copied))
         copier.settle()
-        catalog.look()
+        catalog.refresh()
         manifest = writer.finish(ring, cluster, began_ms, clock.wall_ms(), catalog.sizes)
         pruned = _pruned(catalog, name, keep)
         progress(Progress(1.0, writer.keys, writer.copied))
@@ -122,12 +138,12 @@ def create(
 
 
 def _pruned(catalog: Catalog, name: str, keep: int | None) -> list[str]:
-    catalog.look()
+    catalog.refresh()
     try:
         return catalog.prune(keep)
     except BackupDamaged as error:
         raise BackupDamaged(
-            f"the backup {name} is complete, but no older one was deleted, because {error}"
+            f"the backup {name} is complete, but old backups were not deleted, because {error}"
         ) from error
 
 

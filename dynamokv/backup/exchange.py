@@ -67,11 +67,24 @@ def export_to(
     share: float = SHARE,
     progress: Report = lambda _: None,
 ) -> int:
-    """Write all keys of this member's or client's ring to a file. Returns how many.
+    """Write all keys and values of the ring to a file, as JSON Lines or CBOR.
+
+    If a key has several concurrent values (siblings), only the newest value is exported.
 
     Args:
-        format: ``jsonl`` or ``cbor``.
-        share: of the time, for requests; the rest belongs to the applications.
+        store: a member or client of the ring.
+        file: a file opened for writing in binary mode.
+        format: ``"jsonl"`` or ``"cbor"``.
+        share: the fraction of time spent sending requests, above 0 and at most 1. The export pauses
+            for the rest, to limit the load on the ring.
+        progress: called with a ``Progress`` after each page of keys.
+
+    Returns:
+        The number of keys written.
+
+    Raises:
+        UsageError: ``format`` or ``share`` is invalid.
+        QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     write: Callable[[dict[str, Any]], bytes] = _json_line if _is_text(format) else cbor2.dumps
     types = JSON_TYPES if _is_text(format) else CBOR_TYPES
@@ -96,15 +109,24 @@ def import_from(
     share: float = 1.0,
     progress: Report = lambda _: None,
 ) -> Restored:
-    """Write the keys of a file into the ring of this member or client.
+    """Load the keys and values of an exported file into the ring. An import is safe to repeat.
 
     Args:
-        format: ``jsonl`` or ``cbor``.
-        overwrite: replace the values of keys that the ring has. By default, these stay as they are.
-        share: of the time, for requests.
+        store: a member or client of the ring.
+        file: a file opened for reading in binary mode.
+        format: ``"jsonl"`` or ``"cbor"``.
+        overwrite: replace the values of keys that already exist in the ring. By default, existing
+            keys are skipped.
+        share: the fraction of time spent sending requests, above 0 and at most 1.
+        progress: called with a ``Progress`` after every 1,024 keys.
+
+    Returns:
+        A ``Restored`` with the numbers of written, skipped and expired keys.
 
     Raises:
-        UsageError: an object is faulty; the message has its number. Those before it were written.
+        UsageError: an argument or an entry of the file is invalid. The message gives the entry's
+            number; all earlier entries were imported.
+        QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     writes = RingWrites(store, Pace(store, share), overwrite=overwrite)
     scope, buffered = store._scope, io.BufferedReader(cast(Any, file))
@@ -116,8 +138,8 @@ def import_from(
                 except _FAULTS as error:
                     writes.flush()
                     raise UsageError(
-                        f"{where}: {error}; what stands before it is in the ring: correct it, and "
-                        "import the file again"
+                        f"{where}: {error}; all earlier entries were imported: correct this "
+                        "entry, and import the file again"
                     ) from error
                 writes.add(*row)
                 if not number % KEYS_A_REPORT:
@@ -174,7 +196,7 @@ def _json_line(found: dict[str, Any]) -> bytes:
 # --- into the ring --------------------------------------------------------------------------------
 
 _Object = tuple[str, Callable[[], Any]]
-"""Where an object stands, and what reads it."""
+"""The position of an entry in the file, and a function that parses it."""
 
 
 def _lines(file: io.BufferedReader) -> Generator[_Object]:
@@ -192,12 +214,12 @@ def _parsed(line: str) -> Any:
     try:
         line.encode()
     except UnicodeEncodeError:
-        raise ValueError("it is not UTF-8: save the file as UTF-8") from None
+        raise ValueError("the line is not valid UTF-8: save the file as UTF-8") from None
     try:
         return json.loads(line)
     except json.JSONDecodeError as error:
         where = f"{error.msg} at column {error.colno}"
-        raise ValueError(f"it is no JSON object in one line: {where}") from None
+        raise ValueError(f"the line is not a complete JSON object: {where}") from None
 
 
 def _items(file: io.BufferedReader) -> Generator[_Object]:
@@ -215,14 +237,16 @@ def _row_of(scope: Scope, found: Any) -> tuple[bytes, bytes]:
         ValueError, TypeError, ArithmeticError: it is faulty.
     """
     if type(found) is not dict:
-        raise ValueError(f'{{"key": ..., "value": ...}} is needed, not {type(found).__name__}')
+        raise ValueError(
+            f"an entry must be an object with 'key' and 'value', not {type(found).__name__}"
+        )
     if missing := [name for name in ("key", "value") if name not in found]:
-        raise ValueError(f"it has no {missing[0]!r}")
+        raise ValueError(f"the entry has no {missing[0]!r} field")
     if unknown := [name for name in found if name not in _FIELDS]:
-        raise ValueError(f"{unknown[0]!r} is none of {', '.join(_FIELDS)}")
+        raise ValueError(f"unknown field {unknown[0]!r}: an entry may have {', '.join(_FIELDS)}")
     bucket, atomic = value_of(found.get("bucket", "")), found.get("atomic", False)
     if type(atomic) is not bool:
-        raise ValueError(f"'atomic' is true or false, not {atomic!r}")
+        raise ValueError(f"the field 'atomic' must be true or false, not {atomic!r}")
     if atomic:
         scope = scope.atomic(bucket, None, None)
     elif bucket:
@@ -243,5 +267,7 @@ def _expires_ms(expires: Any) -> int:
         return 0
     moment = datetime.fromisoformat(expires) if type(expires) is str else expires
     if type(moment) is not datetime or moment.tzinfo is None:
-        raise ValueError(f"'expires' is a time with its zone, not {expires!r}")
+        raise ValueError(
+            f"the field 'expires' must be an ISO 8601 time with a time zone, not {expires!r}"
+        )
     return max(1, (moment - _EPOCH) // _MILLISECOND)

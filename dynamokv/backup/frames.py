@@ -8,7 +8,7 @@
 Rules:
     - The checksum covers the compressed bytes, and its seed is their length. So a frame is verified
       before any decoder sees it.
-    - A frame can be read alone, by its place in the file. A restore reads only the frames that its
+    - A frame can be read alone, by its offset in the file. A restore reads only the frames that its
       backup needs.
     - The numbers never change their meaning, and ``tests/golden`` has a file of each kind.
 """
@@ -39,7 +39,6 @@ _HEADER = Struct(">8sHH")
 _FRAME = Struct(">IQ")
 
 HEADER_BYTES: Final = _HEADER.size
-FRAME_BYTES_MIN: Final = _FRAME.size
 
 
 class Kind(IntEnum):
@@ -68,17 +67,17 @@ def item_in(data: bytes) -> Any:
         ValueError: these bytes are no frame, or a damaged one.
     """
     if len(data) < _FRAME.size:
-        raise ValueError("a frame is cut short")
+        raise ValueError("a frame of the backup file is truncated")
     length, checksum = _FRAME.unpack_from(data)
     body = data[_FRAME.size :]
     if length != len(body) or xxh3_64_intdigest(body, length) != checksum:
-        raise ValueError("a frame fails its checksum")
+        raise ValueError("a frame of the backup file fails its checksum")
     try:
         if not 0 <= frame_content_size(body) <= ITEM_BYTES_MAX:
-            raise ValueError("a frame is larger than any item")
+            raise ValueError("a frame of the backup file declares an impossible uncompressed size")
         raw = ZstdDecompressor().decompress(body)
     except ZstdError as error:
-        raise ValueError(f"a frame cannot be decompressed: {error}") from error
+        raise ValueError(f"a frame of the backup file cannot be decompressed: {error}") from error
     return codec.decode(raw)
 
 
@@ -89,16 +88,19 @@ def items_in(data: bytes, kind: Kind) -> Iterator[Any]:
         ValueError: it is of another kind or version, or damaged.
     """
     if len(data) < _HEADER.size:
-        raise ValueError("the file is cut short")
+        raise ValueError("the backup file is shorter than its header")
     magic, version, found = _HEADER.unpack_from(data)
     if magic != MAGIC or found != kind:
-        raise ValueError(f"it is no {kind.name.lower()} file of a backup")
+        raise ValueError(f"the file is not a {kind.name.lower()} file of a dynamokv backup")
     if version != VERSION:
-        raise ValueError(f"it has format {version}, this library reads {VERSION}: upgrade dynamokv")
+        raise ValueError(
+            f"the backup file has format version {version}, but this library reads version "
+            f"{VERSION}: upgrade dynamokv"
+        )
     at = _HEADER.size
     while at < len(data):
         if len(data) - at < _FRAME.size:
-            raise ValueError("a frame is cut short")
+            raise ValueError("a frame of the backup file is truncated")
         end = at + _FRAME.size + _FRAME.unpack_from(data, at)[0]
         yield item_in(data[at:end])
         at = end

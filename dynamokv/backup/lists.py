@@ -2,12 +2,12 @@
 
 ::
 
-    item    [frames, keys, records, refs, places]
+    item    [frames, keys, records, refs, indexes]
     frames  [file, offset, length, number of records], the data frames that these keys refer to
     keys    row keys, ascending
     records without values, as the ring listed them
     refs    for each key, its data frame, as a position in ``frames``
-    places  for each key, its position in that frame
+    indexes  for each key, its position in that frame
 
 Columns of like bytes compress to a third of what rows of all five would take.
 """
@@ -38,25 +38,25 @@ class Entry(NamedTuple):
     Attributes:
         key: its row key in the ring that was backed up.
         record: without values. Its expiry may be later than that of the stored record.
-        frame, place: where the stored record is.
+        frame, index_in_frame: where the stored record is.
     """
 
     key: bytes
     record: bytes
     frame: Frame
-    place: int
+    index_in_frame: int
 
 
 def item_of(entries: Iterable[Entry]) -> Any:
     """The item of a list frame."""
     frames: dict[Frame, int] = {}
-    keys, heads, refs, places = [], [], [], []
-    for key, record, frame, place in entries:
+    keys, heads, refs, indexes = [], [], [], []
+    for key, record, frame, index in entries:
         keys.append(key)
         heads.append(record)
         refs.append(frames.setdefault(frame, len(frames)))
-        places.append(place)
-    return [[list(frame) for frame in frames], keys, heads, refs, places]
+        indexes.append(index)
+    return [[list(frame) for frame in frames], keys, heads, refs, indexes]
 
 
 def entries_in(item: Any) -> Iterator[Entry]:
@@ -66,27 +66,29 @@ def entries_in(item: Any) -> Iterator[Entry]:
         ValueError: ``item_of`` did not make this.
     """
     if type(item) is not list or len(item) != 5 or {type(column) for column in item} != {list}:
-        raise ValueError("a list of keys has five columns")
+        raise ValueError("the backup's key list does not have the expected five columns")
     frames = [_frame_in(fields) for fields in item[0]]
-    _, keys, heads, refs, places = item
-    if not len(keys) == len(heads) == len(refs) == len(places):
-        raise ValueError("the columns of a list of keys differ in length")
-    if {type(it) for it in (*keys, *heads)} - {bytes} or {type(it) for it in (*refs, *places)} - {
+    _, keys, heads, refs, indexes = item
+    if not len(keys) == len(heads) == len(refs) == len(indexes):
+        raise ValueError("the columns of the backup's key list differ in length")
+    if {type(it) for it in (*keys, *heads)} - {bytes} or {type(it) for it in (*refs, *indexes)} - {
         int
     }:
-        raise ValueError("a column of a list of keys has another type")
+        raise ValueError("a column of the backup's key list has the wrong type")
     if not are_data_rows(keys) or any(a >= b for a, b in pairwise(keys)):
-        raise ValueError("a list of keys is out of order")
-    for key, record, ref, place in zip(keys, heads, refs, places, strict=True):
-        if not 0 <= ref < len(frames) or not 0 <= place < frames[ref].records:
-            raise ValueError("a key refers to no record")
+        raise ValueError("the backup's key list is not sorted")
+    for key, record, ref, index in zip(keys, heads, refs, indexes, strict=True):
+        if not 0 <= ref < len(frames) or not 0 <= index < frames[ref].records:
+            raise ValueError(
+                "a key in the backup's key list refers to a record that does not exist"
+            )
         records.check(record)
-        yield Entry(key, record, frames[ref], place)
+        yield Entry(key, record, frames[ref], index)
 
 
 def _frame_in(fields: Any) -> Frame:
     if type(fields) is not list or [type(field) for field in fields] != [str, int, int, int]:
-        raise ValueError("a list of keys refers to no data frame")
+        raise ValueError("the backup's key list has a malformed reference to a data frame")
     if min(fields[1:]) < 0:
-        raise ValueError("a list of keys refers to a place before its file")
+        raise ValueError("the backup's key list has a negative offset, length or record count")
     return Frame(*fields)

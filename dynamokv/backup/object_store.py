@@ -1,4 +1,4 @@
-"""Object stores as targets: any that speaks the protocol of S3, by the library obstore.
+"""S3-compatible object stores as backup targets, through the library obstore.
 
 Rules:
     - Credentials, region and endpoint come from the usual ``AWS_...`` variables, and never from the
@@ -33,7 +33,7 @@ class ObjectStoreTarget:
         if found is None:
             # The text may hold a key or a password.
             raise UsageError(
-                "an object store is given as s3://BUCKET/PATH, and its credentials in "
+                "invalid object store URL: use s3://BUCKET/PATH, and put the credentials in "
                 "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
             )
         try:
@@ -59,7 +59,7 @@ class ObjectStoreTarget:
 
     def read(self, name: str, offset: int = 0, size: int | None = None) -> bytes:
         """See ``Target``."""
-        with self._explained(f"lacks {name}, or does not show it"):
+        with self._explained(f"has no readable file {name}"):
             if size is None:
                 return bytes(self._library.get(self._store, name).bytes())[offset:]
             return bytes(self._library.get_range(self._store, name, start=offset, length=size))

@@ -1,10 +1,10 @@
-"""Pacing: background work takes a share of the time, and waits for a ring that is busy.
+"""Throttling and retries for the requests of a backup or restore.
 
 Rules:
-    - After each request, a pause follows in proportion to the time that it took. A slow answer is a
-      sign of load, so a busy ring gets more rest than an idle one.
-    - A request that failed for lack of members or of time is repeated, with growing pauses. A
-      backup of hours must survive the restart of a member.
+    - Each request is followed by a pause in proportion to its duration. A slow answer is a sign of
+      load, so a busy ring gets longer pauses than an idle ring.
+    - A request that fails for lack of a quorum, or times out, is retried with exponential backoff.
+      A backup that takes hours must survive the restart of a member.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from dynamokv.runtime.thread import ThreadFuture
 
 T = TypeVar("T")
 
-PATIENCE_SECONDS: Final = 120.0
-"""How long a request is repeated: longer than a member takes to restart."""
+RETRY_SECONDS: Final = 120.0
+"""How long a request is retried: longer than a member takes to restart."""
 
 FIRST_PAUSE_SECONDS: Final = 0.1
 LAST_PAUSE_SECONDS: Final = 5.0
@@ -39,7 +39,10 @@ class Pace:
         self, store: BlockingStore, share: float, sleep: Callable[[float], object] = time.sleep
     ) -> None:
         if isinstance(share, bool) or not isinstance(share, (int, float)) or not 0 < share <= 1:
-            raise UsageError(f"share must be above 0, and 1 at most, not {share!r}")
+            raise UsageError(
+                "share (the fraction of time spent on requests) must be above 0 and at most 1, "
+                f"not {share!r}"
+            )
         self._store = store
         self._rest = 1 / share - 1
         self._sleep = sleep
@@ -53,10 +56,10 @@ class Pace:
         """The result of a call, which has to be repeatable. ``rests``: a pause follows.
 
         Raises:
-            QuorumError, Overloaded: it failed for ``PATIENCE_SECONDS``.
+            QuorumError, Overloaded: it failed for ``RETRY_SECONDS``.
         """
         clock = self._store._scope.clock
-        until, pause = clock.monotonic() + PATIENCE_SECONDS, FIRST_PAUSE_SECONDS
+        until, pause = clock.monotonic() + RETRY_SECONDS, FIRST_PAUSE_SECONDS
         while True:
             began = clock.monotonic()
             try:

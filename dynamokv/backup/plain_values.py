@@ -1,4 +1,4 @@
-"""Plain values: every value of a store, in the types that a format for exchange has.
+"""Tagged encoding of stored values in the types that JSON or CBOR supports.
 
 What the format has stays as it is: text, numbers, lists and maps in JSON; bytes, dates and sets in
 CBOR as well. Anything else becomes a map with one key that names its type::
@@ -66,7 +66,7 @@ def plain(value: Any, types: frozenset[type], *, lenient: bool = False) -> Any:
     for mark, (known, write, _) in _MARKED.items():
         if kind is known:
             return {mark: [part(it) for it in value] if write is list else write(value)}
-    raise TypeError(f"a value of type {kind.__name__}")
+    raise TypeError(f"cannot export a value of type {kind.__name__}")
 
 
 def value_of(found: Any, *, lenient: bool = False) -> Any:
@@ -86,16 +86,24 @@ def value_of(found: Any, *, lenient: bool = False) -> Any:
     if mark == "$dict":
         return {_hashable(part(key)): part(item) for key, item in _pairs(content)}
     if mark == STORED:
-        raise ValueError(f"{STORED} is text in base64, and stands for a whole value")
+        raise ValueError(
+            f"{STORED} must hold a base64 string, and cannot be nested inside another value"
+        )
     if mark not in _MARKED:
-        raise ValueError(f"{mark!r} is no type; a map with such a key is written as $dict")
+        raise ValueError(
+            f"unknown type tag {mark!r}; write an ordinary object with such a key as $dict"
+        )
     _, write, read = _MARKED[mark]
     if type(content) is not (list if write is list else str):
-        raise ValueError(f"{mark} has {type(content).__name__} as its content")
+        raise ValueError(
+            f"the type tag {mark} cannot hold a value of type {type(content).__name__}"
+        )
     try:
         return read(part(content))
     except (ArithmeticError, TypeError, ValueError) as error:
-        raise ValueError(f"{mark} cannot be read: {str(error) or type(error).__name__}") from error
+        raise ValueError(
+            f"the value tagged {mark} cannot be read: {str(error) or type(error).__name__}"
+        ) from error
 
 
 def stored(data: bytes) -> dict[str, str]:
@@ -122,7 +130,7 @@ def _is_mark(found: dict[Any, Any], lenient: bool) -> bool:
 
 def _pairs(content: Any) -> list[list[Any]]:
     if type(content) is not list or any(type(it) is not list or len(it) != 2 for it in content):
-        raise ValueError("$dict has a list of pairs")
+        raise ValueError("$dict must hold a list of [key, value] pairs")
     return content
 
 

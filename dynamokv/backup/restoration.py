@@ -1,30 +1,45 @@
-"""Restores a backup into a ring of any size, and verifies backups without one."""
+"""Reading backups: listing, verification, and restore into a ring of any size.
+
+Rules:
+    - Every record is checked: its frame has the right checksum, and it has the versions that the
+      key list names. So reading a backup verifies it.
+    - Data frames are cached. All backups have their keys in the same order, so each frame is read
+      once, as long as a list refers to fewer backups than the cache has frames.
+"""
 
 from __future__ import annotations
 
 import os
+from collections import OrderedDict
+from collections.abc import Iterator
 from contextlib import closing
+from typing import Final
 
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.backup.catalog import Catalog
+from dynamokv.backup import frames
+from dynamokv.backup.catalog import Catalog, Manifest, damaged
 from dynamokv.backup.creation import Progress, Report
+from dynamokv.backup.lists import Entry, Frame
 from dynamokv.backup.pace import Pace
-from dynamokv.backup.reader import Reader
 from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.backup.targets import open_target
+from dynamokv.causality.vector_clock import KeyState
 from dynamokv.classes import NamedTuple
+from dynamokv.errors import BackupDamaged
+from dynamokv.wire import record as records
+from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_name
 
 KEYS_A_REPORT = 1024
 
 
 class Restored(NamedTuple):
-    """What a restore or an import did.
+    """The result of ``restore`` or ``import_from``: how many keys were written or skipped.
 
     Attributes:
-        name: of the backup.
-        written: keys that were written.
-        kept: keys that the ring had already, and that stayed as they were.
-        expired: keys whose time to live is over.
+        name: the name of the backup; empty for an import.
+        written: the number of keys written.
+        kept: the number of keys skipped because they already existed in the ring.
+        expired: the number of keys skipped because their time to live had run out.
     """
 
     name: str
@@ -34,14 +49,14 @@ class Restored(NamedTuple):
 
 
 class Found(NamedTuple):
-    """A finished backup.
+    """A completed backup, as listed by ``find``.
 
     Attributes:
-        name: by which ``restore`` finds it.
-        cluster: the name of its ring.
-        keys: how many it has.
-        size: bytes that it needs, with its share of earlier files.
-        seconds: how long it took.
+        name: the name of the backup; pass it to ``restore`` or ``verify``.
+        cluster: the name of the ring that was backed up.
+        keys: the number of keys in the backup.
+        size: the bytes needed to restore the backup, including data reused from earlier backups.
+        seconds: how long the backup took.
     """
 
     name: str
@@ -52,7 +67,17 @@ class Found(NamedTuple):
 
 
 def find(place: str | os.PathLike[str]) -> list[Found]:
-    """The backups of a place, oldest first. Raises ``BackupError``."""
+    """List the completed backups in a directory or an object store.
+
+    Args:
+        place: the backup target: a directory, or ``s3://BUCKET/PATH``.
+
+    Returns:
+        A ``Found`` for each backup, oldest first.
+
+    Raises:
+        BackupError: the target cannot be read, or the manifest of a backup is damaged.
+    """
     with closing(open_target(place)) as target:
         catalog = Catalog(target)
         manifests = [(name, catalog.manifest(name)) for name in catalog.finished]
@@ -71,17 +96,23 @@ def restore(
     share: float = 1.0,
     progress: Report = lambda _: None,
 ) -> Restored:
-    """Write the keys of a backup into the ring of this member or client. It can be repeated.
+    """Write the keys of a backup into a ring of any size. A restore is safe to repeat.
 
     Args:
-        name: of the backup; by default the last one.
-        overwrite: replace the values of keys that the ring has. By default, these stay as they are.
-            Keys that are not in the backup stay in any case.
-        share: of the time, for requests.
+        store: a member or client of the ring.
+        place: the backup target: a directory, or ``s3://BUCKET/PATH``.
+        name: the backup to restore; by default the latest.
+        overwrite: replace the values of keys that already exist in the ring. By default, existing
+            keys are skipped. Keys that are not in the backup are never deleted.
+        share: the fraction of time spent sending requests, above 0 and at most 1.
+        progress: called with a ``Progress`` after every 1,024 keys.
+
+    Returns:
+        A ``Restored`` with the numbers of written, skipped and expired keys.
 
     Raises:
-        BackupDamaged: keys before the damage were written.
-        BackupError: there is no such backup.
+        BackupDamaged: a file of the backup is damaged. Some keys may already have been written.
+        BackupError: the backup does not exist, or the target cannot be read.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     writes = RingWrites(store, Pace(store, share), overwrite=overwrite)
@@ -104,11 +135,19 @@ def verify(
     name: str | None = None,
     progress: Report = lambda _: None,
 ) -> tuple[str, int]:
-    """Read a whole backup, and check each record. Returns its name and the number of its keys.
+    """Read a whole backup and check every record, without connecting to a ring.
+
+    Args:
+        place: the backup target: a directory, or ``s3://BUCKET/PATH``.
+        name: the backup to verify; by default the latest.
+        progress: called with a ``Progress`` after every 1,024 keys.
+
+    Returns:
+        The name of the backup, and the number of keys in it.
 
     Raises:
-        BackupDamaged: the message names the damaged file.
-        BackupError: there is no such backup.
+        BackupDamaged: a file of the backup is damaged. The message names the file.
+        BackupError: the backup does not exist, or the target cannot be read.
     """
     with closing(open_target(place)) as target:
         catalog = Catalog(target)
@@ -119,3 +158,78 @@ def verify(
                 progress(Progress(number / manifest.keys, number, 0))
         progress(Progress(1.0, manifest.keys, 0))
     return name, manifest.keys
+
+
+FRAMES_CACHED: Final = 128
+"""Data frames in memory: 64 MiB, unless records are large."""
+
+
+class Reader:
+    """Reads one backup.
+
+    Raises:
+        BackupDamaged: one of its files is missing.
+    """
+
+    def __init__(self, catalog: Catalog, manifest: Manifest) -> None:
+        catalog.check(manifest)
+        self._catalog = catalog
+        self._manifest = manifest
+        self._frames: OrderedDict[Frame, list[bytes]] = OrderedDict()
+
+    def rows(self) -> Iterator[tuple[bytes, bytes]]:
+        """The storage name of each key, and its record.
+
+        Raises:
+            BackupDamaged: a file is damaged, or the backup has another number of keys than it
+                should.
+        """
+        count = 0
+        for entry in self._catalog.entries([name for name, _ in self._manifest.lists]):
+            count += 1
+            yield entry.key[ROW_PREFIX_BYTES:], self._record(entry)
+        if count != self._manifest.keys:
+            raise BackupDamaged(
+                f"the backup has {count:,} keys instead of {self._manifest.keys:,}: restore "
+                "another backup, and make a new backup"
+            )
+
+    def _record(self, entry: Entry) -> bytes:
+        found = self._frames.get(entry.frame)
+        if found is None:
+            found = self._frames[entry.frame] = self._read(entry.frame)
+            if len(self._frames) > FRAMES_CACHED:
+                self._frames.popitem(last=False)
+        else:
+            self._frames.move_to_end(entry.frame)
+        record = found[entry.index_in_frame]
+        if is_atomic_name(entry.key[ROW_PREFIX_BYTES:]):
+            return record
+        if records.without_values(record) == entry.record:
+            return record
+        return self._with_expiries(entry, record)
+
+    def _with_expiries(self, entry: Entry, record: bytes) -> bytes:
+        """The record, with the expiries that the list has: they were extended later."""
+        (versions, context), listed = records.decode(record), records.decode(entry.record).versions
+        if [it.dot for it in versions] != [it.dot for it in listed]:
+            error = ValueError("a record has other versions than the backup's key list says")
+            raise damaged(entry.frame.file, error)
+        later = [
+            version._replace(expires_ms=it.expires_ms)
+            for version, it in zip(versions, listed, strict=True)
+        ]
+        return records.encode(KeyState(tuple(later), context))
+
+    def _read(self, frame: Frame) -> list[bytes]:
+        try:
+            item = frames.item_in(self._catalog.target.read(frame.file, frame.offset, frame.length))
+            if type(item) is not list or len(item) != frame.records:
+                raise ValueError(
+                    "the number of records in a frame differs from the backup's key list"
+                )
+            for record in item:
+                records.check(record)
+        except ValueError as error:
+            raise damaged(frame.file, error) from error
+        return item

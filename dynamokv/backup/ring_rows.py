@@ -125,7 +125,7 @@ def read_records(
     until = scope.clock.monotonic() + scope.budget_ms / 1000
     while left := [name for name in names if name not in found]:
         if scope.clock.monotonic() > until:
-            raise ReadFailed(1, 0, (), "a batch of records was not complete in time")
+            raise ReadFailed(1, 0, (), "timed out reading a batch of records from the ring")
         groups = session.group(left, [0] * len(left), writes=False)
         requests = [
             m.GetRequest(0, 0, scope.budget_ms, level, sealed, [left[at] for at in group])

@@ -8,7 +8,7 @@ Rules:
     - A key that the ring has stays as it is, unless the caller wants it replaced. So an interrupted
       restore is simply repeated. Only a key with a part of its siblings is written again.
     - An expiry stays at its moment. What has expired meanwhile is left out. If it is the newest of
-      several siblings, a tombstone takes its place, because it hides the older ones.
+      several siblings, a tombstone replaces it, because it hides the older ones.
     - An atomic key gets a version above the one in the backup, because ``compare_and_set`` and
       fencing rely on versions that only grow. Versions are hybrid times, so a lower one means that
       this ring's clock is behind. The key is then written again when that clock has caught up.
@@ -240,5 +240,10 @@ def _check(reply: m.Message) -> None:
     assert type(reply) is m.Failed
     if reply.code == m.FailedCode.REGROUP:
         # The caller repeats the whole batch, and begins with a new read.
-        raise Indeterminate(reply.needed, reply.got, reply.failed, "the keys have other owners now")
+        raise Indeterminate(
+            reply.needed,
+            reply.got,
+            reply.failed,
+            "the keys moved to other members during the write",
+        )
     raise error_of(reply)

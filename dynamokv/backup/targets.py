@@ -1,5 +1,4 @@
-"""Targets: the places where backups are kept, as a small port with a directory or an object store
-behind it.
+"""Backup targets: one small interface to a directory or an object store.
 
 Rules:
     - A file is written once, and is there whole or not at all. So an interrupted backup leaves
@@ -36,14 +35,14 @@ _SCHEME: Final = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
 
 
 class Target(Protocol):
-    """A place for files that never change."""
+    """Storage for the immutable files of backups."""
 
     def names(self) -> dict[str, int]:
         """The size in bytes of each file in the folders of backups, by name. There may be more."""
         ...
 
     def read(self, name: str, offset: int = 0, size: int | None = None) -> bytes:
-        """So many bytes from this offset; by default all. Raises ``BackupError``."""
+        """Read ``size`` bytes from ``offset``; by default all. Raises ``BackupError``."""
         ...
 
     def write(self, name: str, data: bytes) -> None:
@@ -55,11 +54,11 @@ class Target(Protocol):
         ...
 
     def close(self) -> None:
-        """Let go of it."""
+        """Release the target's lock, if there is one."""
         ...
 
 
-def open_target(place: str | os.PathLike[str], *, writes: bool = False) -> Target:
+def open_target(location: str | os.PathLike[str], *, writes: bool = False) -> Target:
     """The target at a directory, or at ``s3://BUCKET/PATH``.
 
     Args:
@@ -69,16 +68,18 @@ def open_target(place: str | os.PathLike[str], *, writes: bool = False) -> Targe
         UsageError: it is neither.
         BackupError: it cannot be used.
     """
-    text = os.fspath(place)
+    text = os.fspath(location)
     scheme = _SCHEME.match(text)
     if scheme is None:
         if not text:
-            raise UsageError("the place of backups is empty: give a directory, or s3://BUCKET/PATH")
+            raise UsageError(
+                "the backup location is an empty string: give a directory, or s3://BUCKET/PATH"
+            )
         return DirectoryTarget(Path(text), writes=writes)
     if scheme[1].lower() != "s3":
         # The rest may hold a password.
         raise UsageError(
-            f"backups cannot be kept at {scheme[0]}...: give a directory, or s3://BUCKET/PATH"
+            f"backups cannot be stored at a {scheme[0]} URL: give a directory, or s3://BUCKET/PATH"
         )
     from dynamokv.backup.object_store import ObjectStoreTarget
 
@@ -113,7 +114,10 @@ class DirectoryTarget:
 
     def read(self, name: str, offset: int = 0, size: int | None = None) -> bytes:
         """See ``Target``."""
-        with self._explained(f"lacks {name}"), (self._path / name).open("rb") as file:
+        with (
+            self._explained(f"has no readable file {name}"),
+            (self._path / name).open("rb") as file,
+        ):
             file.seek(offset)
             return file.read() if size is None else file.read(size)
 
@@ -148,8 +152,8 @@ class DirectoryTarget:
             return DirectoryLock(self._path, labelled=False)
         except DataDirLocked:
             raise BackupError(
-                f"another backup to {self._path} is under way: wait for it, or choose another "
-                "directory"
+                f"another backup to {self._path} is running: wait until it finishes, or choose "
+                "another directory"
             ) from None
         except StorageError as error:
             raise BackupError(f"{self._path} cannot be written: {error}") from error
@@ -166,10 +170,10 @@ class DirectoryTarget:
         except OSError as error:
             if error.errno in FULL:
                 raise DiskFull(
-                    f"no space is left in {self._path}: free some, and run the backup again; it "
-                    "goes on where it was"
+                    f"no space is left in {self._path}: free some disk space and run the backup "
+                    "again, which resumes where it stopped"
                 ) from error
             reason = error.strerror or errno.errorcode.get(error.errno or 0, "unknown error")
             raise BackupError(
-                f"{self._path} {what}: {reason}; check the path, its rights, and the disk"
+                f"{self._path} {what}: {reason}; check the path, its permissions, and the disk"
             ) from error

@@ -1,7 +1,7 @@
 """The files of one backup: records are packed into data frames, keys into lists that refer to them.
 
 Rules:
-    - Keys come in the ring's order, each with a new record or with the place of an earlier one.
+    - Keys come in the ring's order, each with a new record or with a reference to an earlier one.
     - A piece is a data file and its list. The data is written and read back before the list, so
       that a list never refers to bytes that a disk or a network has lost.
     - Memory holds one piece at most, whatever the size of the ring.
@@ -84,7 +84,8 @@ class Writer:
         for name in self._needed:
             if name not in known:
                 raise BackupDamaged(
-                    f"{name} was deleted while this backup used it: run one backup at a time"
+                    f"backup file {name} was deleted while this backup used it: run one backup at "
+                    "a time"
                 )
         data = [[name, known[name], round(needed)] for name, needed in self._needed.items()]
         manifest = Manifest(ring, cluster, began_ms, ended_ms, self.keys, self._lists, data)
@@ -109,7 +110,7 @@ class Writer:
             new = Frame(self._name("data"), len(self._data), len(body), len(self._records))
             self._data += body
         entries = [
-            Entry(key, listed, frame or new, place) for key, listed, frame, place in self._entries
+            Entry(key, listed, frame or new, index) for key, listed, frame, index in self._entries
         ]
         for entry in entries:
             frame = entry.frame
@@ -137,7 +138,8 @@ class Writer:
         if self._target.read(name) != content:
             self._target.delete(name)
             raise BackupDamaged(
-                f"{name} is not what was written: check the disk or the network of the backups"
+                f"backup file {name} differs from what was written when it is read back: check "
+                "the disk or the network of the backup location"
             )
         self._sizes[name] = len(content)
         self.copied += len(content)

@@ -33,7 +33,10 @@ def create_arguments(parser: argparse.ArgumentParser) -> None:
     connection.add_ring(parser)
     parser.add_argument("target", metavar="TARGET", help=TARGET)
     parser.add_argument(
-        "--keep", type=int, metavar="N", help="delete all but the last N backups; default: keep all"
+        "--keep",
+        type=int,
+        metavar="N",
+        help="keep only the latest N backups and delete older backups (default: keep all)",
     )
     _add_share(parser, SHARE)
 
@@ -69,7 +72,9 @@ def find(arguments: argparse.Namespace) -> int:
 
 def verify_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("target", metavar="TARGET", help=TARGET)
-    parser.add_argument("--name", metavar="BACKUP", help="default: the last one")
+    parser.add_argument(
+        "--name", metavar="BACKUP", help="name of the backup to read (default: the latest backup)"
+    )
 
 
 def verify(arguments: argparse.Namespace) -> int:
@@ -82,7 +87,9 @@ def verify(arguments: argparse.Namespace) -> int:
 def restore_arguments(parser: argparse.ArgumentParser) -> None:
     connection.add_ring(parser)
     parser.add_argument("target", metavar="TARGET", help=TARGET)
-    parser.add_argument("--name", metavar="BACKUP", help="default: the last one")
+    parser.add_argument(
+        "--name", metavar="BACKUP", help="name of the backup to read (default: the latest backup)"
+    )
     _add_overwrite(parser)
     _add_share(parser, 1.0)
 
@@ -112,12 +119,16 @@ def export_arguments(parser: argparse.ArgumentParser) -> None:
 
 def _add_file(parser: argparse.ArgumentParser, stream: str) -> None:
     parser.add_argument(
-        "file", nargs="?", default=STANDARD, metavar="FILE", help=f"default: standard {stream}"
+        "file",
+        nargs="?",
+        default=STANDARD,
+        metavar="FILE",
+        help=f"path of the file (default: standard {stream})",
     )
     parser.add_argument(
         "--format",
         choices=backup.FORMATS,
-        help="default: cbor for a file whose name ends with .cbor, else jsonl",
+        help="file format (default: cbor if the file name ends with .cbor, otherwise jsonl)",
     )
 
 
@@ -227,8 +238,9 @@ def _add_share(parser: argparse.ArgumentParser, default: float) -> None:
         "--share",
         type=float,
         default=default,
-        metavar="PART",
-        help=f"of the time, for requests; the rest belongs to applications; default: {default:g}",
+        metavar="FRACTION",
+        help="fraction of time spent sending requests; a lower value puts less load on the ring "
+        f"(default: {default:g})",
     )
 
 
@@ -236,7 +248,7 @@ def _add_overwrite(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--overwrite",
         action="store_true",
-        help="replace the values of keys that the ring has; default: they stay as they are",
+        help="replace the values of keys that already exist in the ring (default: skip them)",
     )
 
 

@@ -139,7 +139,7 @@ def _failed(error: Exception, code: int) -> int:
 
 
 def _one_line(message: str) -> str:
-    """A message may repeat any argument, also a secret that was given in the wrong place."""
+    """A message may repeat any argument, also a secret that was given in the wrong position."""
     return printable(masked(message))
 
 

@@ -4,7 +4,8 @@ Rules:
     - An option that is not given is not passed on, so the environment and the settings file apply
       exactly as they do in the library.
     - The settings of a member are enough to find its ring.
-    - A command only attaches to a shared member. A member that it ran would stop with it.
+    - A command only attaches to a shared member. If the command ran the member itself, the member
+      would stop when the command ends.
 """
 
 from __future__ import annotations
@@ -27,8 +28,9 @@ Store: TypeAlias = "dynamokv.Client | dynamokv.Node"
 
 FROM_SETTINGS: Final = "-"
 RING: Final = (
-    "host:port of members, with commas between them; a dynamokv:// URL; the directory of a running "
-    f"shared member; or '{FROM_SETTINGS}' for the ring that the settings name"
+    "the ring to connect to: comma-separated host:port addresses of members, a dynamokv:// URL, "
+    f"the directory of a running shared member, or '{FROM_SETTINGS}' to take the ring from the "
+    "environment or the --config file"
 )
 
 _AFTER_THE_RING: Final = ("key", "value", "prefix", "target", "file", "member")
@@ -44,13 +46,19 @@ def add_ring(parser: argparse.ArgumentParser) -> None:
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options of all commands that talk to a ring."""
     parser.add_argument(
-        "--config", metavar="FILE", help="TOML file of a client or member; default: DYNAMOKV_CONFIG"
+        "--config",
+        metavar="FILE",
+        help="TOML settings file of a client or member (default: $DYNAMOKV_CONFIG)",
     )
     parser.add_argument(
-        "--cluster", metavar="NAME", help="name of the ring; default: from the settings"
+        "--cluster",
+        metavar="NAME",
+        help="name of the ring (default: from the environment or the --config file)",
     )
     parser.add_argument(
-        "--secret-file", metavar="FILE", help="the secret of the ring; default: from the settings"
+        "--secret-file",
+        metavar="FILE",
+        help="file with the ring's secret (default: from the environment or the --config file)",
     )
 
 
@@ -62,7 +70,7 @@ def seconds(word: str) -> float:
         found = 0.0
     if not found > 0:
         raise argparse.ArgumentTypeError(
-            f"must be a positive duration, such as 30, 500ms or 5min, not {word!r}"
+            f"the time must be a positive duration, such as 30, 500ms or 5min, not {word!r}"
         )
     return found
 
@@ -111,8 +119,8 @@ def _from_settings(file: str | None) -> Sequence[str]:
     if setting("shared", file) and (directory := setting("data_dir", file)):
         return [str(directory.absolute())]
     raise dynamokv.ConfigError(
-        "no ring is named: give the ADDRESS of a member, as host:port, or set nodes or seeds in "
-        "the environment or in the file of --config"
+        "no ring is named: pass the ADDRESS of a member as host:port, or set 'nodes' or 'seeds' "
+        "in the environment or in the --config file"
     )
 
 

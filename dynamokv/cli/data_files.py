@@ -20,8 +20,10 @@ EXIT_DAMAGED = 1
 
 
 def inspect_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("file", type=Path, nargs="+", metavar="FILE", help="file to print")
-    parser.add_argument("--rows", action="store_true", help="every row as well")
+    parser.add_argument(
+        "file", type=Path, nargs="+", metavar="FILE", help="a file from a member's data directory"
+    )
+    parser.add_argument("--rows", action="store_true", help="also print every key and value")
 
 
 def inspect(arguments: argparse.Namespace) -> int:
@@ -55,10 +57,12 @@ def abandon(arguments: argparse.Namespace) -> int:
     try:
         ours = any(parse_name(path.name) for path in directory.iterdir())
     except OSError as error:
-        raise UsageError(f"{directory} is no data directory: {error.strerror}") from error
+        raise UsageError(f"{directory} is not a data directory: {error.strerror}") from error
     if not ours:
         # This also refuses the directory of another storage engine.
-        raise UsageError(f"{directory} is no data directory of dynamokv's own store")
+        raise UsageError(
+            f"{directory} is not a data directory of dynamokv's default (lsm) storage engine"
+        )
     engine = LSMEngine(directory, background=False)
     try:
         lines = _abandon(engine)
@@ -72,7 +76,10 @@ def _abandon(engine: LSMEngine) -> list[str]:
     """The result for each partition with quarantined ranges, a line each."""
     identity, topology = remembered(engine, SystemRng())[:2]
     if topology is None:
-        raise UsageError(f"{engine.directory} belongs to no ring yet: begin with an empty one")
+        raise UsageError(
+            f"the member in {engine.directory} has not joined a ring yet: start it with an empty "
+            "data directory instead"
+        )
     lines = []
     for partition, owners in enumerate(topology.owners):
         first, end = row_keys.partition_range(partition)

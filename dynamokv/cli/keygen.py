@@ -17,7 +17,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--public",
         metavar="FILE",
         type=Path,
-        help="print the public key of the secret in this file, for a list of authorized keys",
+        help="instead of generating a secret, print the public key of the secret in FILE, to add "
+        "to a list of authorized keys",
     )
 
 

@@ -34,9 +34,13 @@ _ABSENT = object()
 def get_arguments(parser: argparse.ArgumentParser) -> None:
     _add_key(parser)
     form = parser.add_mutually_exclusive_group()
-    form.add_argument("--json", action="store_true", help="print text as JSON too")
     form.add_argument(
-        "--raw", action="store_true", help="write bytes or text exactly, without a line end"
+        "--json", action="store_true", help="print the value as JSON, even if it is a string"
+    )
+    form.add_argument(
+        "--raw",
+        action="store_true",
+        help="print a bytes or string value exactly, without a newline",
     )
 
 
@@ -69,18 +73,32 @@ def _value(arguments: argparse.Namespace, **settings: Any) -> Any:
 
 def _raw(value: object) -> bytes:
     if not isinstance(value, (str, bytes)):
-        raise UsageError(f"--raw writes bytes or text, and the value is {type(value).__name__}")
+        raise UsageError(
+            f"--raw needs a bytes or text value, but the value is {type(value).__name__}: omit "
+            "--raw to print JSON"
+        )
     return value.encode() if isinstance(value, str) else value
 
 
 def put_arguments(parser: argparse.ArgumentParser) -> None:
     _add_key(parser)
-    parser.add_argument("value", metavar="VALUE", help="a text; '-' reads it from standard input")
+    parser.add_argument(
+        "value",
+        metavar="VALUE",
+        help="the value to store, as text; '-' reads the value from standard input",
+    )
     form = parser.add_mutually_exclusive_group()
-    form.add_argument("--json", action="store_true", help="VALUE is JSON, as get --json prints it")
+    form.add_argument(
+        "--json",
+        action="store_true",
+        help="parse VALUE as JSON, in the form that get --json prints",
+    )
     form.add_argument("--raw", action="store_true", help="store VALUE as bytes")
     parser.add_argument(
-        "--ttl", type=connection.seconds, metavar="TIME", help="until it expires: 30, 5min, 2h"
+        "--ttl",
+        type=connection.seconds,
+        metavar="TIME",
+        help="time to live, after which the key expires: 30 (seconds), 5min, 2h",
     )
 
 
@@ -116,10 +134,10 @@ def _from_json(text: str) -> tuple[Any, dict[str, Any]]:
         return value_of(found, lenient=True), {}
     except json.JSONDecodeError as error:
         raise UsageError(
-            f"the value is not JSON: {error}. Without --json, it is taken as a text"
+            f"the value is not JSON: {error}. Omit --json to store the value as text"
         ) from None
     except (ValueError, TypeError, RecursionError) as error:
-        raise UsageError(f"the value cannot be read: {error}") from None
+        raise UsageError(f"the JSON value cannot be read: {error}") from None
 
 
 def delete_arguments(parser: argparse.ArgumentParser) -> None:
@@ -135,7 +153,11 @@ def delete(arguments: argparse.Namespace) -> int:
 def keys_arguments(parser: argparse.ArgumentParser) -> None:
     connection.add_ring(parser)
     parser.add_argument(
-        "prefix", nargs="?", default="", metavar="PREFIX", help="not a pattern; default: all keys"
+        "prefix",
+        nargs="?",
+        default="",
+        metavar="PREFIX",
+        help="literal key prefix, without wildcards (default: list all keys)",
     )
     _add_bucket(parser)
     parser.add_argument("--limit", type=_count, metavar="N", help="stop after N keys")
@@ -171,7 +193,7 @@ def _print_array(names: Iterable[str | bytes]) -> int:
 
 def _count(word: str) -> int:
     if not word.isdecimal() or not 0 < int(word) <= sys.maxsize:
-        raise argparse.ArgumentTypeError(f"must be a positive whole number, not {word!r}")
+        raise argparse.ArgumentTypeError(f"the limit must be a positive whole number, not {word!r}")
     return int(word)
 
 
@@ -184,8 +206,17 @@ def _add_key(parser: argparse.ArgumentParser) -> None:
 
 def _add_bucket(parser: argparse.ArgumentParser) -> None:
     """The options that name a bucket."""
-    parser.add_argument("--bucket", default="", metavar="NAME", help="default: the store itself")
-    parser.add_argument("--atomic", action="store_true", help="atomic keys, not ordinary ones")
+    parser.add_argument(
+        "--bucket",
+        default="",
+        metavar="NAME",
+        help="bucket (key namespace) to use (default: no bucket)",
+    )
+    parser.add_argument(
+        "--atomic",
+        action="store_true",
+        help="use the atomic (linearizable) keys instead of ordinary keys",
+    )
 
 
 def _bucket(client: connection.Store, arguments: argparse.Namespace) -> Any:

@@ -40,42 +40,87 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "address",
         nargs="?",
         metavar="ADDRESS",
-        help="host:port to bind, port 0 for a free one; default: from the settings",
+        help="host:port to listen on; port 0 picks a free port (default: from the settings)",
     )
     parser.add_argument(
         "--seeds",
         nargs="+",
         metavar="HOST:PORT",
-        help="where to find the ring, the same on every member; the least address founds it",
-    )
-    parser.add_argument("--data-dir", metavar="DIR", help="identity and data; default: memory only")
-    parser.add_argument(
-        "--shared", action="store_true", default=None, help="let processes of this host use it"
-    )
-    parser.add_argument("--cluster", metavar="NAME", help="name of the ring")
-    parser.add_argument("--zone", metavar="NAME", help="failure domain of this member")
-    parser.add_argument("--weight", type=int, help="relative share of the data, 1 to 100")
-    parser.add_argument("--durability", choices=[level.value for level in dynamokv.Durability])
-    parser.add_argument("--expect-members", type=int, metavar="N", help="wait for N, then found")
-    parser.add_argument("--advertise", metavar="HOST:PORT", help="where others reach this member")
-    parser.add_argument("--secret-file", metavar="FILE", help="the secret that keygen printed")
-    parser.add_argument(
-        "--insecure", action="store_true", default=None, help="allow a bind beyond loopback"
+        help="addresses at which to find the ring; use the same list on every member. If no ring "
+        "exists yet, the member with the lowest address creates it",
     )
     parser.add_argument(
-        "--replace", metavar="MEMBER", help="take the place of this lost member: address or id"
+        "--data-dir",
+        metavar="DIR",
+        help="directory for the member's identity and data (default: keep data in memory only)",
     )
     parser.add_argument(
-        "--leave", action="store_true", help="leave the ring for good before it stops"
+        "--shared",
+        action="store_true",
+        default=None,
+        help="let other processes on this host use this member through its data directory",
+    )
+    parser.add_argument("--cluster", metavar="NAME", help="name of the ring to join or create")
+    parser.add_argument(
+        "--zone",
+        metavar="NAME",
+        help="failure domain of this member, such as a rack or an availability zone",
+    )
+    parser.add_argument(
+        "--weight", type=int, help="this member's relative share of the data, from 1 to 100"
+    )
+    parser.add_argument(
+        "--durability",
+        choices=[level.value for level in dynamokv.Durability],
+        help="when writes reach the disk: before they are acknowledged (fsync, the default), "
+        "periodically (interval), or when the kernel decides (os)",
+    )
+    parser.add_argument(
+        "--expect-members",
+        type=int,
+        metavar="N",
+        help="create a new ring only once N members have started",
+    )
+    parser.add_argument(
+        "--advertise",
+        metavar="HOST:PORT",
+        help="address at which other members and clients reach this member",
+    )
+    parser.add_argument(
+        "--secret-file",
+        metavar="FILE",
+        help="file with the ring's secret, as printed by the keygen command",
+    )
+    parser.add_argument(
+        "--insecure",
+        action="store_true",
+        default=None,
+        help="allow listening on a non-loopback address without a secret",
+    )
+    parser.add_argument(
+        "--replace",
+        metavar="MEMBER",
+        help="address or id of a permanently failed member that this member replaces",
+    )
+    parser.add_argument(
+        "--leave",
+        action="store_true",
+        help="on Ctrl-C or SIGTERM, hand over the data and leave the ring permanently",
     )
     parser.add_argument(
         "--http",
         metavar="HOST:PORT",
-        help="serve probes, metrics and a live page there: /readyz, /livez, /metrics, /",
+        help="serve health probes (/readyz, /livez), /metrics and a status page at this address",
     )
-    parser.add_argument("--config", metavar="FILE", help="TOML file with any setting")
     parser.add_argument(
-        "--timeout", type=seconds, default=30.0, metavar="TIME", help="to get in; default: 30"
+        "--config", metavar="FILE", help="TOML settings file (default: $DYNAMOKV_CONFIG)"
+    )
+    parser.add_argument(
+        "--timeout",
+        type=seconds,
+        default=30.0,
+        metavar="TIME",
+        help="seconds to wait for joining the ring (default: 30)",
     )
 
 
@@ -83,12 +128,17 @@ def run(arguments: argparse.Namespace) -> int:
     """Serve until a signal arrives."""
     level = os.environ.get(ENV_LOG_LEVEL, "").strip().upper() or "WARNING"
     if level not in logging.getLevelNamesMapping():
-        raise dynamokv.ConfigError(f"{ENV_LOG_LEVEL}={level} is no level of logging")
+        raise dynamokv.ConfigError(
+            f"{ENV_LOG_LEVEL}={level} is not a logging level: use DEBUG, INFO, WARNING or ERROR"
+        )
     logging.basicConfig(level=level, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
     if arguments.address is None:
         arguments.address = setting("address", arguments.config)
     if arguments.address is None:
-        raise dynamokv.ConfigError("give the ADDRESS to bind, as host:port, or set address")
+        raise dynamokv.ConfigError(
+            "no address to listen on: give the ADDRESS argument as host:port, or set 'address' "
+            "in the settings"
+        )
     return asyncio.run(_serve(arguments))
 
 
@@ -170,7 +220,7 @@ def _reload(node: dynamokv.AsyncNode, arguments: argparse.Namespace) -> None:
             arguments.config, address=arguments.address, **_given(arguments)
         )
     except dynamokv.ConfigError as error:
-        log.warning("the rate limits stay as they are: %s", error)
+        log.warning("cannot reload the settings, so the rate limits stay as they are: %s", error)
         return
     node.limit_rate(now.rate_limit)
     node.limit_rate(now.client_rate_limit, each_client=True)

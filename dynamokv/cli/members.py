@@ -32,9 +32,15 @@ def plan_arguments(parser: argparse.ArgumentParser) -> None:
     )
     connection.add_arguments(parser)
     parser.add_argument(
-        "--leaving", nargs="+", default=[], metavar="MEMBER", help="members: addresses or ids"
+        "--leaving",
+        nargs="+",
+        default=[],
+        metavar="MEMBER",
+        help="addresses or ids of the members that would leave",
     )
-    parser.add_argument("--joining", type=int, default=0, metavar="N", help="new members")
+    parser.add_argument(
+        "--joining", type=int, default=0, metavar="N", help="number of new members that would join"
+    )
 
 
 def plan(arguments: argparse.Namespace) -> int:
@@ -51,7 +57,10 @@ def plan(arguments: argparse.Namespace) -> int:
 def leave_arguments(parser: argparse.ArgumentParser) -> None:
     _add_change(parser)
     parser.add_argument(
-        "member", nargs="?", metavar="MEMBER", help="address or id; default: the one at ADDRESS"
+        "member",
+        nargs="?",
+        metavar="MEMBER",
+        help="address or id of the member that should leave (default: the member at ADDRESS)",
     )
 
 
@@ -62,14 +71,17 @@ def leave(arguments: argparse.Namespace) -> int:
         if not isinstance(store, dynamokv.Client):
             if arguments.member:
                 raise dynamokv.UsageError(
-                    "through a directory, only its own member can leave: leave MEMBER out, or "
-                    "give a host:port as ADDRESS"
+                    "when ADDRESS is a directory, only the shared member of that directory can "
+                    "leave: leave MEMBER out, or give a host:port as ADDRESS"
                 )
             store.leave(timeout=arguments.timeout)
         elif arguments.member or len(connection.addresses_in([member])) == 1:
             store.leave(member, timeout=arguments.timeout)
         else:
-            raise dynamokv.UsageError("ADDRESS is not a single host:port: add the MEMBER to leave")
+            raise dynamokv.UsageError(
+                "ADDRESS is not a single host:port: add the MEMBER argument to say which member "
+                "should leave"
+            )
 
     name = member if arguments.member or connection.addresses_in([member]) else "the member"
     return _change(
@@ -79,7 +91,7 @@ def leave(arguments: argparse.Namespace) -> int:
 
 def remove_arguments(parser: argparse.ArgumentParser) -> None:
     _add_change(parser)
-    parser.add_argument("member", metavar="MEMBER", help="the lost member: address or id")
+    parser.add_argument("member", metavar="MEMBER", help="address or id of the failed member")
 
 
 def remove(arguments: argparse.Namespace) -> int:
@@ -93,10 +105,10 @@ def remove(arguments: argparse.Namespace) -> int:
 def recover_arguments(parser: argparse.ArgumentParser) -> None:
     _add_change(parser)
     parser.add_argument(
-        "lost", nargs="+", metavar="MEMBER", help="every member that is down: address or id"
+        "lost", nargs="+", metavar="MEMBER", help="addresses or ids of all members that are down"
     )
     parser.add_argument(
-        "--accept-loss", action="store_true", help="go on although acknowledged writes may be gone"
+        "--accept-loss", action="store_true", help="recover even if acknowledged writes may be lost"
     )
 
 
@@ -106,7 +118,8 @@ def recover(arguments: argparse.Namespace) -> int:
         lambda client: client.recover(
             arguments.lost, accept_loss=arguments.accept_loss, timeout=arguments.timeout
         ),
-        "the ring goes on, and replaces the lost copies: 'dynamokv status' shows how far it is",
+        "the ring has recovered, and is rebuilding the lost replicas: 'dynamokv status' shows "
+        "the progress",
     )
 
 
@@ -118,7 +131,7 @@ def _add_change(parser: argparse.ArgumentParser) -> None:
         "--timeout",
         type=connection.seconds,
         metavar="TIME",
-        help="to wait for the change, which goes on afterwards; default: until it is done",
+        help="how long to wait for the change, which continues after a timeout (default: no limit)",
     )
 
 

@@ -38,7 +38,7 @@ def status_arguments(parser: argparse.ArgumentParser) -> None:
         "addresses",
         nargs="*",
         metavar="ADDRESS",
-        help=f"the member to ask: {connection.RING}",
+        help=f"{connection.RING}",
     )
     connection.add_arguments(parser)
     parser.add_argument(
@@ -46,9 +46,13 @@ def status_arguments(parser: argparse.ArgumentParser) -> None:
         type=connection.seconds,
         default=5.0,
         metavar="TIME",
-        help="to find the ring, and to wait for its answer; default: 5",
+        help="seconds to wait for the ring to answer (default: 5)",
     )
-    parser.add_argument("--all", action="store_true", help="also the figures of each member")
+    parser.add_argument(
+        "--all",
+        action="store_true",
+        help="also show latency, storage and repair metrics for each member",
+    )
 
 
 def show_status(arguments: argparse.Namespace) -> int:
@@ -117,8 +121,8 @@ def status_of(client: connection.Store, given: list[str], timeout: float) -> dic
         if time.monotonic() > deadline:
             other = members[status["node_id"]]["address"]
             raise dynamokv.JoinTimeout(
-                f"no answer from {', '.join(sorted(wanted))} within {timeout:g} s, but the ring is "
-                f"running: ask {other}"
+                f"no answer from {', '.join(sorted(wanted))} within {timeout:g} s, but the ring "
+                f"is running: ask {other} instead"
             )
         time.sleep(_PAUSE_SECONDS)
 
@@ -192,11 +196,11 @@ def _latency(seconds: float) -> str:
 
 
 def page_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "addresses", nargs="*", metavar="ADDRESS", help=f"the member to ask: {connection.RING}"
-    )
+    parser.add_argument("addresses", nargs="*", metavar="ADDRESS", help=f"{connection.RING}")
     connection.add_arguments(parser)
-    parser.add_argument("--port", type=int, default=0, help="of the page; default: a free one")
+    parser.add_argument(
+        "--port", type=int, default=0, help="port of the web page (default: any free port)"
+    )
 
 
 def serve_page(arguments: argparse.Namespace) -> int:

@@ -1,16 +1,17 @@
-"""POSIX file system access, and the exclusive lock on a data directory.
-
-Knows: ``os``, ``fcntl`` and what POSIX promises about them. Must not know: what any file holds.
+"""POSIX file system access: durable writes, the lock on a data directory, and file ownership.
 
 Rules:
 
-- No other file of the project syncs, so that "is it on the disk?" has one answer.
+- No other module syncs, so that "is it on the disk?" has one answer.
 - A failed sync is never retried. Linux marks the lost pages clean, so a second call would claim
   success (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020).
-- ``OSError`` passes through unchanged: only the engine above knows which of its promises broke. The
-  lock alone raises the project's own errors, because its messages are for the operator.
-- A missing feature of the file system is recognised by ``errno``, never by the message. The message
-  is in the language of the process.
+- ``OSError`` passes through unchanged: only the engine knows which of its promises broke. The lock
+  alone raises dynamokv's own errors, because its messages are for the operator.
+- A missing feature of the file system is recognised by ``errno``, never by the message, which is in
+  the language of the process.
+- A file that root creates goes to the owner of its directory, as SQLite's journals go to the owner
+  of the database. Otherwise one command under ``sudo`` would lock the service out.
+- Only a file that was just created changes its owner. An existing name may be a link to any file.
 - POSIX only: ``flock`` and syncing a directory have no Windows counterpart.
 """
 
@@ -20,12 +21,12 @@ import errno
 import fcntl
 import os
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from dynamokv.errors import DataDirLocked, DiskFull, StorageError
 from dynamokv.resources import NO_DESCRIPTOR
-from dynamokv.storage.ownership import open_private, whose
 
 LOCK_NAME: Final = "LOCK"
 
@@ -225,7 +226,9 @@ class RealAppendFile:
         rest = memoryview(data)[written:]
         while rest:
             if not written:
-                raise OSError(errno.EIO, "the kernel wrote nothing and gave no reason")
+                raise OSError(
+                    errno.EIO, "the write system call wrote 0 bytes without reporting an error"
+                )
             written = os.write(self._descriptor, rest)
             rest = rest[written:]
 
@@ -331,13 +334,13 @@ class DirectoryLock:
             # Another boot id: another machine, or container, on a shared file system.
             elsewhere = " on another machine" if held[1:] not in ([], [boot_id()]) else ""
             raise DataDirLocked(
-                f"data directory {directory} is in use by {process}{elsewhere}; "
-                "every member needs its own"
+                f"data directory {directory} is in use by {process}{elsewhere}; every member "
+                "needs its own data directory"
             ) from error
         except OSError as error:
             raise StorageError(
-                f"data directory {directory}: cannot be locked: {error.strerror}; use a file "
-                "system that supports flock, such as that of a local disk"
+                f"data directory {directory} cannot be locked: {error.strerror}; use a file "
+                "system that supports flock, such as a local disk"
             ) from error
 
     def _holder(self) -> list[str]:
@@ -367,3 +370,67 @@ class DirectoryLock:
         if os.getpid() == self._owner:
             fcntl.flock(self._descriptor, fcntl.LOCK_UN)
         os.close(self._descriptor)
+
+
+PRIVATE: Final = 0o600
+"""Mode of new files: stored data is readable by its owner only."""
+
+
+def open_private(path: Path, flags: int) -> int:
+    """Open a file, and create it if it is absent. Returns its descriptor."""
+    flags |= os.O_CREAT | os.O_CLOEXEC
+    if os.geteuid() == 0:
+        with suppress(FileExistsError):
+            descriptor = os.open(path, flags | os.O_EXCL, PRIVATE)
+            with suppress(OSError):  # root of a container may lack the right
+                os.fchown(descriptor, *_heir(path))
+            return descriptor
+    return os.open(path, flags, PRIVATE)
+
+
+def pass_on(socket: Path) -> None:
+    """If root has just bound this socket, give it to the owner of its directory."""
+    if os.geteuid() == 0:
+        with suppress(OSError):
+            os.lchown(socket, *_heir(socket))
+
+
+def _heir(path: Path) -> tuple[int, int]:
+    """User and group for a new file of root; -1 changes nothing."""
+    directory = path.parent.stat()
+    return (directory.st_uid, directory.st_gid) if directory.st_uid else (-1, -1)
+
+
+def whose(error: OSError) -> str:
+    """To be appended to an error text: which file of which other user has caused this error, and
+    the cure. Empty if that is not the cause."""
+    if not isinstance(error, PermissionError) or not isinstance(error.filename, (str, Path)):
+        return ""
+    path = Path(error.filename).absolute()
+    obstacle = next(at for at in (path, *path.parents) if owner_of(at) is not None)
+    owner = owner_of(obstacle)
+    if owner is None or owner == os.geteuid():
+        return ""
+    me = _name(os.geteuid())
+    text = f" ({obstacle} belongs to {_name(owner)}, and this process runs as {me}: "
+    text += "run it as that user"
+    if obstacle == path and not path.is_dir():
+        text += f", or apply 'chown -R {me}' to the directory"
+    return text + ")"
+
+
+def owner_of(path: Path) -> int | None:
+    """The id of the user who owns a file; None if the file cannot be seen."""
+    try:
+        return path.stat().st_uid
+    except OSError:
+        return None
+
+
+def _name(user: int) -> str:
+    import pwd  # for the error only
+
+    try:
+        return pwd.getpwuid(user).pw_name
+    except KeyError:
+        return str(user)

@@ -1,7 +1,5 @@
 """In-memory storage engine: a dict, and the reference that durable engines are compared with.
 
-Knows: rows of bytes. Must not know: files, threads beyond the one promise below.
-
 Threads: ``get``, ``scan`` and ``stats`` may run during an ``apply``. They rely on two dict
 operations that the GIL makes atomic: reading or setting one key, and ``dict.copy``. Iterating the
 live dict is not atomic, and ``list(d.items())`` may not be: its allocations can start a garbage
@@ -91,7 +89,8 @@ class MemoryEngine:
             StorageError: always.
         """
         raise StorageError(
-            f"no checkpoint in {directory}: this store is in memory only and has nothing on disk"
+            f"cannot write a checkpoint to {directory}: this store is in memory only; give the "
+            "member a data_dir"
         )
 
     def stats(self) -> Mapping[str, Stat]:

@@ -1,8 +1,5 @@
 """RocksDB as a storage engine, through rocksdict: ``pip install dynamokv[rocksdb]``.
 
-Knows: where RocksDB promises less than ``ports.StorageEngine`` asks for. Must not know: RocksDB's
-options and errors (``rocksdb_binding``), its iterators (``rocksdb_views``), what keys mean.
-
 Invariants:
 
 - A batch is one RocksDB ``WriteBatch``, so it is whole or absent, also after a crash.
@@ -16,25 +13,40 @@ Invariants:
 
 Threads: as the port says. A read that misses the block cache holds the GIL while it waits for the
 disk; that is how rocksdict works. An open engine does not survive a fork: open it in the child.
+
+Workarounds for rocksdict:
+
+- Every call uses raw mode. In the default mode, rocksdict unpickles what it reads, so that damaged
+  or foreign bytes could run code.
+- Errors are classified by their text, because they have no distinct types.
+- Scans use ``iter()``, not ``items()``. At a damaged block, ``items()`` ends as if there were no
+  more rows, while ``iter()`` has a status to check.
+- Snapshots serve single keys only. Iterators of a snapshot in rocksdict 0.3.29 read the present
+  state.
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
+import os
+import re
 import threading
 import time
 import weakref
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
-from dynamokv.errors import DiskFull, StorageError
-from dynamokv.limits import MiB
+from dynamokv.errors import ConfigError, CorruptionError, DataDirLocked, DiskFull, StorageError
+from dynamokv.limits import KiB, MiB
 from dynamokv.logs import get_logger
 from dynamokv.ports import Row
-from dynamokv.storage import rocksdb_binding as binding
-from dynamokv.storage.rocksdb_binding import CLOSED, Tune, our_error
-from dynamokv.storage.rocksdb_views import Held, Pieces, merged, present
+from dynamokv.storage.files import FULL, RealFiles
+
+if TYPE_CHECKING:
+    import rocksdict
+
 
 STALL_SECONDS_MAX: Final = 60.0
 """RocksDB stalls writes while its compactions catch up. After this time they count as stuck."""
@@ -68,7 +80,7 @@ _logger = get_logger("dynamokv.storage")
 
 
 class RocksDBEngine:
-    """``ports.StorageEngine`` over RocksDB, in a directory of its own.
+    """A storage engine that keeps a member's data in RocksDB, in a directory of its own.
 
     Args:
         directory: created when absent.
@@ -91,7 +103,7 @@ class RocksDBEngine:
         ConfigError: rocksdict is not installed.
         DataDirLocked: another engine, of this process or another, has the directory.
         CorruptionError: a file is damaged, missing, or of a newer format.
-        DiskFull: there is no space to open it.
+        DiskFull: the disk is too full to open the database.
         StorageError: the directory cannot be used, or holds the store of another engine.
     """
 
@@ -111,8 +123,8 @@ class RocksDBEngine:
         self._scans_lock = threading.Lock()
         self._syncs = 0
         self._stalls = 0
-        options = binding.tuned(cache_bytes, memtable_bytes, bloom_bits, tune)
-        self._db, self.forgot = binding.open_store(directory, options)
+        options = tuned(cache_bytes, memtable_bytes, bloom_bits, tune)
+        self._db, self.forgot = open_store(directory, options)
 
     @property
     def congested(self) -> bool:
@@ -136,7 +148,9 @@ class RocksDBEngine:
                 if self._held is held:
                     return value
         except Exception as error:
-            raise our_error(f"cannot read from {self._directory}", error) from error
+            raise our_error(
+                f"cannot read from the data directory {self._directory}", error
+            ) from error
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end in key order, as of this call. Raises as ``get`` does, also
@@ -146,7 +160,7 @@ class RocksDBEngine:
         try:
             while True:
                 held = self._held
-                pieces = Pieces(binding.iterator(self._db, start, end), self._directory)
+                pieces = Pieces(iterator(self._db, start, end), self._directory)
                 before = held.rows(start, end) if held is not None else []
                 if self._held is held:
                     break
@@ -156,7 +170,9 @@ class RocksDBEngine:
                     pieces.close()
                 self._scans.add(pieces)
         except Exception as error:
-            raise our_error(f"cannot read from {self._directory}", error) from error
+            raise our_error(
+                f"cannot read from the data directory {self._directory}", error
+            ) from error
         return merged(pieces, before) if before else present(pieces)
 
     def stats(self) -> Mapping[str, int | float]:
@@ -169,7 +185,9 @@ class RocksDBEngine:
                 for name, theirs in PROPERTIES.items()
             }
         except Exception as error:
-            raise our_error(f"cannot read from {self._directory}", error) from error
+            raise our_error(
+                f"cannot read from the data directory {self._directory}", error
+            ) from error
         return {
             **found,
             "storage_bytes": found["table_bytes"] + found["memtable_bytes"],
@@ -199,7 +217,7 @@ class RocksDBEngine:
 
     def drop(self, start: bytes, end: bytes) -> None:
         """Delete all rows with start <= key < end, durably. Raises as ``apply`` does."""
-        with self._refusing_after("a drop"):
+        with self._refusing_after("deleting a key range"):
             if start < end:
                 self._db.delete_range(start, end)
                 self._sync()
@@ -218,8 +236,10 @@ class RocksDBEngine:
         self._check()
         try:
             if directory.exists():
-                raise StorageError(f"{directory} exists: a checkpoint needs a new directory")
-            binding.checkpoint(self._db, directory)
+                raise StorageError(
+                    f"{directory} exists already: a checkpoint needs a new directory"
+                )
+            checkpoint(self._db, directory)
         except Exception as error:
             raise our_error(f"cannot write a checkpoint to {directory}", error) from error
 
@@ -253,10 +273,10 @@ class RocksDBEngine:
         waited, pause = 0.0, PAUSE_SECONDS_MIN
         while True:
             try:
-                binding.write(self._db, batch)
+                write(self._db, batch)
                 return
             except Exception as error:
-                if not binding.stalled(error) or waited > STALL_SECONDS_MAX:
+                if not stalled(error) or waited > STALL_SECONDS_MAX:
                     raise
             self._stalls += 1
             time.sleep(pause)
@@ -275,7 +295,11 @@ class RocksDBEngine:
         except Exception as error:
             ours = our_error(f"{doing} failed", error)
             self._failure = str(ours)
-            _logger.error("%s takes no more writes: %s", self._directory, ours)
+            _logger.error(
+                "the store in %s refuses all further writes until it is reopened: %s",
+                self._directory,
+                ours,
+            )
             kind = DiskFull if isinstance(ours, DiskFull) else StorageError
             raise self._refusal(kind) from error
         except BaseException:
@@ -288,4 +312,269 @@ class RocksDBEngine:
             raise self._refusal(StorageError)
 
     def _refusal(self, kind: type[StorageError]) -> StorageError:
-        return kind(f"{self._directory} takes no writes: {self._failure}; reopen the store")
+        return kind(
+            f"the store in {self._directory} refuses writes: {self._failure}; reopen the store by "
+            "restarting the member"
+        )
+
+
+try:
+    import rocksdict
+except ImportError as error:
+    _missing: ImportError | None = error
+else:
+    _missing = None
+
+Tune: TypeAlias = "Callable[[rocksdict.Options], None]"
+"""A function that changes RocksDB's options in place."""
+
+CLOSED: Final = "the store was closed"
+
+_LOCKED = ("lock hold by current process",)
+_FULL = ("No space left on device",)
+"""RocksDB's own texts, always in English. Other errors carry the text of the operating system, in
+the language of the process (``_mentions``)."""
+
+_STALLED = "Result incomplete"
+
+_ROWS_FILE = re.compile(r"\d+\.(sst|log|blob)")
+_OTHER_ENGINE = re.compile(r"(log|snapshot|wal|table|manifest)-\d+")
+
+
+def open_store(directory: Path, tune: Tune) -> tuple[rocksdict.Rdict, bool]:
+    """Open the store. The second value says whether the write-ahead log lost records.
+
+    RocksDB reports a damaged log only by refusing to open. So the first attempt demands a whole
+    log, and only the second one accepts a truncated log.
+    """
+    if _missing is not None:
+        raise ConfigError(
+            "RocksDBEngine needs the package rocksdict: pip install dynamokv[rocksdb]"
+        ) from _missing
+    fresh = _is_fresh(directory)
+    refused = ""
+    for forgot, mode in (
+        (False, rocksdict.DBRecoveryMode.absolute_consistency()),
+        (True, rocksdict.DBRecoveryMode.point_in_time()),
+    ):
+        options = rocksdict.Options(raw_mode=True)
+        tune(options)
+        options.create_if_missing(fresh)
+        options.set_wal_recovery_mode(mode)
+        try:
+            store = rocksdict.Rdict(str(directory), options)
+        except Exception as error:
+            if forgot or _error_type(error) is not CorruptionError:
+                raise our_error(f"cannot open {directory}", error) from error
+            refused = str(error)
+        else:
+            if forgot:
+                _logger.warning(
+                    "%s: the write-ahead log is truncated at the first damaged record: %s",
+                    directory,
+                    refused,
+                )
+            return store, forgot
+    raise AssertionError("the second attempt opens the store or raises")
+
+
+def _is_fresh(directory: Path) -> bool:
+    """Whether RocksDB may create an empty store here. If only CURRENT is missing, RocksDB would
+    also create one, and then delete the SSTables of the old store."""
+    files = RealFiles()
+    try:
+        files.make_dir(directory)
+        names = files.list_dir(directory)
+    except OSError as error:
+        raise our_error(f"cannot open {directory}", error) from error
+    if any(map(_OTHER_ENGINE.match, names)):
+        raise StorageError(
+            f"{directory} holds the files of another storage engine: RocksDB needs a directory of "
+            "its own"
+        )
+    if "CURRENT" in names:
+        return False
+    if any(map(_ROWS_FILE.fullmatch, names)):
+        raise CorruptionError(f"cannot open {directory}: the file CURRENT is missing")
+    return True
+
+
+def tuned(cache_bytes: int, memtable_bytes: int, bloom_bits: int, further: Tune | None) -> Tune:
+    """The project's options for RocksDB, followed by those of the application (``further``)."""
+
+    def tune(options: rocksdict.Options) -> None:
+        tables = rocksdict.BlockBasedOptions()
+        tables.set_block_cache(rocksdict.Cache(cache_bytes))
+        # Indexes and filters stay outside the block cache, which is RocksDB's default. A filter
+        # has some MiB. If it were evicted, every read would load it again.
+        if bloom_bits:
+            tables.set_bloom_filter(bloom_bits, False)
+        options.set_block_based_table_factory(tables)
+        options.set_write_buffer_size(memtable_bytes)
+        options.set_compression_type(rocksdict.DBCompressionType.zstd())
+        # Window -14 and strategy 0 are RocksDB's own defaults; 1 is the level.
+        options.set_compression_options(-14, 1, 0, 0)
+        # Sync SSTables in steps while they are written, not all at once before a log sync.
+        options.set_bytes_per_sync(MiB)
+        options.set_keep_log_file_num(4)
+        options.set_max_log_file_size(MiB)
+        if further is not None:
+            further(options)
+
+    return tune
+
+
+def write(store: rocksdict.Rdict, rows: Sequence[Row]) -> None:
+    """Write one ``WriteBatch``. It fails instead of waiting during a write stall (``stalled``)."""
+    batch = rocksdict.WriteBatch(raw_mode=True)
+    put, delete = batch.put, batch.delete
+    for key, value in rows:
+        if value is None:
+            delete(key)
+        else:
+            put(key, value)
+    options = rocksdict.WriteOptions()
+    options.no_slowdown = True
+    store.write(batch, options)
+
+
+def stalled(error: Exception) -> bool:
+    """Whether a write stall refused the write. Nothing was written, and a retry may succeed."""
+    return str(error).startswith(_STALLED)
+
+
+def iterator(store: rocksdict.Rdict, start: bytes, end: bytes) -> rocksdict.RdictIter:
+    """An iterator over start <= key < end, as of this call."""
+    bounds = rocksdict.ReadOptions()
+    bounds.set_iterate_upper_bound(end)
+    rows = store.iter(bounds)
+    rows.seek(start)
+    return rows
+
+
+def checkpoint(store: rocksdict.Rdict, directory: Path) -> None:
+    """Hard links to all SSTables, and a copy of the write-ahead log."""
+    files = RealFiles()
+    files.make_dir(directory.parent)
+    # Without this flush, RocksDB would flush within the checkpoint, with the GIL held.
+    store.flush(True)
+    rocksdict.Checkpoint(store).create_checkpoint(str(directory))
+    files.sync_dir(directory.parent)
+
+
+def our_error(doing: str, error: Exception) -> StorageError:
+    """The matching error of this project, with ``doing`` in front of its text."""
+    if isinstance(error, StorageError):
+        return error
+    if isinstance(error, rocksdict.DbClosedError):
+        return StorageError(f"{doing}: {CLOSED}")
+    kind = _error_type(error)
+    if kind is DataDirLocked:
+        return kind(
+            f"{doing}: another engine is using the directory; every member needs its own data "
+            f"directory ({error})"
+        )
+    return kind(f"{doing}: {error}")
+
+
+def _error_type(error: Exception) -> type[StorageError]:
+    text = str(error)
+    if text.startswith("Corruption"):
+        return CorruptionError
+    if "LOCK" in text and _mentions(text, _LOCKED, {errno.EAGAIN, errno.EACCES}):
+        return DataDirLocked
+    return DiskFull if _mentions(text, _FULL, FULL) else StorageError
+
+
+def _mentions(text: str, signs: tuple[str, ...], numbers: Iterable[int]) -> bool:
+    return any(sign in text for sign in (*signs, *map(os.strerror, numbers)))
+
+
+PIECE_BYTES: Final = 64 * KiB
+"""Read-ahead of a scan: large enough for few calls, small enough to discard."""
+
+_ABSENT = "key not found"
+
+
+class Held:
+    """The state before a batch, for reads while the write-ahead log is being synced."""
+
+    def __init__(self, before: rocksdict.Snapshot, batch: Sequence[Row]) -> None:
+        self._before = before
+        self._batch = batch
+
+    def get(self, key: bytes) -> bytes | None:
+        """The value before the batch, or ``None``."""
+        try:
+            value: bytes = self._before[key]
+        except Exception as error:
+            if str(error) != _ABSENT:
+                raise
+            return None
+        return value
+
+    def rows(self, start: bytes, end: bytes) -> list[Row]:
+        """The batch's keys in this range with their earlier values, in key order."""
+        keys = sorted({key for key, _ in self._batch if start <= key < end})
+        return [(key, self.get(key)) for key in keys]
+
+
+class Pieces:
+    """Reads a RocksDB iterator in pieces. The iterator is released at its end, or by ``close``: an
+    open one would keep the directory locked."""
+
+    def __init__(self, rows: rocksdict.RdictIter, directory: Path) -> None:
+        self._rows: rocksdict.RdictIter | None = rows
+        self._directory = directory
+
+    def take(self) -> list[tuple[bytes, bytes]]:
+        """The next rows. Empty only at the end."""
+        rows = self._rows
+        if rows is None:
+            raise StorageError(f"cannot continue a scan of {self._directory}: {CLOSED}")
+        taken: list[tuple[bytes, bytes]] = []
+        size_bytes = 0
+        key_here, value_here, advance = rows.key, rows.value, rows.next
+        while size_bytes < PIECE_BYTES and (key := key_here()) is not None:
+            value = value_here()
+            taken.append((key, value))
+            size_bytes += len(key) + len(value)
+            advance()
+        if not taken:
+            try:
+                rows.status()
+            except Exception as error:
+                raise our_error(
+                    f"cannot read from the data directory {self._directory}", error
+                ) from error
+            self.close()
+        return taken
+
+    def close(self) -> None:
+        """Release the iterator. Later reads raise ``StorageError``."""
+        self._rows = None
+
+
+def present(pieces: Pieces) -> Iterator[tuple[bytes, bytes]]:
+    """All rows of the scan, as they are now."""
+    while piece := pieces.take():
+        yield from piece
+
+
+def merged(pieces: Pieces, before: Sequence[Row]) -> Iterator[tuple[bytes, bytes]]:
+    """All rows of the scan, with the keys of ``before`` at their earlier values."""
+    at = 0
+    for row in present(pieces):
+        while at < len(before) and before[at][0] <= row[0]:
+            yield from _existing(before[at])
+            at += 1
+        if at == 0 or before[at - 1][0] != row[0]:
+            yield row
+    for old in before[at:]:
+        yield from _existing(old)
+
+
+def _existing(row: Row) -> Iterator[tuple[bytes, bytes]]:
+    key, value = row
+    if value is not None:
+        yield key, value

@@ -120,7 +120,7 @@ def test_a_checkpoint_without_hard_links(
 
 def test_errors_are_known_in_any_language(monkeypatch: pytest.MonkeyPatch) -> None:
     """RocksDB tells them by their texts only, and these are the system's."""
-    binding = pytest.importorskip("dynamokv.storage.rocksdb_binding")
+    binding = pytest.importorskip("dynamokv.storage.rocksdb")
     pytest.importorskip("rocksdict")
     words = {errno.EAGAIN: "Die Ressource ist nicht verfügbar", errno.EDQUOT: "Kontingent erreicht"}
     real = os.strerror

@@ -14,7 +14,7 @@ import dynamokv
 from dynamokv.config import NodeConfig
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
-from dynamokv.storage import rocksdb_binding as binding
+from dynamokv.storage import rocksdb
 from dynamokv.storage.rocksdb import RocksDBEngine
 from tests.storage.conformance import END, DurableConformance, OpenEngine, all_rows
 
@@ -145,9 +145,9 @@ def test_writes_wait_while_rocksdb_holds_them_back(tmp_path: Path) -> None:
     written = []
     with pytest.raises(Exception, match="stall") as refused:  # noqa: PT012
         for row in rows:
-            binding.write(engine._db, [row])
+            rocksdb.write(engine._db, [row])
             written.append(row)
-    assert binding.stalled(refused.value)
+    assert rocksdb.stalled(refused.value)
     assert engine.congested is True
     assert engine.stats()["stalls"] == 0
     engine.apply([rows[-1]], sync=False)

@@ -17,7 +17,7 @@ import rocksdict
 
 from benchmarks.harness.machine import HAS_PROC, PROC
 from dynamokv.limits import MiB
-from dynamokv.storage import rocksdb_binding
+from dynamokv.storage import rocksdb
 from dynamokv.storage.lsm.compaction.picker import pick
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
@@ -101,7 +101,7 @@ class RocksDict:
     def __init__(self, directory: Path, budget: Budget) -> None:
         options = rocksdict.Options(raw_mode=True)
         options.create_if_missing(True)
-        tune = rocksdb_binding.tuned(budget.cache_bytes, budget.memtable_bytes, BLOOM_BITS, None)
+        tune = rocksdb.tuned(budget.cache_bytes, budget.memtable_bytes, BLOOM_BITS, None)
         tune(options)
         options.set_max_write_buffer_number(MEMTABLES)
         self._store = rocksdict.Rdict(str(directory), options)

@@ -50,7 +50,7 @@ class Writer(threading.Thread):
             number += 1
 
     def wait_for(self, count: int, seconds: float) -> None:
-        """Return when so many writes are acknowledged, one has failed, or the time is over."""
+        """Wait until ``count`` writes are acknowledged, a write fails, or ``seconds`` pass."""
         with self._changed:
             self._changed.wait_for(lambda: len(self.values) >= count or self.refusals, seconds)
 

@@ -32,8 +32,7 @@ from dynamokv.classes import NamedTuple
 from dynamokv.config import NodeConfig
 from dynamokv.errors import ConfigError, DiskFull, StorageError
 from dynamokv.runtime.shared.settings import is_fixed
-from dynamokv.storage.files import FULL
-from dynamokv.storage.ownership import open_private, owner_of, whose
+from dynamokv.storage.files import FULL, open_private, owner_of, whose
 from dynamokv.types import Durability
 
 SOCKET_BYTES_MAX: Final = 107

@@ -19,7 +19,7 @@ from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
 from dynamokv.runtime.rate_limits import apply_limits, changed
 from dynamokv.runtime.shared.settings import described
-from dynamokv.storage.ownership import PRIVATE, pass_on
+from dynamokv.storage.files import PRIVATE, pass_on
 from dynamokv.transport import parts
 from dynamokv.transport.links import RCVMORE
 from dynamokv.transport.parts import NOBLOCK, PART_BYTES

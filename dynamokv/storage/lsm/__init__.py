@@ -5,9 +5,9 @@ LevelDB gave it. A write goes to the write-ahead log and the memtable. A full me
 an SSTable of level 0, and compactions move its rows down. Read ``engine.py`` first. The rest:
 
 - State: ``store`` changes it, ``view`` is the snapshot that readers use, ``tree`` lists the
-  SSTables of each level. ``memtable``, ``cache``, ``folder`` and ``file_names``.
+  SSTables of each level. Also ``memtable``, ``cache`` and ``file_names``.
 - ``wal/``: the write-ahead log. ``replay`` reads intact logs, ``recovery`` damaged ones.
-- ``manifest/``: the log of changes to the tree. ``recovery`` and ``orphans`` are for damage.
+- ``manifest/``: the log of changes to the tree. ``recovery`` reads it after a crash.
 - ``sstable/``: ``builder`` writes a table, ``table`` reads it, and ``bloom_filter`` saves reads.
   ``format`` and ``block`` define the bytes. ``verify`` and ``salvage`` are for damage.
 - ``compaction/``: ``background_jobs`` decides what is due, with ``picker`` for compactions.
@@ -15,6 +15,5 @@ an SSTable of level 0, and compactions move its rows down. Read ``engine.py`` fi
   ``supervisor`` starts.
 - Writing: ``record_writer`` appends and syncs, ``framing`` defines the records of log and manifest,
   ``write_stall`` begins the next memtable, and slows writers when compactions are behind.
-- The whole store: ``opening``, ``checkpoint``, ``scanning``, ``quarantine``, ``statistics`` and
-  ``inspect``.
+- The whole store: ``opening``, ``checkpoint``, ``quarantine`` and ``inspect``.
 """

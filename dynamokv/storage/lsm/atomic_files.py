@@ -1,7 +1,6 @@
 """Atomic file creation: write to a temporary file, sync, rename, sync the directory.
 
-Knows: these steps, which POSIX requires. Must not know: what is in a file. A crash therefore leaves
-a complete file under its name, or none.
+After a crash, the name refers to a complete file or does not exist.
 """
 
 from __future__ import annotations

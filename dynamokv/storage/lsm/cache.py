@@ -1,7 +1,6 @@
 """Row cache and block cache: a second-chance cache, bounded by bytes.
 
-Knows: keys, bytes, and the memory that Python needs for them. Must not know: what they mean. One
-class serves rows and blocks.
+One class serves both caches.
 
 The cache has two generations. New entries, and old entries that are read again, go to the young
 one. When the young one holds half of the budget, it becomes the old one, and the previous old one

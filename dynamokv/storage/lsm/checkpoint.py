@@ -1,8 +1,5 @@
 """Checkpoint: a consistent copy of an open store. SSTables are hard-linked, logs are copied.
 
-Knows: which files make up a store, and the order in which to copy them. Must not know: what is in
-them.
-
 ``CURRENT`` is written last. So an interrupted checkpoint cannot be opened as a store that silently
 lacks data: the engine refuses it.
 """
@@ -40,7 +37,7 @@ def write_checkpoint(
     files = store.files
     try:
         if _exists(files, directory):
-            raise StorageError(f"{directory} exists: a checkpoint needs a new directory")
+            raise StorageError(f"{directory} exists already: a checkpoint needs a new directory")
         files.make_dir(directory)
         # The newest log first, then older ones: a partial checkpoint then shows a gap.
         name = file_name(Kind.WAL, growing.number)

@@ -1,9 +1,5 @@
 """LSM storage engine: the write path and the read path behind ``ports.StorageEngine``.
 
-Knows: the path of a write and of a read. Must not know: when a memtable is full (``write_stall``),
-how SSTables are made (``background_jobs``), how the state changes (``store``), how a directory is
-opened (``opening``).
-
 A write is appended to the write-ahead log, synced if requested, and then applied to the memtable. A
 read checks the memtable, the immutable memtables, the row cache, and then the SSTables from new to
 old.
@@ -14,7 +10,7 @@ Invariants:
   crash could take back what a reader has seen.
 - A refused write has had no effect.
 
-Threads: those of the port, and three of its own (``compaction/threads.py``).
+Threads: as ``ports.StorageEngine`` allows, plus three of the engine's own for background jobs.
 """
 
 from __future__ import annotations
@@ -29,25 +25,22 @@ from dynamokv.limits import MiB
 from dynamokv.ports import FileSystem, Row, Stat
 from dynamokv.storage.files import DirectoryLock, RealFiles, resolved
 from dynamokv.storage.lsm.checkpoint import write_checkpoint
-from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs
+from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs, JobThreads
 from dynamokv.storage.lsm.compaction.jobs import Outcome, Task, job_bytes
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
 from dynamokv.storage.lsm.compaction.supervisor import Worker
-from dynamokv.storage.lsm.compaction.threads import JobThreads
+from dynamokv.storage.lsm.framing import RECORD_BYTES
 from dynamokv.storage.lsm.manifest.manifest import Manifest
 from dynamokv.storage.lsm.opening import Opening
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.record_writer import storage_error
-from dynamokv.storage.lsm.scanning import scan_view
 from dynamokv.storage.lsm.sstable.bloom_filter import key_hash
 from dynamokv.storage.lsm.sstable.table import MISSING, TableDamaged
-from dynamokv.storage.lsm.statistics import statistics
 from dynamokv.storage.lsm.store import Store
 from dynamokv.storage.lsm.tree import Range, within
-from dynamokv.storage.lsm.view import View
-from dynamokv.storage.lsm.wal.batch import encode_batch
+from dynamokv.storage.lsm.view import View, scan_view
+from dynamokv.storage.lsm.wal.batch import encode_batch, encode_row_record
 from dynamokv.storage.lsm.wal.log import WriteAheadLog
-from dynamokv.storage.lsm.wal.row_record import encode_row_record
 from dynamokv.storage.lsm.write_stall import SYNC_AHEAD_BYTES, WriteStall
 from dynamokv.threads import OwnThread
 
@@ -63,36 +56,38 @@ DROP_BATCH_ROWS: Final = 1000
 
 
 class Lock(Protocol):
-    """Keeps other processes out of a data directory."""
+    """A lock that keeps other processes out of a data directory."""
 
     def release(self) -> None:
-        """Release the directory."""
+        """Unlock the data directory."""
 
 
 class LSMEngine:
-    """``ports.StorageEngine``, ``ports.Quarantines`` and ``ports.ReportsLoss``, over files in a
-    directory. Other files may lie beside them.
+    """The default durable storage engine: a log-structured merge (LSM) tree in a directory.
+
+    Implements ``ports.StorageEngine``, ``ports.Quarantines`` and ``ports.ReportsLoss``. Unrelated
+    files in the directory are left alone.
 
     Args:
-        directory: created when absent.
-        options: sizes and styles.
-        files: the file system.
-        salt: returns the 8 random bytes of each new file.
-        lock: locks the directory.
-        background: run background jobs in threads and child processes. False runs them within
-            ``apply``, in this process, for tests and simulators.
-        clock: seconds, for retries and scrubbing.
+        directory: the data directory; created if it does not exist.
+        options: sizes, compaction style and compression.
+        files: the file system; the real one by default.
+        salt: returns the 8 random bytes that seed the checksums of each new file.
+        lock: locks the directory against other processes.
+        background: run flushes and compactions in threads and child processes. False runs them
+            inside ``apply``, for tests and simulators.
+        clock: returns monotonic seconds, for retries and scrubbing.
 
     Attributes:
-        forgot: acknowledged writes may be missing. This opening found damage or truncated a log, or
-            an earlier one did and ``taken_in`` was not called since.
-        set_aside: damaged files that this opening or an earlier one renamed.
+        forgot: acknowledged writes may be missing. Recovery found damage or truncated a log, now or
+            at an earlier start, and ``taken_in`` has not been called since.
+        set_aside: damaged files that recovery renamed, now or at an earlier start.
 
     Raises:
-        DataDirLocked: another engine has the directory.
-        CorruptionError: a file is of a newer format version; nothing was changed.
+        DataDirLocked: another engine is using the directory.
+        CorruptionError: a file has a newer format version; nothing was changed.
         DiskFull, StorageError: the directory cannot be used.
-        ResourceExhausted: the system allows no more threads.
+        ResourceExhausted: the operating system allows no more threads.
     """
 
     def __init__(
@@ -149,7 +144,7 @@ class LSMEngine:
         except BaseException as error:
             self._release()
             if isinstance(error, OSError):
-                raise storage_error(f"cannot open {directory}", error) from error
+                raise storage_error(f"cannot open the data directory {directory}", error) from error
             raise
         if self._background is None:
             self.write_stall.work_off()
@@ -203,7 +198,9 @@ class LSMEngine:
             self._damaged(error)
             raise
         except OSError as error:
-            raise storage_error(f"cannot read from {self.directory}", error) from error
+            raise storage_error(
+                f"cannot read from the data directory {self.directory}", error
+            ) from error
         if value is MISSING or value is None:
             return None
         if blocks.hits != hits or not blocks.budget_bytes:
@@ -376,3 +373,87 @@ class LSMEngine:
 
 def _was_closed(directory: Path) -> StorageError:
     return StorageError(f"{directory}: this store was closed")
+
+
+def statistics(engine: LSMEngine) -> Mapping[str, Stat]:
+    """Counters since opening, sizes in bytes, ratios as fractions. The Bloom filter counters cover
+    the current tables only."""
+    store, log, background_jobs = engine.store, engine.log, engine.background_jobs
+    view = store.view
+    metas = view.tree.tables()
+    tables = list(view.tables.values())
+    table_bytes = sum(meta.size_bytes for meta in metas)
+    memtables = list(view.memtables())
+    log_bytes = log.size_bytes + sum(part.size_bytes for m in memtables for part in m.logs)
+    counters = background_jobs.counters
+    written = (
+        log.written_bytes
+        + store.manifest.writer.written_bytes
+        + counters["flush_bytes"]
+        + counters["merge_bytes"]
+    )
+    # Bytes of keys, values and their lengths, without the record headers of the log.
+    user_bytes = log.written_bytes - RECORD_BYTES * (log.sequence - engine.opened_at)
+    deepest = next((level for level in reversed(view.tree.levels) if level), ())
+    filter_checks = sum(table.filter_checks for table in tables)
+    filter_negatives = sum(table.filter_negatives for table in tables)
+    filter_false = sum(table.filter_false for table in tables)
+    levels = {
+        f"level_{number}_{what}": value
+        for number, level in enumerate(view.tree.levels)
+        for what, value in (
+            ("tables", len(level)),
+            ("bytes", sum(meta.size_bytes for meta in level)),
+        )
+    }
+    return {
+        "rows": _rows(engine),
+        "storage_bytes": table_bytes + log_bytes + store.manifest.writer.size_bytes,
+        "table_bytes": table_bytes,
+        "log_bytes": log_bytes,
+        "memtable_bytes": sum(memtable.size_bytes for memtable in memtables),
+        "memtables": len(memtables),
+        "tables": len(metas),
+        **levels,
+        **counters,
+        "syncs": log.syncs,
+        "written_bytes": written,
+        "user_bytes": user_bytes,
+        "write_amplification": written / max(user_bytes, 1),
+        "space_amplification": table_bytes / max(sum(meta.size_bytes for meta in deepest), 1),
+        # Of the reads that no memtable answered, the share that needed no disk.
+        "cache_hit_rate": _rate(store.rows.hits + store.blocks.hits, store.blocks.misses),
+        "row_cache_bytes": store.rows.size_bytes,
+        "row_cache_hit_rate": _rate(store.rows.hits, store.rows.misses),
+        "block_cache_bytes": store.blocks.size_bytes,
+        "block_cache_hit_rate": _rate(store.blocks.hits, store.blocks.misses),
+        "index_bytes": sum(table.memory_bytes for table in tables),
+        "filter_checks": filter_checks,
+        "filter_hit_rate": _rate(filter_negatives, filter_false),
+        "stalls": engine.write_stall.stalls,
+        "stall_seconds": engine.write_stall.stall_seconds,
+        "removal_failures": store.folder.removal_failures,
+        "quarantined": [
+            f"{lost.file}: {lost.start!r} to {lost.end!r}: {lost.reason}" for lost in view.lost
+        ],
+        "bytes_cut": engine.bytes_cut,
+        "files_damaged": engine.files_damaged,
+        "failed": int(log.failure is not None),
+    }
+
+
+def _rows(engine: LSMEngine) -> int:
+    """Rows minus deleted ones, as if every key were stored only once."""
+    view = engine.store.view
+    rows = sum(meta.rows - 2 * meta.deletions for meta in view.tree.tables())
+    for memtable in view.memtables():
+        # Counted exactly: in a small store all rows are here, and an estimate would look wrong.
+        values = list(memtable.rows.values())
+        deletions = values.count(None)
+        older = bool(view.frozen) or bool(view.tree.tables())
+        rows += len(values) - deletions * (2 if older else 1)
+    return max(rows, 0)
+
+
+def _rate(hits: int, misses: int) -> float:
+    return hits / (hits + misses) if hits + misses else 0.0

@@ -1,7 +1,4 @@
-"""Descriptions of file damage, and the disk errors that count as damage.
-
-Knows: single files. Must not know: what a fault means for the store.
-"""
+"""Descriptions of file damage, and the disk errors that count as damage."""
 
 from __future__ import annotations
 
@@ -42,7 +39,7 @@ def read_or_fault(files: FileSystem, directory: Path, name: str) -> tuple[bytes,
 def damage_of(error: OSError) -> str:
     """Describe a lost or unreadable file. Raises the error again if it may be temporary."""
     if isinstance(error, FileNotFoundError):
-        return "it is missing"
+        return "the file is missing"
     if error.errno in UNREADABLE:
-        return f"it cannot be read: {error.strerror}"
+        return f"the file cannot be read: {error.strerror}"
     raise error

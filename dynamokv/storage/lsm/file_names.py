@@ -1,7 +1,7 @@
 """File names in a store's directory.
 
-Knows: names. Must not know: bytes, order, meaning. One counter numbers all files of a store, and no
-number is reused. So a left-over file can never pass for a newer one.
+One counter numbers all files of a store, and no number is reused. So a left-over file can never
+pass for a newer one.
 """
 
 from __future__ import annotations

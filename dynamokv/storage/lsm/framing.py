@@ -1,9 +1,7 @@
 """Record framing of the write-ahead log and the manifest: headers, checksums, and resynchronisation
 after damage.
 
-Knows: one file's bytes at a time. Must not know: directories, what a payload means, what a fault
-means for the store. ``docs/formats/wal.md`` describes the format in prose, with worked bytes.
-``tests/golden`` pins it.
+``docs/formats/wal.md`` describes the format in prose, with worked bytes. ``tests/golden`` pins it.
 
 Invariants:
 
@@ -110,18 +108,21 @@ def decode_header(data: bytes, kind: FileKind) -> Header:
         CorruptionError: the header is valid, but of a newer format version.
     """
     if len(data) < HEADER_BYTES:
-        return Header(bytes(SALT_BYTES), 0, "the header is cut off")
+        return Header(bytes(SALT_BYTES), 0, "the file header is truncated")
     magic, version, found_kind, salt, sequence = _HEADER.unpack_from(data)
     (checksum,) = _U64.unpack_from(data, _HEADER.size)
     if magic != MAGIC or checksum != xxh3_64_intdigest(data[: _HEADER.size]):
-        return Header(salt, 0, "the header fails its checksum")
+        return Header(salt, 0, "the file header fails its checksum")
     # The version counts only after the checksum: a flipped bit must not look like a newer library.
     if version > VERSION:
         raise CorruptionError(
-            f"format version {version} is newer than this library's {VERSION}: upgrade dynamokv"
+            f"the file's format version {version} is newer than this library's {VERSION}: upgrade "
+            "dynamokv"
         )
     if version != VERSION or found_kind != kind:
-        return Header(salt, 0, f"the header is of kind {found_kind}, version {version}")
+        return Header(
+            salt, 0, f"unexpected file header: file type {found_kind}, format version {version}"
+        )
     return Header(salt, sequence)
 
 

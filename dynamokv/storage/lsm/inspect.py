@@ -1,7 +1,6 @@
 """File inspection: prints any file of a store as text, for ``dynamokv inspect``.
 
-Knows: how to read each kind of file. Must not know: stores, how damage is repaired. It opens
-nothing for writing, so it is safe on a store in use.
+No file is opened for writing, so inspection is safe on a store in use.
 """
 
 from __future__ import annotations
@@ -54,7 +53,7 @@ def inspect(path: Path, *, rows: bool = False) -> Iterator[str]:
     name = path.name.removesuffix(DAMAGED)
     try:
         if path.is_dir():
-            raise UsageError(f"{path} is a directory: name one of its files")
+            raise UsageError(f"{path} is a directory: pass one of the files in it")
         data = path.read_bytes()
     except OSError as error:
         raise StorageError(f"{path} cannot be read: {error.strerror}") from error
@@ -74,7 +73,9 @@ def _numbered(path: Path, data: bytes, rows: bool) -> Iterator[str]:
     if kind is None and data[: len(MAGIC)] == MAGIC and kind_in_header in set(FileKind):
         kind = FileKind(kind_in_header)
     if kind is None:
-        raise UsageError(f"{path} is not a file of a dynamokv store")
+        raise UsageError(
+            f"{path} is not a file of a dynamokv store: pass a file from a member's data directory"
+        )
     try:
         header = decode_header(data, kind)
     except CorruptionError as error:

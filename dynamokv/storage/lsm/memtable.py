@@ -1,7 +1,5 @@
 """Memtable: the newest rows, in memory, until they are flushed to an SSTable.
 
-Knows: rows in memory and their size. Must not know: how they became durable, when they are flushed.
-
 A dict, not a skip list, because a ring mostly reads single keys. Scans and flushes sort when they
 need the order. One thread writes and any thread reads, without a lock: each dict operation is
 atomic in the interpreter.

@@ -1,9 +1,6 @@
 """Crash recovery: opens a data directory, repairs what a crash or damage left, and starts the
 store.
 
-Knows: what the files have to add up to, and the order of the repair steps. Must not know: how a
-manifest, a log or a table is read.
-
 - All reading comes first. So an opening that fails has changed nothing.
 - The rows of the logs are flushed to a new table, and a new manifest lists it. Only then are old
   files deleted and damaged ones set aside. So a crash in between restarts from the same files.
@@ -48,8 +45,14 @@ from dynamokv.storage.lsm.file_names import (
     is_ours,
     parse_name,
 )
-from dynamokv.storage.lsm.manifest.orphans import Orphan, adopt, describe
-from dynamokv.storage.lsm.manifest.recovery import NO_CURRENT, FoundManifest, recover_manifest
+from dynamokv.storage.lsm.manifest.recovery import (
+    NO_CURRENT,
+    FoundManifest,
+    Orphan,
+    adopt,
+    describe,
+    recover_manifest,
+)
 from dynamokv.storage.lsm.memtable import Memtable
 from dynamokv.storage.lsm.quarantine import without_known
 from dynamokv.storage.lsm.sstable.table import Table, TableDamaged
@@ -106,12 +109,14 @@ class Opening:
         logs = recover_logs(self._files, self._directory, log_numbers, tree.sequence)
         faults = [*manifest.faults, *logs.faults]
         if manifest.number and not log_numbers:
-            faults.append(Fault(file_name(Kind.WAL, tree.log_number), 0, "it is missing"))
+            faults.append(Fault(file_name(Kind.WAL, tree.log_number), 0, "the file is missing"))
         if table_numbers and not manifest.number:
-            faults.append(Fault(CURRENT, 0, "there are tables, and no manifest"))
+            faults.append(Fault(CURRENT, 0, "the data directory has SSTables but no manifest"))
         elif logs.rows and not manifest.number:
             # A new store has its manifest before its first row; a checkpoint gets it last.
-            faults.append(Fault(CURRENT, 0, "there are rows in the logs, and no manifest"))
+            faults.append(
+                Fault(CURRENT, 0, "the write-ahead logs contain rows, but there is no manifest")
+            )
         if faults == [NO_CURRENT] and not (table_numbers or tree.tables() or logs.rows):
             # No rows yet, so the first opening was interrupted before it wrote ``CURRENT``.
             faults.clear()
@@ -134,7 +139,7 @@ class Opening:
             tree = self._salvage(tree, tables, error)
         for meta in missing:
             name = file_name(Kind.TABLE, meta.number)
-            lost = [Lost(name, meta.first_key, meta.last_key + b"\0", "it is missing")]
+            lost = [Lost(name, meta.first_key, meta.last_key + b"\0", "the file is missing")]
             unknown = without_known(lost, tree, meta.number, tables)
             tree = tree.apply(Edit(removed=(meta.number,), lost=tuple(unknown)))
         # The file of a lost range may have been put back since. It is kept for inspection, too.
@@ -162,15 +167,15 @@ class Opening:
         reasons = "; ".join(f"{fault.file}: {fault.reason}" for fault in faults[:FAULTS_LOGGED_MAX])
         return StorageError(
             f"no file of the store in {self._directory} can be read ({reasons}), and nothing was "
-            "changed: open it again when the disk works, or restore it from a copy"
+            "changed: retry when the disk works again, or restore the directory from a copy"
         )
 
     def _refuse_foreign(self) -> None:
         """Refuse a directory of LevelDB or RocksDB, which also have a file ``CURRENT``."""
         if CURRENT in self._names and not any(map(parse_name, self._names)):
             raise StorageError(
-                f"{self._directory} holds the store of other software: give this store a directory "
-                "of its own"
+                f"{self._directory} holds the database files of other software: give dynamokv a "
+                "data directory of its own"
             )
 
     def _numbers(self, kind: Kind) -> list[int]:
@@ -195,13 +200,15 @@ class Opening:
             orphan = describe(self._files, self._directory, number)
             if orphan is None:
                 name = file_name(Kind.TABLE, number)
-                faults.append(Fault(name, 0, "no manifest has it, and it cannot be read"))
+                faults.append(Fault(name, 0, "the SSTable is unreadable, and no manifest lists it"))
             else:
                 orphans.append(orphan)
         tree, replaced = adopt(manifest.tree, orphans, set(table_numbers))
         if replaced and not manifest.faults:
             name = file_name(Kind.MANIFEST, manifest.number)
-            faults.append(Fault(name, manifest.size_bytes, "edits at its end are lost"))
+            faults.append(
+                Fault(name, manifest.size_bytes, "the last edits of the manifest are lost")
+            )
         return tree
 
     def _open_tables(
@@ -227,29 +234,35 @@ class Opening:
     ) -> None:
         lines = [f"{x.file} is damaged at offset {x.offset}: {x.reason}" for x in faults]
         lines += [
-            f"{file_name(Kind.TABLE, meta.number)} is missing: rows from {meta.first_key!r} to "
-            f"{meta.last_key!r} are lost"
+            f"SSTable {file_name(Kind.TABLE, meta.number)} is missing: this member has lost the "
+            f"rows from key {meta.first_key!r} to {meta.last_key!r}"
             for meta in missing
         ]
         lines += [f"{error.file} is damaged: {error.reason}" for error in damaged]
         if logs.cut_bytes:
             lines.append(
-                f"{logs.cut_bytes} bytes at the end of the write-ahead log are not a record: a "
-                "crash interrupted a write"
+                f"{logs.cut_bytes} bytes at the end of the write-ahead log are not a complete "
+                "record and are ignored: a crash interrupted a write"
             )
         if self._quarantined_before:
             lines.append(
-                f"{self._quarantined_before} key ranges are in quarantine since an earlier start"
+                f"{self._quarantined_before} damaged key ranges are still in quarantine from an "
+                "earlier start, and cannot be read on this member until they are repaired"
             )
         if self._unhandled_loss:
             lines.append("data loss found at an earlier start has not been handled yet")
         for line in lines[:FAULTS_LOGGED_MAX]:
             _logger.warning("%s: %s", self._directory, line)
         if len(lines) > FAULTS_LOGGED_MAX:
-            _logger.warning("%s: %d faults in all", self._directory, len(lines))
+            _logger.warning(
+                "%s: recovery found %d problems in total; only the first few are logged",
+                self._directory,
+                len(lines),
+            )
         if faults or missing or damaged:
             _logger.error(
-                "%s: acknowledged writes may be missing here; other members may have them",
+                "%s: acknowledged writes may be missing on this member; other replicas may still "
+                "have them",
                 self._directory,
             )
 
@@ -337,7 +350,7 @@ class Opening:
         """Name the finished tables of a job, open them, and add them to the tree."""
         if isinstance(outcome, Failed):
             kind = DiskFull if outcome.full else StorageError
-            raise kind(f"the store cannot be repaired: {outcome.reason}")
+            raise kind(f"crash recovery of the data directory failed: {outcome.reason}")
         assert isinstance(outcome, Built), outcome
         for meta in self._folder.adopt(tag, outcome.tables):
             tree = tree.apply(Edit(added=((level, meta),)))
@@ -355,4 +368,6 @@ class Opening:
                 try:
                     self._files.remove(self._directory / name)
                 except OSError as error:
-                    _logger.warning("%s cannot be deleted: %s", self._directory / name, error)
+                    _logger.warning(
+                        "cannot delete the obsolete file %s: %s", self._directory / name, error
+                    )

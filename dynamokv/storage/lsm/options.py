@@ -1,7 +1,4 @@
-"""Options of the LSM engine: sizes and styles. They change speed and space, never results.
-
-Knows: sizes and their reasons. Must not know: how anything is stored.
-"""
+"""Tuning options of the LSM engine. They affect speed and disk space, never results."""
 
 from __future__ import annotations
 
@@ -18,10 +15,10 @@ of more than two bytes."""
 
 
 class Compaction(Enum):
-    """The compaction style."""
+    """The strategy by which the LSM engine merges its SSTables: leveled or size-tiered."""
 
     LEVELED = "leveled"
-    """Each level is some times larger than the one above it. Reads check few tables, and little
+    """Each level is several times larger than the one above it. Reads check few tables, and little
     space is wasted."""
     SIZE_TIERED = "size_tiered"
     """Tables of similar size are merged. It writes half as much, but needs more space and slows
@@ -29,7 +26,7 @@ class Compaction(Enum):
 
 
 class Compression(Enum):
-    """Compression of blocks. Each block names its own codec, so a store can change this option."""
+    """How SSTable blocks are compressed. The option can be changed for an existing store."""
 
     ZSTD = "zstd"
     """zstd, for blocks where it saves an eighth or more. Others are stored uncompressed."""
@@ -38,11 +35,12 @@ class Compression(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LSMOptions:
-    """Options of one store. Sizes are in bytes. A store's memory is bounded by three memtables and
-    the cache.
+    """Tuning options for ``LSMEngine``. Sizes are in bytes.
+
+    The engine's memory use is bounded by three memtables plus the cache.
 
     Raises:
-        ConfigError: a value is invalid. The text names the field.
+        ConfigError: an option has an invalid value. The message names the option.
     """
 
     memtable_bytes: int = 32 * MiB
@@ -61,7 +59,7 @@ class LSMOptions:
     writers may be waiting for it."""
 
     bloom_bits: int = 12
-    """Bloom filter bits per key. 12 let about one absent key of a hundred through. 0: no filter."""
+    """Bloom filter bits per key. 12 bits give about 1% false positives; 0 disables it."""
 
     compaction: Compaction = Compaction.LEVELED
     """The compaction style: leveled favours reads, size-tiered favours writes."""
@@ -80,10 +78,10 @@ class LSMOptions:
     """Number of tables in level 0 (or of similar size) that triggers a compaction."""
 
     slow_tables: int = 32
-    """Number of level 0 tables from which on each write is delayed a little."""
+    """Number of level 0 tables at which writes start to be throttled."""
 
     stop_tables: int = 64
-    """Number of level 0 tables from which on writes wait for a compaction."""
+    """Number of level 0 tables at which writes stall and wait for a compaction."""
 
     merge_bytes_per_second: int = 128 * MiB
     """Limit for reads and writes of compactions together; 0: no limit. It is lifted while level 0
@@ -99,8 +97,8 @@ class LSMOptions:
         ):
             if not isinstance(value, kind):
                 raise ConfigError(
-                    f"{name} is {value!r}: it takes a member of {kind.__name__}, such as "
-                    f"{next(iter(kind))}"
+                    f"{name} must be a member of the enum {kind.__name__}, such as "
+                    f"{next(iter(kind))}, not {value!r}"
                 )
         _check("block_bytes", self.block_bytes, 64, BLOCK_BYTES_MAX)
         _check("memtable_bytes", self.memtable_bytes, 1, 1 << 40)
@@ -114,9 +112,9 @@ class LSMOptions:
         _check("stop_tables", self.stop_tables, self.slow_tables + 1, 1000)
         _check("merge_bytes_per_second", self.merge_bytes_per_second, 0, 1 << 50)
         if not self.scrub_seconds >= 0:
-            raise ConfigError(f"scrub_seconds is {self.scrub_seconds}: it takes 0 or more")
+            raise ConfigError(f"scrub_seconds must be 0 or more, not {self.scrub_seconds}")
 
 
 def _check(name: str, value: int, lowest: int, highest: int) -> None:
     if not lowest <= value <= highest:
-        raise ConfigError(f"{name} is {value}: it takes {lowest} to {highest}")
+        raise ConfigError(f"{name} must be between {lowest} and {highest}, not {value}")

@@ -1,7 +1,5 @@
 """Quarantine of lost keys: finds which keys of a damaged SSTable are really lost.
 
-Knows: a tree and its open tables. Must not know: how damage is found, when a quarantine ends.
-
 A key that a newer table holds is not lost, whatever the damaged part held. For the other keys, what
 older tables hold is out of date. It must not reappear when the quarantine ends
 (``LSMEngine.heal``).

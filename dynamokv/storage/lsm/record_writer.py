@@ -1,14 +1,11 @@
 """Append-only record writer, for the write-ahead log and the manifest: appends, syncs, and stops on
 errors.
 
-Knows: one open file, and whether it can still be trusted. Must not know: what the records say,
-which other files exist.
-
 Invariants:
 
 - Nothing is appended after a partial record. The record is cut off first, and the cut is synced.
   Otherwise recovery would take the rest of the file for damage.
-- If that fails, and after any failed sync, ``failure`` is set for good and every later write is
+- If that fails, and after any failed sync, ``failure`` is set permanently and every later write is
   refused. A failed sync is never retried: the kernel may have dropped the pages, and would report
   success.
 """
@@ -24,11 +21,10 @@ from dynamokv.errors import DiskFull, StorageError
 from dynamokv.logs import get_logger
 from dynamokv.ports import AppendFile, WritesThrough
 from dynamokv.resources import NO_DESCRIPTOR
-from dynamokv.storage.files import FULL
+from dynamokv.storage.files import FULL, whose
 from dynamokv.storage.lsm.framing import RecordType, encode_record, salt_seed
-from dynamokv.storage.ownership import whose
 
-CLOSED: Final = "it was closed"
+CLOSED: Final = "the store was closed"
 
 _logger = get_logger("dynamokv.storage")
 
@@ -36,7 +32,9 @@ _logger = get_logger("dynamokv.storage")
 def storage_error(doing: str, error: OSError) -> StorageError:
     """Convert an ``OSError`` to ``StorageError``, or to ``DiskFull`` if the disk is full."""
     kind = DiskFull if error.errno in FULL else StorageError
-    cure = " (raise ulimit -n, or close some)" if error.errno in NO_DESCRIPTOR else whose(error)
+    cure = (
+        " (raise ulimit -n, or close some files)" if error.errno in NO_DESCRIPTOR else whose(error)
+    )
     return kind(f"{doing}: {error.strerror or error}{cure}")
 
 
@@ -128,7 +126,9 @@ class RecordWriter:
             # before, so only this one can be lost.
             self._cut_back(file, error)
             if error.errno in FULL:
-                raise storage_error(f"cannot write to {self._directory}", error) from error
+                raise storage_error(
+                    f"cannot write to the data directory {self._directory}", error
+                ) from error
             raise self.fail("a write", error) from error
         except BaseException:
             # A signal arrived during the write. It is unknown whether the record is whole.
@@ -155,9 +155,11 @@ class RecordWriter:
                 # Without this sync, a power cut could bring back a record that was whole.
                 file.sync()
             except OSError as error:
-                raise self.fail("cutting off a failed write", error) from cause or error
+                raise self.fail("truncating the log after a failed write", error) from (
+                    cause or error
+                )
             except BaseException:
-                self.failure = "cutting off a failed write was interrupted"
+                self.failure = "truncating the log after a failed write was interrupted"
                 raise
         # A background sync may have failed meanwhile. The kernel reports such an error only once.
         self.check()
@@ -208,7 +210,11 @@ class RecordWriter:
         """Refuse writes from now on, for this reason. Returns the error to raise."""
         if self.failure is None:
             self.failure = reason
-            _logger.error("%s takes no more writes: %s", self._directory, reason)
+            _logger.error(
+                "the store in %s refuses all further writes until it is reopened: %s",
+                self._directory,
+                reason,
+            )
         return self._refusal()
 
     def check(self) -> None:
@@ -223,7 +229,10 @@ class RecordWriter:
             self._close_file()
 
     def _refusal(self) -> StorageError:
-        return StorageError(f"{self._directory} takes no writes: {self.failure}; reopen the store")
+        return StorageError(
+            f"the store in {self._directory} refuses writes: {self.failure}; reopen the store by "
+            "restarting the member"
+        )
 
     def _close_file(self) -> None:
         """Close the current file. The caller holds the lock, so that no sync uses a closed file."""

@@ -1,8 +1,5 @@
 """Store state: the tree of SSTables, the memtables and the caches, and every change of them.
 
-Knows: the tree on disk, the view in memory, and the order of steps that keeps both consistent. Must
-not know: when a step is due (``background_jobs``), how the log is written (``wal``).
-
 Invariants:
 
 - A view shows a table only after its file has the final name, and directory and manifest are
@@ -16,12 +13,14 @@ Invariants:
   unknown which edits are on the disk.
 
 One lock orders all changes. Readers never take it.
+
+``Folder`` numbers, names and deletes the store's files, and renames damaged ones.
 """
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -31,8 +30,7 @@ from dynamokv.logs import get_logger
 from dynamokv.ports import FileSystem
 from dynamokv.storage.lsm.cache import BlockCache, Cache, RowCache
 from dynamokv.storage.lsm.compaction.jobs import LogPart, Merge
-from dynamokv.storage.lsm.file_names import Kind, file_name
-from dynamokv.storage.lsm.folder import Folder
+from dynamokv.storage.lsm.file_names import DAMAGED, Kind, build_name, file_name
 from dynamokv.storage.lsm.manifest.manifest import Manifest
 from dynamokv.storage.lsm.memtable import Memtable
 from dynamokv.storage.lsm.options import LSMOptions
@@ -254,7 +252,12 @@ class Store:
             try:
                 self.manifest.begin(number, tree)
             except OSError as error:
-                _logger.warning("%s: no new manifest: %s", self.directory, error)
+                _logger.warning(
+                    "%s: cannot rewrite the manifest file, so the current manifest stays in use: "
+                    "%s",
+                    self.directory,
+                    error,
+                )
             except StorageError as error:
                 self._fail(error)
                 raise
@@ -273,7 +276,7 @@ class Store:
             # The edit was not written, so nothing refers to the new files.
             self.folder.remove(self.folder.path(Kind.TABLE, number) for number in new)
             if isinstance(error, OSError):
-                raise storage_error(f"cannot open a table in {self.directory}", error) from error
+                raise storage_error(f"cannot open an SSTable in {self.directory}", error) from error
             raise
         except StorageError as error:
             self._fail(error)
@@ -293,7 +296,7 @@ class Store:
         return tables
 
     def _fail(self, error: StorageError) -> None:
-        self.failure = f"the manifest failed: {self.manifest.writer.failure or error}"
+        self.failure = f"writing the manifest file failed: {self.manifest.writer.failure or error}"
         self.failed(self.failure)
 
     def _refresh_cached(self, memtable: Memtable) -> None:
@@ -332,3 +335,87 @@ def level_of(tree: Tree, number: int) -> int | None:
         if any(meta.number == number for meta in tables):
             return level
     return None
+
+
+class Folder:
+    """A store's directory.
+
+    Attributes:
+        next_number: the next unused file number.
+        removal_failures: number of files that could not be deleted or renamed.
+    """
+
+    def __init__(self, files: FileSystem, directory: Path) -> None:
+        self.files = files
+        self.directory = directory
+        self.next_number = 1
+        self.removal_failures = 0
+        self._lock = threading.Lock()
+
+    def path(self, kind: Kind, number: int) -> Path:
+        """Path of a numbered file."""
+        return self.directory / file_name(kind, number)
+
+    def take_number(self) -> int:
+        """Reserve an unused file number."""
+        with self._lock:
+            number = self.next_number
+            self.next_number += 1
+            return number
+
+    def adopt(self, tag: str, built: Sequence[TableMeta]) -> list[TableMeta]:
+        """Rename finished SSTables to their final names, durably, and return them with numbers.
+
+        Raises:
+            StorageError: the renaming failed. All of these tables are deleted.
+        """
+        numbered: list[TableMeta] = []
+        try:
+            for index, meta in enumerate(built):
+                numbered.append(replace(meta, number=self.take_number()))
+                temporary = self.directory / build_name(tag, index)
+                self.files.replace(temporary, self.path(Kind.TABLE, numbered[-1].number))
+            if numbered:
+                self.files.sync_dir(self.directory)
+        except OSError as error:
+            self.remove(self.path(Kind.TABLE, meta.number) for meta in numbered)
+            self.discard(tag, len(built))
+            raise storage_error(
+                f"cannot rename a new SSTable to its final name in {self.directory}", error
+            ) from error
+        return numbered
+
+    def remove(self, paths: Iterable[Path]) -> None:
+        """Delete files that nothing refers to. A failure costs only space: the next opening deletes
+        the file."""
+        for path in paths:
+            try:
+                self.files.remove(path)
+            except FileNotFoundError:
+                pass
+            except OSError as error:
+                self.removal_failures += 1
+                _logger.warning("cannot delete the obsolete file %s: %s", path, error)
+
+    def discard(self, tag: str, count: int) -> None:
+        """Delete finished SSTables that are no longer needed."""
+        self.remove(self.directory / build_name(tag, index) for index in range(count))
+
+    def set_aside(self, names: Iterable[str]) -> set[str]:
+        """Rename damaged files so that the store does not read them again. Returns those that could
+        not be renamed."""
+        kept: set[str] = set()
+        for name in names:
+            try:
+                self.files.replace(self.directory / name, self.directory / (name + DAMAGED))
+            except FileNotFoundError:
+                pass
+            except OSError as error:
+                kept.add(name)
+                self.removal_failures += 1
+                _logger.warning(
+                    "cannot rename the damaged file %s to *.damaged: %s",
+                    self.directory / name,
+                    error,
+                )
+        return kept

@@ -1,7 +1,5 @@
 """LSM tree structure: which SSTables make up the store, level by level. Pure.
 
-Knows: tables by their metadata. Must not know: files, bytes, when a compaction is due.
-
 Invariants of a ``Tree``, which let a read stop at the first table that holds its key:
 
 - Level 0 is ordered from new to old. Every row of a table is newer than any row of the same key in
@@ -118,18 +116,23 @@ class Tree:
         removed = set(edit.removed)
         known = {table.number for level in self.levels for table in level}
         if not removed <= known:
-            raise ValueError(f"tables {sorted(removed - known)} are removed and were not there")
+            raise ValueError(
+                f"a manifest edit removes SSTables {sorted(removed - known)}, which are not in "
+                "the store"
+            )
         levels = [[t for t in level if t.number not in removed] for level in self.levels]
         known -= removed
         for level, table in edit.added:
             if table.number in known or not 0 <= level < LEVELS:
-                raise ValueError(f"table {table.number} cannot be added to level {level}")
+                raise ValueError(
+                    f"a manifest edit cannot add SSTable {table.number} to level {level}"
+                )
             known.add(table.number)
             levels[level].append(table)
         for level, tables in enumerate(levels):
             tables.sort(key=_age if level == 0 else _first_key)
             if level and any(b.first_key <= a.last_key for a, b in pairwise(tables)):
-                raise ValueError(f"tables of level {level} overlap")
+                raise ValueError(f"the key ranges of the SSTables in level {level} overlap")
         return Tree(
             levels=tuple(map(tuple, levels)),
             log_number=self.log_number if edit.log_number is None else edit.log_number,

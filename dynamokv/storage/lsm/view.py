@@ -1,20 +1,24 @@
 """Read snapshot of a store: memtables and open SSTables, used without a lock.
 
-Knows: memtables and tables, in the order in which a read checks them. Must not know: how they
-change. Every change creates a new view, so that a reader never sees half of one.
+Every change creates a new view, so that a reader never sees half of one.
+
+A range scan merges the memtables and SSTables of one view, in key order.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, TypeAlias
 
 from dynamokv.errors import CorruptionError
+from dynamokv.limits import KiB
 from dynamokv.ports import Row
+from dynamokv.storage.lsm.compaction.merge import merge
 from dynamokv.storage.lsm.memtable import Memtable
+from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.sstable.bloom_filter import MASK_SHIFT, OPEN, masks
-from dynamokv.storage.lsm.sstable.table import MISSING, Found, Table
+from dynamokv.storage.lsm.sstable.table import MISSING, Found, Table, TableDamaged
 from dynamokv.storage.lsm.tree import Tree
 
 _MASKS: Final = masks()
@@ -96,7 +100,7 @@ class View:
         for lost in self.lost:
             if lost.start < end and lost.end > start:
                 raise CorruptionError(
-                    f"rows from {lost.start!r} to {lost.end!r} were in a damaged piece of "
+                    f"the rows from key {lost.start!r} to {lost.end!r} were in a damaged part of "
                     f"{lost.file} ({lost.reason}): they must be restored from other members"
                 )
 
@@ -126,3 +130,53 @@ class View:
 
 def _overlaps(table: Table, start: bytes, end: bytes) -> bool:
     return table.meta.first_key < end and table.meta.last_key >= start
+
+
+SLICE_BYTES: Final = 128 * KiB
+"""Memory for read-ahead. Smaller than for a compaction, because many scans end early."""
+
+MEMORY_ROWS: Final = 256
+"""Rows of the memtables in one slice of the merge."""
+
+
+def scan_view(
+    view: View,
+    start: bytes,
+    end: bytes,
+    block_bytes: int,
+    damaged: Callable[[TableDamaged], None],
+) -> Iterator[tuple[bytes, bytes]]:
+    """Rows with start <= key < end. This call reads the memtables. The iterator reads the SSTables,
+    which never change, as it reaches them.
+
+    Raises:
+        TableDamaged: from the iterator, after ``damaged`` was called with it.
+    """
+    if start >= end:
+        return iter(())
+    runs: list[Iterator[list[Row]]] = [_run(run, start, end) for run in view.runs(start, end)]
+    memory = view.memory_rows(start, end)
+    if memory:
+        runs.insert(0, (memory[at : at + MEMORY_ROWS] for at in range(0, len(memory), MEMORY_ROWS)))
+    return _rows(runs, block_bytes, damaged)
+
+
+def _run(tables: Sequence[Table], start: bytes, end: bytes) -> Iterator[list[Row]]:
+    for table in tables:
+        yield from table.rows(start, end)
+
+
+def _rows(
+    runs: list[Iterator[list[Row]]], block_bytes: int, damaged: Callable[[TableDamaged], None]
+) -> Iterator[tuple[bytes, bytes]]:
+    slices = runs[0] if len(runs) == 1 else merge(runs, block_bytes, SLICE_BYTES) if runs else ()
+    try:
+        for rows in slices:
+            for key, value in rows:
+                if value is not None:
+                    yield key, value
+    except TableDamaged as error:
+        damaged(error)
+        raise
+    except OSError as error:
+        raise storage_error("cannot read an SSTable", error) from error

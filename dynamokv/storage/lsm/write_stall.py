@@ -1,7 +1,5 @@
 """Write stalls: slow writers down when flushes or compactions are behind. Also switches memtables.
 
-Knows: the limits for memtables, logs and level 0. Must not know: how a row is written.
-
 When level 0 grows, each write is delayed in proportion to its size. So compactions can catch up
 before writes have to stop. When there is no room at all, a write waits for a flush or a compaction,
 up to a time limit. Stalls are counted. A refused write has had no effect.
@@ -16,8 +14,7 @@ from typing import Final
 from dynamokv.errors import DiskFull, StorageError
 from dynamokv.limits import MiB
 from dynamokv.logs import get_logger
-from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs
-from dynamokv.storage.lsm.compaction.threads import JobThreads
+from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs, JobThreads
 from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.store import Store
 from dynamokv.storage.lsm.view import View
@@ -183,7 +180,9 @@ class WriteStall:
         try:
             wal.begin(self._store.folder.take_number())
         except OSError as error:
-            refusal = storage_error(f"{self._store.directory}: cannot begin a log", error)
+            refusal = storage_error(
+                f"{self._store.directory}: cannot create a new write-ahead log", error
+            )
             if (
                 self._writer.size_bytes >= 2 * self._log_bytes
                 or self._store.view.active.size_bytes >= 2 * self._memtable_bytes
@@ -228,9 +227,12 @@ class WriteStall:
         where = self._store.directory
         trouble = self._background_jobs.trouble.get(kind)
         if trouble is not None and trouble.full:
-            return DiskFull(f"{where}: a {kind} needs space on the disk: {trouble.reason}")
+            return DiskFull(
+                f"{where}: the disk is too full for a background {kind} ({trouble.reason}): free "
+                "some disk space"
+            )
         because = f" ({trouble.reason})" if trouble is not None else ""
         return StorageError(
-            f"{where}: {len(self._store.view.frozen)} memtables and {self._level0()} tables of "
-            f"level 0 wait for a {kind}{because}; try again later"
+            f"{where}: writes are stalled: {len(self._store.view.frozen)} memtables and "
+            f"{self._level0()} SSTables of level 0 wait for a {kind}{because}; try again later"
         )

@@ -11,12 +11,11 @@ from dynamokv.runtime.commit_queue import CommitQueue
 from dynamokv.storage.lsm import atomic_files, framing, tree
 from dynamokv.storage.lsm.compaction import merge, picker
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.storage.lsm.folder import Folder
 from dynamokv.storage.lsm.manifest.manifest import Manifest
 from dynamokv.storage.lsm.opening import Opening
 from dynamokv.storage.lsm.record_writer import RecordWriter
 from dynamokv.storage.lsm.sstable.builder import TableBuilder
-from dynamokv.storage.lsm.store import Store
+from dynamokv.storage.lsm.store import Folder, Store
 from dynamokv.storage.lsm.wal.log import WriteAheadLog
 from dynamokv.storage.lsm.write_stall import WriteStall
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by

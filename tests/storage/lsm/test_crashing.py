@@ -17,7 +17,8 @@ from dynamokv.storage.lsm.manifest.manifest import RESERVE_BYTES
 from dynamokv.storage.lsm.opening import Opening
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.record_writer import RecordWriter
-from dynamokv.storage.lsm.wal import log, row_record
+from dynamokv.storage.lsm.wal import batch as wal_batch
+from dynamokv.storage.lsm.wal import log
 from dynamokv.testing.disk import SimulatedAppendFile, SimulatedDisk
 from tests.storage.lsm.crashing import Broken, Campaign
 from tests.storage.lsm.damaging import (
@@ -243,7 +244,7 @@ def flips_of_logs(store: SimulatedDisk) -> Iterator[Damage]:
 
 
 def test_unchecked_bytes_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (framing, row_record):
+    for module in (framing, wal_batch):
         monkeypatch.setattr(module, "xxh3_64_intdigest", lambda *arguments: 0)
     with pytest.raises(Broken, match=r"in silence|never was|gets differ"):
         damage_everywhere(script(3), flips_of_logs)

@@ -1,9 +1,9 @@
-"""Background jobs of the store: flushes, compactions, salvage of damaged tables, and scrubbing.
+"""Background jobs of the store: flushes, compactions, salvage of damaged SSTables, and scrubbing.
 
-- ``background_jobs`` decides what is due, in the ``threads`` of the store.
-- ``picker`` chooses the tables of a compaction, and ``merge`` merges their rows.
-- ``jobs`` are the tasks as data. ``run_job`` runs them, and ``output_tables`` writes the results.
-- ``supervisor`` starts child processes for large jobs, and ``worker`` is their program. They talk
-  over a ``channel``, with ``job_codec``.
-- ``io_rate_limiter`` and ``metered_files`` bound and count what jobs read and write.
+- ``background_jobs`` decides which job is due, and has the threads that run the jobs.
+- ``picker`` chooses the SSTables of a compaction, and ``merge`` merges their rows.
+- ``jobs`` are the tasks as data, and ``run_job`` runs them.
+- ``supervisor`` starts child processes for large jobs, and ``worker`` is their program. The two
+  talk over a ``channel``.
+- ``metered_files`` limits and counts what jobs read and write.
 """

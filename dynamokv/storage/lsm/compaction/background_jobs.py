@@ -1,26 +1,29 @@
 """Background jobs of one store: memtable flushes, compactions, salvage and scrubbing.
 
-Knows: which job is due, and what to do with its outcome. Must not know: how the files look, which
-process runs a job (``perform``: a child process, or this one).
-
 Rules:
 
 - Flushes run oldest first, one at a time, and so do compactions. A flush never waits for a
   compaction, because writers may be waiting for the flush.
-- A failed job is retried, with a longer pause each time. Only a failed sync or a failed manifest
+- A failed job is retried, with backoff. Only a failed sync or a failed manifest
   stops the store: after either, the state of the disk is unknown.
 - If a write-ahead log cannot be read back, the flush uses the memtable itself. So a damaged log
   loses nothing while its memtable is in memory.
+
+A flush and a compaction may run at the same time, each in its own thread. Large ones run in child
+processes, so their threads mostly wait for a socket. A third thread syncs the write-ahead log ahead
+of time. No lock is held during a job, so a slow job never blocks a writer.
 """
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Final
+from typing import Final, Protocol
 
 from dynamokv.errors import DiskFull, DynamoKVError
 from dynamokv.logs import get_logger
+from dynamokv.resources import start_thread
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
     Damaged,
@@ -40,6 +43,7 @@ from dynamokv.storage.lsm.file_names import Kind, file_name
 from dynamokv.storage.lsm.memtable import Memtable
 from dynamokv.storage.lsm.store import Store, level_of
 from dynamokv.storage.lsm.tree import Edit, Lost, Range, TableMeta, Tree
+from dynamokv.threads import OwnThread
 
 RETRY_SECONDS: Final = (0.1, 0.3, 1.0, 3.0)
 """Pause after the first failure in a row, the second one, and so on."""
@@ -238,7 +242,7 @@ class BackgroundJobs:
         self._damaged.pop(table.number, None)
         for x in lost[:LOST_LOGGED_MAX]:
             _logger.error(
-                "%s: %s: rows from %r to %r are lost here: %s",
+                "%s: %s: this member has lost the rows from key %r to %r: %s",
                 self._store.directory,
                 x.file,
                 x.start,
@@ -246,7 +250,12 @@ class BackgroundJobs:
                 x.reason,
             )
         if len(lost) > LOST_LOGGED_MAX:
-            _logger.error("%s: %s: %d ranges are lost", self._store.directory, name, len(lost))
+            _logger.error(
+                "%s: %s: this member has lost %d key ranges in total",
+                self._store.directory,
+                name,
+                len(lost),
+            )
 
     def _task(self, job: Job) -> Task:
         options = self._store.options
@@ -271,6 +280,105 @@ class BackgroundJobs:
         self.retry_at[kind] = self._clock() + pause
         self.trouble[kind] = outcome
         if outcome.sync:
-            self._stop(f"a sync failed in a {kind}: {outcome.reason}")
+            self._stop(f"fsync failed during a background {kind}: {outcome.reason}")
         elif failures == 0:
-            _logger.warning("%s: a %s failed: %s", self._store.directory, kind, outcome.reason)
+            _logger.warning(
+                "%s: a background %s failed: %s", self._store.directory, kind, outcome.reason
+            )
+
+
+IDLE_SECONDS: Final = 60.0
+"""Longest sleep of a thread. After it, the thread checks whether a table is due for scrubbing."""
+
+
+class Steps(Protocol):
+    """The part of ``BackgroundJobs`` that the threads use."""
+
+    retry_at: dict[str, float]
+
+    def flush_step(self) -> bool:
+        """Run one flush. False if none is due, or if it failed."""
+        ...
+
+    def merge_step(self) -> bool:
+        """Run one compaction, salvage or scrub. False if none is due, or if it failed."""
+        ...
+
+
+class JobThreads:
+    """Runs the steps of ``BackgroundJobs`` in threads, until ``close``."""
+
+    def __init__(self, steps: Steps, sync: Callable[[], bool], clock: Callable[[], float]) -> None:
+        self._steps = steps
+        self._clock = clock
+        self._changed = threading.Condition()
+        self._wakeups = 0
+        self._closing = False
+        self._threads = [
+            OwnThread(name, self._run, kind, step)
+            for kind, step, name in (
+                ("flush", steps.flush_step, "dynamokv-flush"),
+                ("sync", sync, "dynamokv-sync"),
+                ("merge", steps.merge_step, "dynamokv-merge"),
+            )
+        ]
+
+    def start(self) -> None:
+        """Start the threads. Raises ``ResourceExhausted`` if the system allows no more threads."""
+        for thread in self._threads:
+            start_thread(thread)
+
+    def wake(self) -> None:
+        """Wake all threads, because a job may be due."""
+        with self._changed:
+            self._wakeups += 1
+            self._changed.notify_all()
+
+    def wait(self, timeout_seconds: float) -> None:
+        """Block until a step has finished, or the timeout has passed."""
+        with self._changed:
+            if not self._closing:
+                self._changed.wait(timeout_seconds)
+
+    def close(self) -> None:
+        """Start no more steps, and wait for the running ones."""
+        with self._changed:
+            self._closing = True
+            self._changed.notify_all()
+        for thread in self._threads:
+            if thread.ident is not None and thread is not threading.current_thread():
+                thread.join()
+
+    def _run(self, kind: str, step: Callable[[], bool]) -> None:
+        seen_wakeups = -1
+        while True:
+            with self._changed:
+                pause = self._pause(kind, idle=seen_wakeups == self._wakeups)
+                if pause and not self._closing:
+                    self._changed.wait(pause)
+                if self._closing:
+                    return
+                if self._pause(kind, idle=False):
+                    # Woken early. A failed job keeps its pause, however often the thread is woken.
+                    continue
+                seen_wakeups = self._wakeups
+            # Reset for this attempt. Another failure sets it again.
+            self._steps.retry_at[kind] = 0.0
+            try:
+                worked = True
+                while worked and not self._closing:
+                    worked = step()
+                    if worked:
+                        # A writer may wait for this step, and another thread for its result.
+                        self.wake()
+            except Exception:  # a bug; the store goes on without this step until it is due again
+                _logger.exception("a background %s raised an unexpected exception", kind)
+                with self._changed:
+                    self._changed.wait_for(lambda: self._closing, IDLE_SECONDS)
+
+    def _pause(self, kind: str, *, idle: bool) -> float:
+        """Seconds to sleep unless woken: until the retry of a failed job, or ``IDLE_SECONDS``."""
+        retry_at = self._steps.retry_at.get(kind, 0.0)
+        if retry_at:
+            return min(max(retry_at - self._clock(), 0.0), IDLE_SECONDS)
+        return IDLE_SECONDS if idle else 0.0

@@ -1,18 +1,30 @@
-"""Message framing between a store and its worker process, over one socket.
-
-Knows: bytes and where a message ends. Must not know: what a message says, which process is which.
+"""Messages between a store and its worker process: framing, and serialisation of jobs.
 
 A message is ``magic length payload``. A wrong magic, or a message that starts and does not
 continue, is garbage. The receiver then drops the connection, so that it never waits for the rest.
+
+A dataclass is encoded as the list of its fields, in order. A union is encoded as the index of the
+class, then the value. The decoder checks everything, so that a stray byte becomes an error and
+never a wrong job. Nothing of this is stored. ``VERSION`` is for two running processes, one of which
+may have been started after the library was replaced.
 """
 
 from __future__ import annotations
 
 import socket
+from collections.abc import Callable
+from dataclasses import fields, is_dataclass
+from enum import Enum
+from functools import cache
 from struct import Struct
-from typing import Final
+from types import UnionType
+from typing import Any, Final, Union, get_args, get_origin, get_type_hints
+
+import cbor2
 
 from dynamokv.limits import MiB
+from dynamokv.storage.lsm.compaction import jobs
+from dynamokv.storage.lsm.framing import VERSION as FORMAT_VERSION
 
 MESSAGE_BYTES_MAX: Final = 256 * MiB
 """A compaction of 1,000 SSTables whose keys have the maximal length."""
@@ -56,16 +68,20 @@ def receive_message(channel: socket.socket, seconds: float | None = None) -> byt
     except OSError as error:
         raise EOFError(str(error)) from error
     if not begin:
-        raise EOFError("the connection ended")
+        raise EOFError("the connection between the store and its worker process was closed")
     channel.settimeout(MESSAGE_SECONDS)
     try:
         head = begin + _receive_exactly(channel, _HEAD.size - len(begin))
         magic, length = _HEAD.unpack(head)
         if magic != _MAGIC or length > MESSAGE_BYTES_MAX:
-            raise Garbage(f"{head!r} begins no message")
+            raise Garbage(
+                f"invalid message header {head!r} between the store and its worker process"
+            )
         return _receive_exactly(channel, length)
     except OSError as error:
-        raise Garbage(f"a message ended early: {error}") from error
+        raise Garbage(
+            f"truncated message between the store and its worker process: {error}"
+        ) from error
     finally:
         channel.settimeout(None)
 
@@ -75,6 +91,126 @@ def _receive_exactly(channel: socket.socket, size_bytes: int) -> bytes:
     while len(data) < size_bytes:
         piece = channel.recv(min(size_bytes - len(data), MiB))
         if not piece:
-            raise Garbage("a message ended early")
+            raise Garbage("truncated message between the store and its worker process")
         data += piece
     return bytes(data)
+
+
+VERSION: Final = (1, FORMAT_VERSION)
+"""Version of this codec, and of the files that a worker writes."""
+
+_PLAIN: Final = (int, str, bytes, bool)
+
+_Read = Callable[[Any], Any]
+
+
+def greeting() -> bytes:
+    """The first message of a worker. A different one means an incompatible version of the
+    library."""
+    return cbor2.dumps(list(VERSION))
+
+
+def encode_task(task: jobs.Task) -> bytes:
+    """Encode a task for ``decode_task``."""
+    return cbor2.dumps(_encode(jobs.Task, task))
+
+
+def decode_task(data: bytes) -> jobs.Task:
+    """Decode a task.
+
+    Raises:
+        ValueError: the bytes are not a task.
+    """
+    task: jobs.Task = _decode(data, jobs.Task)
+    return task
+
+
+def encode_outcome(outcome: jobs.Outcome) -> bytes:
+    """Encode an outcome for ``decode_outcome``."""
+    return cbor2.dumps(_encode(jobs.Outcome, outcome))
+
+
+def decode_outcome(data: bytes) -> jobs.Outcome:
+    """Decode an outcome.
+
+    Raises:
+        ValueError: the bytes are not an outcome.
+    """
+    outcome: jobs.Outcome = _decode(data, jobs.Outcome)
+    return outcome
+
+
+def _decode(data: bytes, kind: Any) -> Any:
+    try:
+        return _reader(kind)(cbor2.loads(data))
+    except (cbor2.CBORError, ValueError, TypeError, LookupError) as error:
+        raise ValueError(f"cannot decode a compaction worker's {kind} message: {error}") from error
+
+
+def _encode(kind: Any, value: Any) -> Any:
+    if get_origin(kind) in (Union, UnionType):
+        choices = get_args(kind)
+        number = choices.index(type(value))
+        return [number, _encode(choices[number], value)]
+    if get_origin(kind) is tuple:
+        return [_encode(item, x) for item, x in zip(_items(kind, value), value, strict=True)]
+    if _is_record(kind):
+        return [_encode(hint, getattr(value, name)) for name, hint in _hints(kind).items()]
+    return value.value if isinstance(value, Enum) else value
+
+
+@cache
+def _reader(kind: Any) -> _Read:
+    """The function that checks and converts a decoded value of this type."""
+    if kind in _PLAIN:
+        return lambda value: _plain(kind, value)
+    if get_origin(kind) in (Union, UnionType):
+        return lambda value: _choice(get_args(kind), value)
+    if get_origin(kind) is tuple:
+        return lambda value: tuple(
+            _reader(item)(x) for item, x in zip(_items(kind, value), _list(value), strict=True)
+        )
+    if _is_record(kind):
+        hints = tuple(_hints(kind).values())
+        return lambda value: kind(
+            *(_reader(hint)(x) for hint, x in zip(hints, _list(value), strict=True))
+        )
+    assert issubclass(kind, Enum), kind
+    return lambda value: kind(value)
+
+
+def _plain(kind: type, value: Any) -> Any:
+    # ``isinstance(True, int)`` holds, so types are compared. No number here is negative.
+    if type(value) is not kind or (isinstance(value, int) and value < 0):
+        raise ValueError(
+            f"expected {kind.__name__} in a compaction worker's message, got {value!r}"
+        )
+    return value
+
+
+def _choice(choices: tuple[Any, ...], value: Any) -> Any:
+    number, content = _list(value)
+    return _reader(choices[_plain(int, number)])(content)
+
+
+def _is_record(kind: Any) -> bool:
+    return is_dataclass(kind)
+
+
+def _list(value: Any) -> list[Any]:
+    if type(value) is not list:
+        raise ValueError(f"expected a list in a compaction worker's message, got {value!r}")
+    return value
+
+
+def _items(kind: Any, value: Any) -> tuple[Any, ...]:
+    """The type of each item of a tuple of this type."""
+    items = get_args(kind)
+    return (items[0],) * len(value) if items[-1] is Ellipsis else items
+
+
+@cache
+def _hints(kind: Any) -> dict[str, Any]:
+    """Names and types of a dataclass's fields, in order."""
+    hints = get_type_hints(kind)
+    return {field.name: hints[field.name] for field in fields(kind)}

@@ -1,7 +1,6 @@
 """Background jobs as plain data: flush, compaction (``Merge``), scrub and salvage.
 
-Knows: the inputs and the outcome of each job. Must not know: which process runs it, what becomes of
-the outcome. As plain data, a job can be sent to a worker process. ``picker`` chooses compactions,
+As plain data, a job can be sent to a worker process. ``picker`` chooses compactions,
 ``background_jobs`` and ``opening`` make the other jobs, ``run_job`` runs them all.
 """
 

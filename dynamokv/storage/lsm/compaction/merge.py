@@ -1,7 +1,5 @@
 """Merging iterator: combines sorted runs of rows into one, keeping the newest row of each key.
 
-Knows: rows. Must not know: files, tables, when a deletion marker can be dropped.
-
 A heap would cost several Python steps a row. Instead, all runs are cut at the same key into slices
 that fit into memory. A dict finds the newest row of each key, and ``sort`` orders keys that are
 nearly sorted. That is a few calls in C for thousands of rows.

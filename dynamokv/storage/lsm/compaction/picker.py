@@ -1,8 +1,5 @@
 """Compaction picker: chooses the SSTables to compact next. Pure.
 
-Knows: a tree, the options, and which tables are damaged. Must not know: files, time,
-which process does the work.
-
 Leveled compaction follows LevelDB: a level above its size moves tables to the next level. It picks
 the table with the least overlap there (RocksDB's ``kMinOverlappingRatio``). Size-tiered compaction
 follows Bigtable: it merges tables of similar size and adjacent age into one of the same age.
@@ -206,14 +203,14 @@ def _merge(tree: Tree, runs: Sequence[Tables], level: int, table_bytes: int) -> 
 def _older(tree: Tree, inputs: set[int]) -> Iterator[TableMeta]:
     """Tables that may hold rows older than the newest input. From level 1 on, the tables of one
     level share no keys, so neighbours do not count."""
-    level, place = next(
-        (level, place)
+    level, index = next(
+        (level, index)
         for level, tables in enumerate(tree.levels)
-        for place, table in enumerate(tables)
+        for index, table in enumerate(tables)
         if table.number in inputs
     )
     if level == 0:
-        yield from tree.levels[0][place:]
+        yield from tree.levels[0][index:]
     yield from chain(*tree.levels[level + 1 :])
 
 

@@ -1,7 +1,5 @@
 """Runs background jobs: memtable flush, compaction, scrub, and salvage of a damaged SSTable.
 
-Knows: the files that a job names. Must not know: trees and manifests, processes, clocks.
-
 Invariants:
 
 - A job changes no existing file. It leaves finished, synced and verified tables under temporary
@@ -10,13 +8,15 @@ Invariants:
   its memtable.
 - A job that meets damage reports the damaged file and writes nothing. Only the caller can decide
   whether a partial table is acceptable. ``Salvage`` alone is asked for a partial table.
+
+The output of a flush or compaction is a sequence of new SSTables, split by size.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import chain, islice
 from pathlib import Path
@@ -25,7 +25,6 @@ from typing import Final
 from dynamokv.errors import CorruptionError
 from dynamokv.ports import FileSystem, Row
 from dynamokv.storage.files import FULL
-from dynamokv.storage.lsm.compaction.io_rate_limiter import UNLIMITED, Stopped, Throttle
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
     Damaged,
@@ -40,11 +39,11 @@ from dynamokv.storage.lsm.compaction.jobs import (
     Task,
 )
 from dynamokv.storage.lsm.compaction.merge import merge
-from dynamokv.storage.lsm.compaction.metered_files import MeteredFiles
-from dynamokv.storage.lsm.compaction.output_tables import OutputTables
+from dynamokv.storage.lsm.compaction.metered_files import UNLIMITED, MeteredFiles, Stopped, Throttle
 from dynamokv.storage.lsm.faults import damage_of
-from dynamokv.storage.lsm.file_names import Kind, file_name
+from dynamokv.storage.lsm.file_names import Kind, build_name, build_prefix, file_name
 from dynamokv.storage.lsm.framing import SALT_BYTES
+from dynamokv.storage.lsm.sstable.builder import TableBuilder
 from dynamokv.storage.lsm.sstable.table import Table, TableDamaged
 from dynamokv.storage.lsm.tree import Lost, TableMeta
 from dynamokv.storage.lsm.wal.replay import replay
@@ -176,10 +175,12 @@ class _JobRun:
         try:
             with closing(self._files.open_read(path)) as file:
                 if file.size() < log.size_bytes:
-                    raise CorruptionError(f"{file.size()} bytes are left of {log.size_bytes}")
+                    raise CorruptionError(
+                        f"the write-ahead log has {file.size()} bytes instead of {log.size_bytes}"
+                    )
                 end = replay(file, log.size_bytes, log.first_sequence, rows)
             if end != log.end_sequence:
-                raise CorruptionError(f"it ends before batch {end}")
+                raise CorruptionError(f"the write-ahead log ends before batch {end}")
         except CorruptionError as error:
             raise _LogDamaged(log.number, str(error)) from error
         except OSError as error:
@@ -258,3 +259,91 @@ def _with_blocks_for(rows: dict[bytes, bytes | None], format: Format) -> Format:
     row_bytes = sum(len(key) + len(value or b"") for key, value in sample) // len(sample)
     size = min(max(format.block_bytes, LARGE_ROWS * row_bytes), 2 * format.block_bytes)
     return replace(format, block_bytes=size)
+
+
+ROWS_WATCHED: Final = 256
+"""Rows between two checks of the table size, where the size is limited."""
+
+ROWS_UNWATCHED: Final = 4096
+"""The same without a size limit. Large enough for cheap calls, small enough not to copy a whole
+memtable."""
+
+
+class OutputTables:
+    """The new SSTables of one task; none if there are no rows.
+
+    Args:
+        inputs: the tables that the new ones replace.
+        sequences: the oldest and the newest batch that a row can be from.
+        table_bytes: size at which the next table begins; 0: no limit.
+
+    Raises, on every call but ``abandon``:
+        CorruptionError: a new table, read back, differs from what was written.
+        OSError: the disk failed.
+    """
+
+    def __init__(
+        self,
+        files: FileSystem,
+        directory: Path,
+        task: Task,
+        salt: Callable[[], bytes],
+        inputs: Sequence[TableMeta],
+        sequences: tuple[int, int],
+        table_bytes: int,
+    ) -> None:
+        self._files = files
+        self._directory = directory
+        self._task = task
+        self._salt = salt
+        self._inputs = tuple(table.number for table in inputs)
+        self._sequences = sequences
+        self._table_bytes = table_bytes
+        self._builder: TableBuilder | None = None
+        self._finished: list[TableMeta] = []
+
+    def add(self, rows: Sequence[Row]) -> None:
+        """Append rows, in key order over all calls."""
+        size = ROWS_WATCHED if self._table_bytes else ROWS_UNWATCHED
+        for start in range(0, len(rows), size):
+            builder = self._builder = self._builder or self._begin()
+            builder.add(rows[start : start + size])
+            if self._table_bytes and builder.size_bytes >= self._table_bytes:
+                self._end()
+
+    def finish(self) -> tuple[TableMeta, ...]:
+        """Complete the last table. All tables are then synced and verified."""
+        self._end()
+        return tuple(self._finished)
+
+    def abandon(self) -> None:
+        """Delete all tables of this task, finished ones too."""
+        if self._builder is not None:
+            self._builder.abandon()
+        remove_unfinished(self._files, self._directory, self._task.tag)
+
+    def _begin(self) -> TableBuilder:
+        oldest, newest = self._sequences
+        return TableBuilder(
+            self._files,
+            self._directory / build_name(self._task.tag, len(self._finished)),
+            self._task.format,
+            salt=self._salt(),
+            inputs=self._inputs,
+            first_sequence=oldest,
+            last_sequence=newest,
+        )
+
+    def _end(self) -> None:
+        if self._builder is not None:
+            self._finished.append(self._builder.finish())
+            self._builder = None
+
+
+def remove_unfinished(files: FileSystem, directory: Path, tag: str) -> None:
+    """Delete the temporary files of the task with this tag. The next opening of the store deletes
+    those that cannot be deleted now."""
+    with suppress(OSError):
+        for name in files.list_dir(directory):
+            if name.startswith(build_prefix(tag)):
+                files.remove(directory / name)

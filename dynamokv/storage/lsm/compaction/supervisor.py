@@ -1,7 +1,5 @@
 """Supervisor of a worker process: starts the child, sends it jobs, and replaces it when it dies.
 
-Knows: one child process and the tasks that it receives. Must not know: what a job does.
-
 Rules:
 
 - The store never depends on the child. If the child dies, its task is ``Failed`` and will be
@@ -31,12 +29,17 @@ from dynamokv.logs import get_logger
 from dynamokv.ports import FileSystem
 from dynamokv.resources import SHORTAGE
 from dynamokv.storage.files import RealFiles
-from dynamokv.storage.lsm.compaction.channel import Garbage, receive_message, send_message
-from dynamokv.storage.lsm.compaction.io_rate_limiter import Stopped, Throttle
-from dynamokv.storage.lsm.compaction.job_codec import decode_outcome, encode_task, greeting
+from dynamokv.storage.lsm.compaction.channel import (
+    Garbage,
+    decode_outcome,
+    encode_task,
+    greeting,
+    receive_message,
+    send_message,
+)
 from dynamokv.storage.lsm.compaction.jobs import Failed, Job, Outcome, Task
-from dynamokv.storage.lsm.compaction.output_tables import remove_unfinished
-from dynamokv.storage.lsm.compaction.run_job import random_salt, run
+from dynamokv.storage.lsm.compaction.metered_files import Stopped, Throttle
+from dynamokv.storage.lsm.compaction.run_job import random_salt, remove_unfinished, run
 
 START_SECONDS: Final = 30.0
 """Time from the start of a process to its greeting. Normally a quarter of a second."""
@@ -90,7 +93,11 @@ class Worker:
     def run(self, task: Task) -> Outcome:
         """Run a task and return its outcome. After ``close`` every task fails."""
         if self._owner != os.getpid():
-            return Failed("this process is a forked copy of the store's", full=False)
+            return Failed(
+                "the store was opened before fork(), so this child process cannot run its "
+                "background jobs",
+                full=False,
+            )
         with self._lock:
             child = self._ready_child()
             if self._closing.is_set():
@@ -139,7 +146,7 @@ class Worker:
     def _start(self) -> None:
         try:
             if not self._command:
-                raise _ChildLost("there is no interpreter to start")
+                raise _ChildLost("the path of the Python interpreter is unknown")
             # Set before the greeting is awaited, so that ``close`` can kill the child.
             self._child = _Child(self._command)
             if self._closing.is_set():
@@ -152,7 +159,11 @@ class Worker:
             if self._child is not None:
                 self._drop(self._child)
             if not self._closing.is_set():
-                _logger.warning("%s: no worker process: %s", self._directory, error)
+                _logger.warning(
+                    "%s: cannot start a compaction worker process, so jobs run in this process: %s",
+                    self._directory,
+                    error,
+                )
 
     def _drop(self, child: _Child) -> None:
         self._child = None
@@ -162,10 +173,15 @@ class Worker:
         if self._closing.is_set():
             return Failed("the store is being closed", full=False)
         if self._suspect_job == task.job:
-            _logger.warning("%s: worker process lost again: %s", self._directory, reason)
+            _logger.warning(
+                "%s: a second compaction worker process died of the same job, which now runs in "
+                "this process: %s",
+                self._directory,
+                reason,
+            )
             return self._run_in_process(task)
         self._suspect_job = task.job
-        return Failed(f"the worker process was lost: {reason}", full=False)
+        return Failed(f"the compaction worker process was lost: {reason}", full=False)
 
     def _run_in_process(self, task: Task) -> Outcome:
         throttle = Throttle(task.bytes_per_second, clock=time.monotonic, pause=self._pause)
@@ -228,7 +244,7 @@ class _Child:
     def await_greeting(self) -> None:
         """Await the greeting and check the child's version."""
         if self._receive(START_SECONDS) != greeting():
-            raise _ChildLost("it is of another version of this library")
+            raise _ChildLost("the worker process runs a different version of dynamokv")
 
     def perform(self, task: Task) -> Outcome:
         """Send a task and await its outcome."""
@@ -255,7 +271,9 @@ class _Child:
         try:
             self._process.wait(END_SECONDS)
         except subprocess.TimeoutExpired:
-            _logger.warning("worker process %d does not end", self._process.pid)
+            _logger.warning(
+                "compaction worker process %d has not exited after being killed", self._process.pid
+            )
 
     def forget(self) -> None:
         """Close the channel without touching the process."""
@@ -270,7 +288,7 @@ class _Child:
             try:
                 return receive_message(self._channel, seconds or CHECK_SECONDS)
             except EOFError:
-                raise _ChildLost(f"it ended with status {self._status()}") from None
+                raise _ChildLost(f"the worker process ended with status {self._status()}") from None
             except TimeoutError as error:
                 if seconds or not self.is_running():
                     raise _ChildLost(str(error)) from error

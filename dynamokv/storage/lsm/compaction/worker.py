@@ -2,8 +2,6 @@
 
     python -m dynamokv.storage.lsm.compaction.worker DIRECTORY PARENT NICENESS
 
-Knows: one channel, which is its stdin, and one job at a time. Must not know: why a job is due.
-
 Rules:
 
 - The worker does not outlive its parent. It exits when the channel closes, even during a job. If
@@ -31,10 +29,16 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from dynamokv.storage.files import RealFiles
-from dynamokv.storage.lsm.compaction.channel import Garbage, receive_message, send_message
-from dynamokv.storage.lsm.compaction.io_rate_limiter import Throttle
-from dynamokv.storage.lsm.compaction.job_codec import decode_task, encode_outcome, greeting
+from dynamokv.storage.lsm.compaction.channel import (
+    Garbage,
+    decode_task,
+    encode_outcome,
+    greeting,
+    receive_message,
+    send_message,
+)
 from dynamokv.storage.lsm.compaction.jobs import Task
+from dynamokv.storage.lsm.compaction.metered_files import Throttle
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
 
 PARENT_CHECK_MS: Final = 1000

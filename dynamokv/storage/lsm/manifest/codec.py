@@ -1,8 +1,6 @@
 """Serialisation of manifest edits: the payload of an EDIT record. ``docs/formats/manifest.md``
 describes the format in prose.
 
-Knows: one payload. Must not know: records, files.
-
 The keys of the maps are append-only numbers. The decoder rejects unknown keys: an edit that is
 applied in part would give a wrong tree.
 """
@@ -60,19 +58,21 @@ def decode_edit(payload: bytes) -> Edit:
     try:
         fields = cbor2.loads(payload)
         if type(fields) is not dict:
-            raise ValueError("it is no map")
+            raise ValueError("the edit is not a CBOR map")
         unknown = set(map(_int, fields)) - set(_READERS)
         if unknown:
             raise UnknownFields(
-                f"an edit has fields {sorted(unknown)}, which are newer than this library: "
-                "upgrade dynamokv"
+                f"a manifest edit has fields {sorted(unknown)}, which are newer than this "
+                "library: upgrade dynamokv"
             )
         edit = Edit(**{_NAMES[n]: _READERS[n](value) for n, value in fields.items()})
         # Only the deterministic form is valid, so an edit cannot carry hidden or ambiguous data.
         if encode_edit(edit) != payload:
-            raise ValueError("it is not in its deterministic form")
+            raise ValueError("the edit is not in deterministic CBOR encoding")
     except (cbor2.CBORError, ValueError, TypeError) as error:
-        raise CorruptionError(f"an edit of the manifest cannot be read: {error}") from error
+        raise CorruptionError(
+            f"an edit record in the manifest file cannot be read: {error}"
+        ) from error
     return edit
 
 
@@ -96,7 +96,7 @@ def _added(value: Any) -> tuple[int, TableMeta]:
     digest = _bytes(digest)
     first, last = _bytes(first), _bytes(last)
     if len(digest) != DIGEST_BYTES or first > last:
-        raise ValueError(f"table {number!r} makes no sense")
+        raise ValueError(f"the manifest entry of SSTable {number!r} has inconsistent fields")
     table = TableMeta(
         number=_int(number),
         size_bytes=_int(size),
@@ -129,25 +129,25 @@ def _range(value: Any) -> Range:
 
 def _int(value: Any) -> int:
     if type(value) is not int or not 0 <= value < _U64:
-        raise ValueError(f"{value!r} is no number of 64 bits")
+        raise ValueError(f"expected an unsigned 64-bit integer in the manifest, got {value!r}")
     return value
 
 
 def _bytes(value: Any) -> bytes:
     if type(value) is not bytes:
-        raise ValueError(f"{value!r} is not bytes")
+        raise ValueError(f"expected bytes in the manifest, got {value!r}")
     return value
 
 
 def _bool(value: Any) -> bool:
     if type(value) is not bool:
-        raise ValueError(f"{value!r} is neither true nor false")
+        raise ValueError(f"expected a boolean in the manifest, got {value!r}")
     return value
 
 
 def _text(value: Any) -> str:
     if type(value) is not str:
-        raise ValueError(f"{value!r} is not text")
+        raise ValueError(f"expected a string in the manifest, got {value!r}")
     return value
 
 

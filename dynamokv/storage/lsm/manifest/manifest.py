@@ -1,7 +1,5 @@
 """The manifest file: appends edits to the tree of SSTables, and switches between manifests.
 
-Knows: how an edit becomes durable. Must not know: why the tree changes, what is in a table.
-
 Invariants:
 
 - A manifest begins with a whole tree, and ``CURRENT`` names one that is complete and synced. So a
@@ -99,7 +97,7 @@ class Manifest:
             file.close()
             # Without a free descriptor, the rename was not even attempted.
             if error.errno not in NO_DESCRIPTOR and self._may_name(number):
-                raise self.writer.fail("making a manifest the current one", error) from error
+                raise self.writer.fail("switching to a new manifest file", error) from error
             with suppress(OSError):  # recovery must not take this older tree for the newest
                 self._files.remove(path)
             raise
@@ -156,7 +154,12 @@ class Manifest:
             self._has_reserve = True
         except OSError as error:
             if error.errno not in FULL:
-                _logger.warning("%s: no space kept in reserve: %s", self._directory, error)
+                _logger.warning(
+                    "%s: cannot create the RESERVE file, which keeps disk space free for the "
+                    "manifest: %s",
+                    self._directory,
+                    error,
+                )
 
     def spend_reserve(self) -> bool:
         """Delete the reserve file to make room. False if there is none."""
@@ -165,7 +168,11 @@ class Manifest:
             self._files.remove(self._directory / RESERVE)
         except OSError:
             return False
-        _logger.warning("%s: the disk is full, using the reserve", self._directory)
+        _logger.warning(
+            "%s: the disk is full, so the RESERVE file is deleted to make room for the manifest; "
+            "free some disk space",
+            self._directory,
+        )
         return True
 
     def close(self) -> None:

@@ -1,20 +1,28 @@
 """Manifest recovery: rebuilds the tree of SSTables from the manifest, after a crash or disk damage.
 
-Knows: manifests. Must not know: the content of tables and logs. Changes no file.
+This module changes no file.
 
 - The manifest that ``CURRENT`` names is used. If that is unreadable, the newest readable one is.
 - Invalid bytes at the end of a manifest count as an edit that a crash interrupted. They may also be
   a damaged last edit, which looks the same. Then the files do not match the tree, and ``opening``
-  detects that, with the help of ``orphans``.
+  detects that, with the help of ``adopt``.
 - All other invalid bytes are damage. Every valid edit around them is still applied, if it fits.
 - If edits may be lost, ``could_have_had`` tells which tables they may have added.
+
+An orphan is an SSTable that the manifest does not list. Normally it is the output of an interrupted
+compaction, and is deleted. But if edits were lost, it may replace tables that are already deleted.
+Its rows would then be lost with it, so it is added to the tree again.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Set
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
+
+from xxhash import xxh3_128_digest
 
 from dynamokv.errors import CorruptionError
 from dynamokv.ports import FileSystem
@@ -29,9 +37,10 @@ from dynamokv.storage.lsm.framing import (
     scan,
 )
 from dynamokv.storage.lsm.manifest.codec import UnknownFields, decode_edit
-from dynamokv.storage.lsm.tree import Tree
+from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
+from dynamokv.storage.lsm.tree import Edit, TableMeta, Tree, overlapping
 
-NO_CURRENT: Final = Fault(CURRENT, 0, "it is missing")
+NO_CURRENT: Final = Fault(CURRENT, 0, "the file is missing")
 
 
 @dataclass(slots=True)
@@ -80,7 +89,9 @@ def recover_manifest(files: FileSystem, directory: Path, names: list[str]) -> Fo
             # Other manifests are older, or were never in use.
             numbers = [parsed[1], *(number for number in numbers if number != parsed[1])]
         else:
-            faults.append(fault or Fault(CURRENT, 0, "it names no manifest"))
+            faults.append(
+                fault or Fault(CURRENT, 0, "the file does not contain the name of a manifest")
+            )
     elif not numbers:
         return FoundManifest(faults=faults)
     else:
@@ -90,7 +101,13 @@ def recover_manifest(files: FileSystem, directory: Path, names: list[str]) -> Fo
         if found is not None:
             found.faults[:0] = faults
             return found
-        faults.append(Fault(file_name(Kind.MANIFEST, number), 0, "it does not begin with a tree"))
+        faults.append(
+            Fault(
+                file_name(Kind.MANIFEST, number),
+                0,
+                "the manifest does not begin with the full list of SSTables",
+            )
+        )
     return FoundManifest(faults=faults)
 
 
@@ -113,14 +130,14 @@ def _read_manifest(files: FileSystem, directory: Path, number: int) -> FoundMani
             if item.end == len(data) and not item.gave_up:
                 found.cut_bytes = item.end - item.offset
             else:
-                reason = f"{item.end - item.offset} bytes are no record"
+                reason = f"{item.end - item.offset} bytes are not a valid record"
                 found.faults.append(Fault(name, item.offset, reason))
             continue
         if item.sequence != found.sequence and found.sequence == 0:
             # The first record is lost, and later edits mean nothing without it.
             return None
         if item.sequence != found.sequence:
-            reason = f"edit {item.sequence} stands where {found.sequence} belongs"
+            reason = f"found manifest edit {item.sequence}, expected edit {found.sequence}"
             found.faults.append(Fault(name, item.offset, reason))
             if item.sequence < found.sequence:
                 continue
@@ -128,7 +145,7 @@ def _read_manifest(files: FileSystem, directory: Path, number: int) -> FoundMani
         found.size_bytes = item.end
         try:
             if item.type != RecordType.EDIT:
-                raise CorruptionError(f"a record of type {item.type} in a manifest")
+                raise CorruptionError(f"unexpected record type {item.type} in the manifest")
             edit = decode_edit(item.payload)
             found.removed.update(edit.removed)
             found.tree = found.tree.apply(edit)
@@ -141,3 +158,79 @@ def _read_manifest(files: FileSystem, directory: Path, number: int) -> FoundMani
         if len(found.faults) == of_header:
             found.known_below = found.tree.next_number
     return found if found.sequence else None
+
+
+@dataclass(frozen=True, slots=True)
+class Orphan:
+    """An unlisted table, and the numbers of the tables that it was merged from."""
+
+    meta: TableMeta
+    inputs: tuple[int, ...]
+
+
+def describe(files: FileSystem, directory: Path, number: int) -> Orphan | None:
+    """Describe an SSTable by its own properties; ``None`` if it cannot be read.
+
+    Raises:
+        CorruptionError: the file is of a newer format version.
+        OSError: a temporary error; the file may be readable later.
+    """
+    name = file_name(Kind.TABLE, number)
+    data, fault = read_or_fault(files, directory, name)
+    if fault is not None:
+        return None
+    meta = TableMeta(number, len(data), xxh3_128_digest(data), 0, 0, b"", b"", 0, 0)
+    try:
+        with closing(TableFile(files, directory / name, meta)) as file:
+            properties = file.read_properties()
+    except TableDamaged:
+        return None
+    meta = TableMeta(
+        number=number,
+        size_bytes=len(data),
+        digest=meta.digest,
+        rows=properties.rows,
+        deletions=properties.deletions,
+        first_key=properties.first_key,
+        last_key=properties.last_key,
+        first_sequence=properties.first_sequence,
+        last_sequence=properties.last_sequence,
+    )
+    return Orphan(meta, properties.inputs)
+
+
+def adopt(tree: Tree, orphans: Iterable[Orphan], tables_there: Set[int]) -> tuple[Tree, set[int]]:
+    """Add the orphans that the tree lacks. Also returns which of its tables they replace.
+
+    ``tables_there``: numbers of all tables that have a file.
+
+    Inputs of a compaction are deleted only after its edit is durable. So if an input is missing,
+    the compaction was complete, and its output replaces all inputs. If all inputs exist, it may
+    have been interrupted, and its output holds nothing that they do not hold.
+
+    An orphan goes to the deepest level of its inputs. If that level is unknown, or if the orphan
+    overlaps a table there, it goes to level 0, by its age.
+    """
+    by_number = sorted(orphans, key=lambda orphan: orphan.meta.number)
+    levels = {meta.number: n for n, level in enumerate(tree.levels) for meta in level}
+    for orphan in by_number:
+        inputs = (levels.get(number, 0) for number in orphan.inputs)
+        levels[orphan.meta.number] = max(inputs, default=0)
+    replaced: set[int] = set()
+    chosen: list[Orphan] = []
+    # Newest first: the inputs of a complete compaction were complete as well.
+    for orphan in reversed(by_number):
+        if orphan.meta.number in replaced:
+            replaced.update(orphan.inputs)
+        elif not orphan.inputs or not tables_there >= set(orphan.inputs):
+            replaced.update(orphan.inputs)
+            chosen.append(orphan)
+    replaced.intersection_update(meta.number for meta in tree.tables())
+    tree = tree.apply(Edit(removed=tuple(sorted(replaced))))
+    for orphan in reversed(chosen):
+        meta = orphan.meta
+        level = levels[meta.number]
+        if level and overlapping(tree.levels[level], meta.first_key, meta.last_key):
+            level = 0
+        tree = tree.apply(Edit(added=((level, meta),)))
+    return tree, replaced

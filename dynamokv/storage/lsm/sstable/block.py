@@ -1,7 +1,5 @@
 """Block encoding: sorted rows in columns. A block is the unit of reading and of checksums.
 
-Knows: one uncompressed block. Must not know: files, checksums, other blocks.
-
 Columns make a look-up cheap, because it decodes nothing. ``bytes.find`` searches the column of tags
 for one byte of the key's hash, and then one key is compared. Decoding a whole block takes a few
 calls in C, whatever the number of rows::
@@ -137,11 +135,11 @@ def check_block(block: bytes) -> tuple[list[Row], bytes]:
         count, _ = _head_of(block)
         rows = decode_block(block)
     except (StructError, IndexError) as error:
-        raise CorruptionError(f"a block ends within its columns: {error}") from error
+        raise CorruptionError(f"truncated SSTable block: {error}") from error
     tags = block[_HEAD_BYTES : _HEAD_BYTES + count]
     # The encoding is unique, so encoding the rows again reveals any inconsistency.
     if not rows or block != encode_block([key for key, _ in rows], [v for _, v in rows], tags):
-        raise CorruptionError("a block contradicts itself")
+        raise CorruptionError("the offsets in an SSTable block are inconsistent")
     return rows, tags
 
 

@@ -1,7 +1,5 @@
 """Bloom filter of an SSTable: tells whether a key is certainly absent, without reading a block.
 
-Knows: hashes of keys. Must not know: keys, tables.
-
 A register-blocked Bloom filter (Putze, Sanders and Singler, "Cache-, Hash- and Space-Efficient
 Bloom Filters", WEA 2007). All bits of a key are in one word of 64 bits, so a check is one index and
 one ``&``. That costs a few more false positives than a classic filter, and saves most of the time.
@@ -99,7 +97,7 @@ def decode(payload: bytes) -> array[int]:
     """
     words = array("Q")
     if not payload or len(payload) % words.itemsize:
-        raise CorruptionError(f"a filter of {len(payload)} bytes")
+        raise CorruptionError(f"invalid Bloom filter size in SSTable: {len(payload)} bytes")
     words.frombytes(payload)
     return _big_endian(words)
 

@@ -1,7 +1,5 @@
 """SSTable builder: writes sorted rows to a new table file.
 
-Knows: one new file. Must not know: the source of the rows, the final name of the file.
-
 Invariants:
 
 - Keys ascend strictly over all calls, because readers search them by bisection.
@@ -254,4 +252,7 @@ class TableBuilder:
         finally:
             file.close()
         if digest.digest() != self._digest.digest():
-            raise CorruptionError(f"{self._path.name}: what was written is not what is read back")
+            raise CorruptionError(
+                f"the new SSTable {self._path.name} differs from what was written when it is read "
+                "back: check the disk"
+            )

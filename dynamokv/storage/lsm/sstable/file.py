@@ -1,7 +1,5 @@
 """SSTable file access: reads pieces of a table file and verifies their checksums.
 
-Knows: one open file and its pieces. Must not know: rows, ranges, caches.
-
 Only pieces with a valid checksum are returned. Damage, and bytes that the disk has lost, raise
 ``TableDamaged`` with the affected key range. Other disk errors may be temporary, so they pass
 through unchanged.
@@ -106,7 +104,7 @@ class TableFile:
         except OSError as error:
             if error.errno not in UNREADABLE:
                 raise
-            raise self.damaged(f"the disk cannot read it: {error.strerror}") from error
+            raise self.damaged(f"the disk cannot read the SSTable: {error.strerror}") from error
 
     def read_piece(self, offset: int, end: int, kind: PieceKind) -> bytes:
         """The payload of the piece between these offsets."""
@@ -126,7 +124,7 @@ class TableFile:
         except OSError as error:
             if error.errno not in UNREADABLE:
                 raise
-            reason = f"the disk cannot read it: {error.strerror}"
+            reason = f"the disk cannot read the SSTable: {error.strerror}"
             raise self.damaged(reason, self.block_keys(index, block)) from error
         except CorruptionError as error:
             reason = f"block at {offset}: {error}"
@@ -144,9 +142,9 @@ class TableFile:
         try:
             index = decode_index(payload)
             if index.offsets[0] != HEADER_BYTES or index.offsets[-1] != footer.index:
-                raise CorruptionError("the index is of other blocks")
+                raise CorruptionError("the SSTable's index does not match its data blocks")
             if index.last_keys[-1] != self.last_key:
-                raise CorruptionError("the index is of another table")
+                raise CorruptionError("the SSTable's index belongs to another SSTable")
         except CorruptionError as error:
             raise self.damaged(str(error)) from error
         return index
@@ -178,7 +176,7 @@ class TableFile:
         except OSError as error:
             if error.errno not in UNREADABLE:
                 raise
-            raise self.damaged(f"the disk cannot open it: {error.strerror}") from error
+            raise self.damaged(f"the disk cannot open the SSTable: {error.strerror}") from error
 
     def _read_ends(self, size_bytes: int) -> None:
         """Read header and footer. Both hold the salt, and either is enough."""
@@ -192,9 +190,9 @@ class TableFile:
         self._footer = footer
         self.salt = footer.salt if header.fault else header.salt
         if self.size_bytes != size_bytes:
-            self.fault = f"it has {self.size_bytes} bytes instead of {size_bytes}"
+            self.fault = f"the SSTable has {self.size_bytes} bytes instead of {size_bytes}"
         elif header.fault or self.salt != footer.salt:
-            self.fault = header.fault or "header and footer are of different tables"
+            self.fault = header.fault or "the header and the footer belong to different SSTables"
 
     def _read_header(self) -> Header:
         try:

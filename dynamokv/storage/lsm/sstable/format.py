@@ -1,15 +1,19 @@
-"""SSTable format: pieces, index, properties and footer.
+"""SSTable format: sections ("pieces" in the code), compression, index, properties and footer.
 
-Knows: bytes in memory. Must not know: files, what damage means for a store. ``block`` and
-``bloom_filter`` encode the other pieces. ``docs/formats/table.md`` describes the format in prose,
-with worked bytes. ``tests/golden`` pins it.
+``block`` and ``bloom_filter`` encode the other pieces. ``docs/formats/table.md`` describes the
+format in prose, with worked bytes. ``tests/golden`` pins it.
 
 Invariants:
 
 - Every byte of a table is covered by a checksum: that of the header, of a piece or of the footer.
 - A checksum covers the salt of the file and the offset of the piece. So bytes from another file or
-  another place never pass for a piece.
+  another offset never pass for a piece.
 - A checksum covers the kind of the piece. So an index is never read as a block.
+
+Sections are compressed with zstd where that saves space.
+
+The numbers of codecs are append-only, because each piece of an SSTable names its codec. A zstd
+context must not be shared between threads, and takes 20 us to create, so each thread keeps its own.
 """
 
 from __future__ import annotations
@@ -20,15 +24,75 @@ from enum import IntEnum
 from itertools import accumulate, pairwise
 from struct import Struct
 from struct import error as StructError
+from threading import local
 from typing import Any, Final
 
 import cbor2
 from xxhash import xxh3_64_intdigest
+from zstandard import ZstdCompressor, ZstdDecompressor, ZstdError
 
 from dynamokv.errors import CorruptionError
-from dynamokv.storage.lsm.compression import compress, decompress
 from dynamokv.storage.lsm.framing import SALT_BYTES, salt_seed
 from dynamokv.storage.lsm.options import Compression
+
+LEVEL: Final = 1
+"""The fastest level. Blocks are small, so higher levels save a few hundredths for twice the
+time."""
+
+SAVING_SHIFT: Final = 3
+"""Compressed bytes are stored only if they save an eighth. A smaller saving is not worth the
+decompression."""
+
+
+class Codec(IntEnum):
+    """How a piece is stored. Append-only numbers."""
+
+    RAW = 0
+    ZSTD = 1
+
+
+class _Contexts(local):
+    """The zstd methods of one thread. Bound methods save an attribute look-up for each block."""
+
+    def __init__(self) -> None:
+        # With the content size, decompression allocates once. The piece has a checksum already.
+        self.compress = ZstdCompressor(
+            level=LEVEL, write_content_size=True, write_checksum=False
+        ).compress
+        self.decompress = ZstdDecompressor().decompress
+
+
+_contexts = _Contexts()
+
+# Plain integers: comparing with an enum member takes three times as long.
+_RAW: Final = int(Codec.RAW)
+_ZSTD: Final = int(Codec.ZSTD)
+
+
+def compress(raw: bytes, compression: Compression) -> tuple[Codec, bytes]:
+    """The codec and the bytes to store."""
+    if compression is Compression.ZSTD:
+        stored = _contexts.compress(raw)
+        if len(stored) <= len(raw) - (len(raw) >> SAVING_SHIFT):
+            return Codec.ZSTD, stored
+    return Codec.RAW, raw
+
+
+def decompress(stored: bytes, codec: int) -> bytes:
+    """The original bytes.
+
+    Raises:
+        CorruptionError: the codec is unknown, or the bytes are not valid for it.
+    """
+    if codec == _ZSTD:
+        try:
+            return _contexts.decompress(stored)
+        except ZstdError as error:
+            raise CorruptionError(f"zstd cannot decompress an SSTable section: {error}") from error
+    if codec == _RAW:
+        return stored
+    raise CorruptionError(f"unknown compression codec {codec} in SSTable")
+
 
 _HEAD = Struct(">QIBB")
 _CHECKSUM = Struct(">Q")
@@ -69,13 +133,13 @@ def decode_piece(data: bytes, seed: int, offset: int, kind: int) -> bytes:
         CorruptionError: the checksum, the kind or the codec is wrong.
     """
     if len(data) < PIECE_BYTES:
-        raise CorruptionError(f"a piece of {len(data)} bytes")
+        raise CorruptionError(f"truncated SSTable section: only {len(data)} bytes")
     checksum, _, found_kind, codec = _HEAD.unpack_from(data)
     # Copying a few KiB costs less than creating memoryviews.
     if checksum != xxh3_64_intdigest(data[_CHECKSUM_BYTES:], seed ^ offset):
-        raise CorruptionError("the checksum does not match")
+        raise CorruptionError("checksum mismatch in SSTable section")
     if found_kind != kind:
-        raise CorruptionError(f"a piece of kind {found_kind} is not due here")
+        raise CorruptionError(f"unexpected section type {found_kind} in SSTable")
     return decompress(data[PIECE_BYTES:], codec)
 
 
@@ -117,14 +181,14 @@ def decode_index(payload: bytes) -> Index:
         (count,) = _U32.unpack_from(payload)
         # Checked before anything of this size is allocated.
         if count > len(payload):
-            raise CorruptionError(f"an index of {len(payload)} bytes for {count} blocks")
+            raise CorruptionError(f"invalid SSTable index: {len(payload)} bytes for {count} blocks")
         columns = Struct(f">{count + 1}Q{count + 1}I").unpack_from(payload, _U32.size)
     except StructError as error:
-        raise CorruptionError(f"an index ends within its columns: {error}") from error
+        raise CorruptionError(f"truncated SSTable index: {error}") from error
     keys = [payload[start:end] for start, end in pairwise(columns[count + 1 :])]
     index = Index(keys, columns[: count + 1])
     if not count or encode_index(index) != payload:
-        raise CorruptionError("an index contradicts itself")
+        raise CorruptionError("the offsets in the SSTable index are inconsistent")
     return index
 
 
@@ -166,7 +230,7 @@ def decode_properties(payload: bytes) -> Properties:
         known = {name: fields[name] for name in _PROPERTIES}
         properties = Properties(**known | {"inputs": tuple(known["inputs"])})
     except (cbor2.CBORError, LookupError, TypeError, ValueError) as error:
-        raise CorruptionError(f"the properties cannot be read: {error}") from error
+        raise CorruptionError(f"cannot decode the SSTable properties: {error}") from error
     return properties
 
 
@@ -194,8 +258,8 @@ def decode_footer(data: bytes, offset: int) -> Footer:
         CorruptionError: the footer is cut off or fails its checksum.
     """
     if len(data) != FOOTER_BYTES:
-        raise CorruptionError("the footer is cut off")
+        raise CorruptionError("the SSTable footer is truncated")
     footer = Footer(*_FOOTER.unpack_from(data))
     if encode_footer(footer, offset) != data:
-        raise CorruptionError("the footer fails its checksum")
+        raise CorruptionError("the SSTable footer fails its checksum")
     return footer

@@ -1,7 +1,5 @@
 """Salvage: reads what is left of a damaged SSTable.
 
-Knows: the pieces of one file. Must not know: what becomes of the rows.
-
 The index tells which keys a damaged block held. Without an index, the pieces are read one after the
 other, each by its own length field. If a length leads to no valid piece, the rest of the table is
 lost.

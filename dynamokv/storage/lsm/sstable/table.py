@@ -1,7 +1,5 @@
 """SSTable reader: point look-ups, range reads and verification of one immutable table.
 
-Knows: one file and its entry in the manifest. Must not know: other tables, levels.
-
 Invariants:
 
 - Damage raises an error. It never results in a wrong value, or in ``MISSING``, which would make an

@@ -1,7 +1,4 @@
-"""SSTable verification: checks every byte, and whether the pieces are consistent.
-
-Knows: one file and its entry in the manifest. Must not know: how damage is repaired.
-"""
+"""SSTable verification: checks every byte, and whether the pieces are consistent."""
 
 from __future__ import annotations
 
@@ -49,7 +46,7 @@ def _findings(file: TableFile, meta: TableMeta) -> Iterator[tuple[Range, str]]:
         return
     try:
         if _digest(file) != meta.digest:
-            yield file.keys, "the digest of the file is not the manifest's"
+            yield file.keys, "the SSTable's digest differs from the digest in the manifest"
     except TableDamaged as damage:
         # Go on: the checks below show which pieces the disk has lost.
         yield file.keys, damage.reason
@@ -101,16 +98,16 @@ def _check_block(
     keys = list(map(_key_of, rows))
     start, end = file.block_keys(index, block)
     if keys[0] < start or keys[-1] + b"\0" != end:
-        raise CorruptionError("its keys are not those that the index says")
+        raise CorruptionError("the block's keys do not match the SSTable's index")
     if not all(map(lt, keys, islice(keys, 1, None))):
-        raise CorruptionError("its keys do not ascend")
+        raise CorruptionError("the block's keys are not in ascending order")
     hashes = list(map(bloom_filter.key_hash, keys))
     if tags != bytes([hash & 0xFF for hash in hashes]):
-        raise CorruptionError("its tags are not those of its keys")
+        raise CorruptionError("the block's hash tags do not match its keys")
     masks = bloom_filter.masks()
     size = len(words)
     if any(words[hash % size] & masks[hash >> bloom_filter.MASK_SHIFT] for hash in hashes):
-        raise CorruptionError("the filter calls a key of it absent")
+        raise CorruptionError("the Bloom filter reports a key of the block as absent")
     counts.bad -= 1
     counts.rows += len(rows)
     counts.deletions += list(map(_value_of, rows)).count(None)
@@ -129,12 +126,12 @@ def _check_counts(file: TableFile, meta: TableMeta, counts: _Counts) -> Iterator
         return
     counted = (counts.rows, counts.deletions, counts.first_key)
     if counted != (meta.rows, meta.deletions, meta.first_key):
-        yield file.keys, "the manifest counts other rows than the blocks have"
+        yield file.keys, "the row count in the manifest differs from the SSTable's blocks"
     if not _agree(properties, meta) or (counts.blocks, counts.raw_bytes) != (
         properties.blocks,
         properties.raw_bytes,
     ):
-        yield file.keys, "the properties are of another table"
+        yield file.keys, "the SSTable's properties do not match its entry in the manifest"
 
 
 def _agree(properties: Properties, meta: TableMeta) -> bool:

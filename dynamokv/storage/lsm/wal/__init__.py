@@ -1,1 +1,1 @@
-"""Write-ahead log: every write is in it before it is acknowledged."""
+"""Write-ahead log: every write is appended to the log before it is acknowledged."""

@@ -1,7 +1,5 @@
 """Write-ahead log: the file that takes the writes, and the switch from one log to the next.
 
-Knows: the log in use and its place in the order of logs. Must not know: rows, when a log is full.
-
 Invariants:
 
 - A new log starts only after the previous one is synced. So a power cut removes the end of the

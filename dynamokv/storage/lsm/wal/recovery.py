@@ -1,7 +1,6 @@
 """Log recovery: reads the write-ahead logs after a crash, and tells a torn tail from damage.
 
-Knows: logs and their order. Must not know: tables. Changes no file, so that an opening that fails
-has changed nothing.
+This module changes no file, so that an opening that fails has changed nothing.
 
 The rules, which ``docs/formats/wal.md`` explains:
 
@@ -91,7 +90,12 @@ class _Recovery:
         if fault is not None:
             found.faults.append(fault)
         elif header.sequence > found.sequence:
-            self._fault(name, 0, f"it begins with {header.sequence}, not {found.sequence}")
+            self._fault(
+                name,
+                0,
+                f"the write-ahead log begins with record {header.sequence}, expected record "
+                f"{found.sequence}",
+            )
             found.sequence = header.sequence
         first = found.sequence
         end = len(data)
@@ -103,7 +107,9 @@ class _Recovery:
                 found.cut_bytes += item.end - item.offset
                 self._tail, self._tail_file = item, name
             else:
-                self._fault(name, item.offset, f"{item.end - item.offset} bytes are no record")
+                self._fault(
+                    name, item.offset, f"{item.end - item.offset} bytes are not a valid record"
+                )
         if last:
             found.last_salt = header.salt
         found.logs.append(LogPart(number, end, first, found.sequence))
@@ -114,18 +120,20 @@ class _Recovery:
         if tail is not None and missed:
             size = tail.end - tail.offset
             self.found.cut_bytes -= size
-            self._fault(self._tail_file, tail.offset, f"{size} bytes are no record")
+            self._fault(self._tail_file, tail.offset, f"{size} bytes are not a valid record")
 
     def _replay_record(self, name: str, record: Record) -> None:
         found = self.found
         if record.sequence != found.sequence:
-            reason = f"record {record.sequence} stands where {found.sequence} belongs"
+            reason = f"found log record {record.sequence}, expected record {found.sequence}"
             self._fault(name, record.offset, reason)
             if record.sequence < found.sequence:
                 return
         found.sequence = record.sequence + 1
         if record.type != RecordType.BATCH:
-            self._fault(name, record.offset, f"a record of type {record.type} in a log")
+            self._fault(
+                name, record.offset, f"unexpected record type {record.type} in the write-ahead log"
+            )
             return
         try:
             rows: list[Row] = decode_batch(record.payload)

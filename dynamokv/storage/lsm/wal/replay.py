@@ -1,8 +1,7 @@
 """Log replay for a flush: reads an intact write-ahead log back into rows, as fast as possible.
 
-Knows: records and batches together. So the most frequent record, a batch of one row, costs one
-``unpack`` and three copies. Must not know: how to handle a damaged log (``recovery``). Replay takes
-half of the time of a flush.
+Records and batches are decoded together. So the most frequent record, a batch of one row, costs one
+``unpack`` and three copies. Replay takes half of the time of a flush.
 
 The log is read in pieces. It is as large as its memtable, and holding all of it beside the rows
 would double the memory of a flush.
@@ -25,8 +24,7 @@ from dynamokv.storage.lsm.framing import (
     decode_header,
     salt_seed,
 )
-from dynamokv.storage.lsm.wal.batch import decode_batch
-from dynamokv.storage.lsm.wal.row_record import FIXED, HEAD, ROW_AT
+from dynamokv.storage.lsm.wal.batch import FIXED, HEAD, ROW_AT, decode_batch
 
 PIECE_BYTES: Final = 1 * MiB
 """Bytes per read; more if a single record is larger."""
@@ -53,7 +51,7 @@ def replay(
         wanted = min(wanted, size_bytes - at)
         data = file.read_at(at, wanted)
         if len(data) < wanted:
-            raise CorruptionError(f"it is cut off at {at + len(data)}")
+            raise CorruptionError(f"the write-ahead log is truncated at offset {at + len(data)}")
         last = at + wanted == size_bytes
         used = replayer.apply_records(data)
         if last and 0 < len(data) - used < HEAD.size:
@@ -61,7 +59,7 @@ def replay(
         # Bounded by the file size below, so a damaged length cannot cause a huge read.
         wanted = PIECE_BYTES if used else replayer.record_bytes(data)
         if not used and (last or wanted > size_bytes - at):
-            raise CorruptionError(f"no record at {at}")
+            raise CorruptionError(f"the write-ahead log has no valid record at offset {at}")
         at += used
     return replayer.sequence
 
@@ -87,9 +85,9 @@ class _Replayer:
                 break
             body = data[offset + 8 : end]
             if checksum != xxh3_64_intdigest(body, seed):
-                raise CorruptionError(f"batch {sequence} fails its checksum")
+                raise CorruptionError(f"batch {sequence} of the write-ahead log fails its checksum")
             if type != _BATCH or found != sequence:
-                raise CorruptionError(f"batch {sequence} is not where it was written")
+                raise CorruptionError(f"batch {sequence} of the write-ahead log is out of sequence")
             if count == 1 and FIXED + key_bytes + value_bytes == length:
                 value_at = ROW_AT + key_bytes
                 rows[body[ROW_AT:value_at]] = body[value_at:]
@@ -106,7 +104,7 @@ class _Replayer:
         checksum, length, type, found, *_ = HEAD.unpack_from(data + bytes(HEAD.size))
         sound = len(data) == RECORD_BYTES + length and (type, found) == (_BATCH, self.sequence)
         if not sound or checksum != xxh3_64_intdigest(data[8:], self._seed):
-            raise CorruptionError("no record at the end")
+            raise CorruptionError("the write-ahead log ends with an incomplete record")
         self._rows.update(decode_batch(data[RECORD_BYTES:]))
         self.sequence += 1
         return len(data)
@@ -114,6 +112,6 @@ class _Replayer:
     def record_bytes(self, data: bytes) -> int:
         """Size of the record at the start of ``data``."""
         if len(data) < HEAD.size:
-            raise CorruptionError(f"batch {self.sequence} is cut off")
+            raise CorruptionError(f"batch {self.sequence} of the write-ahead log is truncated")
         _, length, *_ = HEAD.unpack_from(data)
         return RECORD_BYTES + int(length)

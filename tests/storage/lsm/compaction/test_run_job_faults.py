@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 from xxhash import xxh3_64_intdigest
 
-from dynamokv.storage.lsm.compaction.io_rate_limiter import BURST_SECONDS, Stopped, Throttle
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
     Failed,
@@ -18,6 +17,7 @@ from dynamokv.storage.lsm.compaction.jobs import (
     Salvage,
     Scrub,
 )
+from dynamokv.storage.lsm.compaction.metered_files import BURST_SECONDS, Stopped, Throttle
 from dynamokv.storage.lsm.compaction.run_job import run
 from dynamokv.storage.lsm.file_names import Kind, file_name
 from dynamokv.storage.lsm.framing import HEADER_BYTES

@@ -225,7 +225,7 @@ def test_an_interpreter_that_is_not_there_is_done_without(tmp_path: Path) -> Non
 
 GREETS_AND_THEN = """
 import os, sys
-from dynamokv.storage.lsm.compaction.job_codec import greeting
+from dynamokv.storage.lsm.compaction.channel import greeting
 hello = greeting()
 os.write(0, b"dkvw" + len(hello).to_bytes(4, "big") + hello)
 os.read(0, 1)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from threading import Event
 
-from dynamokv.storage.lsm.compaction.threads import JobThreads
+from dynamokv.storage.lsm.compaction.background_jobs import JobThreads
 
 
 class Failing:

@@ -17,13 +17,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynamokv.storage.files import RealFiles
-from dynamokv.storage.lsm.compaction.channel import Garbage, receive_message, send_message
-from dynamokv.storage.lsm.compaction.job_codec import (
+from dynamokv.storage.lsm.compaction.channel import (
+    Garbage,
     decode_outcome,
     decode_task,
     encode_outcome,
     encode_task,
     greeting,
+    receive_message,
+    send_message,
 )
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,

@@ -11,7 +11,7 @@ from dynamokv.ports import Row
 from dynamokv.storage.lsm.compaction.jobs import Merge
 from dynamokv.storage.lsm.file_names import build_name
 from dynamokv.storage.lsm.framing import FileKind
-from dynamokv.storage.lsm.manifest.orphans import Orphan, adopt, describe
+from dynamokv.storage.lsm.manifest.recovery import Orphan, adopt, describe
 from dynamokv.storage.lsm.tree import Edit, TableMeta, Tree
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import Fault, Operation

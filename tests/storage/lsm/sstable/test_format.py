@@ -13,17 +13,19 @@ from dynamokv.errors import CorruptionError
 from dynamokv.ports import Row
 from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.compaction.jobs import Format
-from dynamokv.storage.lsm.compression import Codec, compress, decompress
 from dynamokv.storage.lsm.options import Compression
 from dynamokv.storage.lsm.sstable.file import TableFile
 from dynamokv.storage.lsm.sstable.format import (
     PIECE_BYTES,
+    Codec,
     Index,
     PieceKind,
     Properties,
+    compress,
     decode_index,
     decode_piece,
     decode_properties,
+    decompress,
     encode_index,
     encode_piece,
     encode_properties,

@@ -12,9 +12,14 @@ from dynamokv.limits import MiB
 from dynamokv.ports import Row
 from dynamokv.storage.lsm.framing import FileKind, RecordType, encode_header, encode_record
 from dynamokv.storage.lsm.wal import replay as replaying
-from dynamokv.storage.lsm.wal.batch import KEY_BYTES_MAX, VALUE_BYTES_MAX, encode_batch
+from dynamokv.storage.lsm.wal.batch import (
+    COPIED_BYTES_MAX,
+    KEY_BYTES_MAX,
+    VALUE_BYTES_MAX,
+    encode_batch,
+    encode_row_record,
+)
 from dynamokv.storage.lsm.wal.replay import replay
-from dynamokv.storage.lsm.wal.row_record import COPIED_BYTES_MAX, encode_row_record
 from dynamokv.testing.disk import SimulatedDisk
 
 LOG = Path("/log")
