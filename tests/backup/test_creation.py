@@ -1,4 +1,7 @@
-"""Incremental backups: what is there is not copied again, and what is damaged is."""
+"""Incremental backups: what is there is not copied again, and what is damaged is.
+
+Members join and leave while a ring is backed up and restored.
+"""
 
 from __future__ import annotations
 
@@ -9,13 +12,15 @@ from typing import Any
 import pytest
 
 from dynamokv import BackupDamaged, BackupError, DiskFull, UsageError, backup
-from dynamokv.backup import targets
+from dynamokv.backup import restoration, ring_writes, targets
 from dynamokv.backup.catalog import Catalog
 from dynamokv.backup.pace import Pace
 from dynamokv.backup.ring_rows import RingRows
+from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.backup.targets import open_target
 from dynamokv.storage.files import RealFiles
 from dynamokv.testing.ring import Ring
+from dynamokv.wire import messages as m
 
 KEYS = [f"key-{number}" for number in range(300)]
 
@@ -66,7 +71,7 @@ def test_an_interrupted_backup_is_taken_over(filled: Any, tmp_path: Path) -> Non
 
     with pytest.raises(Interrupted):
         create(filled, tmp_path, progress=interrupt)
-    with pytest.raises(BackupError, match="no backup here, only an unfinished one"):
+    with pytest.raises(BackupError, match="in this location, only an unfinished backup"):
         backup.verify(tmp_path)
     filled.put("key-7", "new")
     made = create(filled, tmp_path)
@@ -151,7 +156,7 @@ def test_damage_is_found_and_repaired(filled: Any, tmp_path: Path, kind: str, ha
         flipped = content[:middle] + bytes((content[middle] ^ 1,)) + content[middle + 1 :]
         path.write_bytes(flipped if harm == "flip" else content[:-5])
     name = path.relative_to(tmp_path).as_posix()
-    expected = "only an unfinished one" if (kind, harm) == ("manifest", "delete") else name
+    expected = "only an unfinished backup" if (kind, harm) == ("manifest", "delete") else name
     with pytest.raises(BackupError, match=expected) as caught:
         backup.verify(tmp_path, name=made.name)
     assert harm == "delete" or type(caught.value) is BackupDamaged
@@ -197,7 +202,7 @@ def test_one_backup_at_a_time(filled: Any, tmp_path: Path) -> None:
     def second(_: object) -> None:
         create(filled, tmp_path)
 
-    with pytest.raises(BackupError, match=r"another backup to .* is under way: wait for it"):
+    with pytest.raises(BackupError, match=r"another backup to .* is running: wait until"):
         create(filled, tmp_path, progress=second)
 
 
@@ -246,13 +251,13 @@ def test_progress_is_told(filled: Any, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("keep", [0, -1, 1.5, True, "3"])
 def test_keep_is_a_number(kv: Any, tmp_path: Path, keep: Any) -> None:
-    with pytest.raises(UsageError, match="keep must be a number of backups"):
+    with pytest.raises(UsageError, match="keep must be the number of backups"):
         create(kv, tmp_path, keep=keep)
 
 
 @pytest.mark.parametrize("share", [0, 1.5, -1, True, "all", float("nan")])
 def test_share_is_a_part(kv: Any, tmp_path: Path, share: Any) -> None:
-    with pytest.raises(UsageError, match="share must be above 0"):
+    with pytest.raises(UsageError, match=r"share .* must be above 0"):
         backup.create(kv, tmp_path, share=share)
 
 
@@ -282,3 +287,80 @@ def test_reads_leave_the_rest_of_the_time(filled: Any) -> None:
     began = clock.monotonic()
     assert len(rows.records(page)) == len(page)
     assert waits == [pytest.approx(3 * (clock.monotonic() - began))]
+
+
+MOVING_KEYS = {f"key-{number}": number for number in range(2000)}
+
+
+class Changes:
+    """At each progress, one member joins, and another one leaves."""
+
+    def __init__(self, ring: Ring) -> None:
+        self.count = 0
+        self._ring = ring
+
+    def __call__(self, _: object) -> None:
+        if self.count < 3:
+            self.count += 1
+            self._ring.add()
+            self._ring[0].leave()
+
+
+def test_a_backup_has_all_keys_nevertheless(ring: Ring, kv: Any, tmp_path: Path) -> None:
+    kv.batch_put(MOVING_KEYS)
+    changes = Changes(ring)
+    assert backup.create(kv, tmp_path, share=1, progress=changes).keys == len(MOVING_KEYS)
+    assert changes.count == 3
+    assert backup.create(kv, tmp_path, share=1).read == 0
+
+
+def test_a_restore_writes_all_keys_nevertheless(
+    kv: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kv.batch_put(MOVING_KEYS)
+    kv.atomic("stock").put("pens", 7)
+    backup.create(kv, tmp_path, share=1)
+    monkeypatch.setattr(restoration, "KEYS_A_REPORT", 500)
+    monkeypatch.setattr(ring_writes, "WRITE_AT_ONCE", 50)
+    with Ring(5, seed=3, partitions=64) as other:
+        changes, restored = Changes(other), other.client()
+        assert backup.restore(restored, tmp_path, progress=changes).written == len(MOVING_KEYS) + 1
+        assert changes.count == 3
+        assert dict(restored) == MOVING_KEYS
+
+
+@pytest.mark.parametrize("kind", [m.GetRequest, m.PutRequest])
+def test_a_batch_whose_owners_have_changed_is_repeated(kv: Any, kind: type[Any]) -> None:
+    """An owner refuses the whole batch then, and nothing was done."""
+    refused: list[Any] = []
+
+    class Refusing(Pace):
+        def run(self, call: Any, **options: Any) -> Any:
+            def refusing() -> Any:
+                steps, reply = call(), None
+                while True:
+                    try:
+                        requests = steps.send(reply)
+                    except StopIteration as done:
+                        return done.value
+                    if type(requests[0]) is kind and not refused:
+                        refused.append(requests[0])
+                        code = m.FailedCode.REGROUP
+                        reply = [m.Failed(0, code, 0, 0, [], "") for _ in requests]
+                    else:
+                        reply = yield requests
+
+            return super().run(refusing, **options)
+
+    kv.put("key", 1)
+    record = kv._run(_record(b"\0key"))
+    kv.delete("key")
+    writes = RingWrites(kv, Refusing(kv, 1, lambda _: None), overwrite=False)
+    writes.add(b"\0key", record)
+    writes.flush()
+    assert len(refused) == 1
+    assert kv.read("key").values == [1]
+
+
+def _record(name: bytes) -> Any:
+    return (yield m.GetRequest(0, 0, 5000, 0, False, [name])).records[0]

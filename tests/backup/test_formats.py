@@ -84,16 +84,16 @@ def test_a_changed_bit_is_found(kind: Kind) -> None:
 def test_a_missing_end_is_found(kind: Kind) -> None:
     data = golden(kind)
     for size in (*range(frames.HEADER_BYTES), *range(frames.HEADER_BYTES + 1, len(data))):
-        with pytest.raises(ValueError, match=r"cut short|checksum"):
+        with pytest.raises(ValueError, match=r"shorter|truncated|checksum"):
             list(frames.items_in(data[:size], kind))
 
 
 def test_a_file_of_another_kind_or_version_is_refused() -> None:
     data = golden(Kind.DATA)
-    with pytest.raises(ValueError, match="no list file of a backup"):
+    with pytest.raises(ValueError, match="not a list file"):
         list(frames.items_in(data, Kind.LIST))
     later = data[:8] + b"\0\2" + data[10:]
-    with pytest.raises(ValueError, match="format 2, this library reads 1: upgrade dynamokv"):
+    with pytest.raises(ValueError, match=r"version 2, but .* version 1: upgrade dynamokv"):
         list(frames.items_in(later, Kind.DATA))
 
 

@@ -66,7 +66,7 @@ def test_targets_are_alike(target: Target) -> None:
     assert target.names() == {f"{A}/small": 5, f"{B}/large": len(large)}
     assert target.read(f"{B}/large") == large
     assert target.read(f"{B}/large", 1000, 300) == large[1000:1300]
-    with pytest.raises(BackupError, match=f"lacks {A}/nothing"):
+    with pytest.raises(BackupError, match=f"no readable file {A}/nothing"):
         target.read(f"{A}/nothing")
     target.delete(f"{A}/small")
     target.delete(f"{A}/small")
@@ -111,7 +111,7 @@ def test_a_ring_is_backed_up_and_restored(kv: Any, small_files: None) -> None:
     with Ring(1) as other:
         assert backup.restore(other[0], place)[1:] == (300, 0, 0)
         assert dict(other[0]) == dict(kv)
-    with pytest.raises(BackupError, match="there is no backup here"):
+    with pytest.raises(BackupError, match="there is no backup in this location"):
         backup.verify("s3://backups/rings")
 
 

@@ -1,18 +1,34 @@
-"""Restores: nothing that a ring has is lost by one, and what comes back is what was there."""
+"""Restores: nothing that a ring has is lost by one, and what comes back is what was there.
+
+Backups, restores, exports and imports leave locks alone.
+
+A restore does not lower the versions of atomic keys.
+
+Backup, restore and verify, again and again: random changes, and no difference.
+
+Fifty cycles: ten for each seed. The source is a simulated ring, so that a seed is the same run
+everywhere. A model in the test says what each key has to hold.
+"""
 
 from __future__ import annotations
 
+import io
+import random
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import pytest
 
 from dynamokv import BackupError, Overloaded, backup
+from dynamokv.backup import ring_rows, ring_writes
+from dynamokv.backup.exchange import FORMATS
 from dynamokv.backup.pace import Pace
 from dynamokv.backup.ring_writes import RingWrites
-from dynamokv.testing.ring import Ring
+from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
+from dynamokv.wire.keys import LEASE_BUCKET, atomic_name
+from tests.protocol.atomic.requests import delete, read, write
 
 
 @pytest.fixture
@@ -179,13 +195,189 @@ def test_a_backup_is_chosen_by_name(kv: Any, place: Path, other: Ring) -> None:
     assert restored["key-1"] == 1
     assert backup.restore(restored, place, overwrite=True).name == second
     assert restored["key-1"] == "later"
-    with pytest.raises(BackupError, match=f"no backup 'x' here, only {first}, {second}"):
+    with pytest.raises(BackupError, match=f"'x' .* are {first}, {second}"):
         backup.restore(restored, place, name="x")
 
 
 def test_a_place_without_backups_says_so(kv: Any, tmp_path: Path) -> None:
-    with pytest.raises(BackupError, match="there is no backup here: make one"):
+    with pytest.raises(BackupError, match="there is no backup in this location: create one"):
         backup.restore(kv, tmp_path)
     with pytest.raises(BackupError, match="there is no such directory"):
         backup.restore(kv, tmp_path / "nowhere")
     assert not (tmp_path / "nowhere").exists()
+
+
+HELD, RELEASED = (atomic_name(LEASE_BUCKET.encode(), key) for key in (b"held", b"released"))
+
+
+@pytest.fixture
+def locked(kv):
+    """A ring with two leases, and two keys that are none."""
+    for name in (HELD, RELEASED):
+        assert kv._session.call(write(names=[name], ttl_ms=60_000)).applied
+    kv.atomic("stock").put("pens", 7)
+    kv.put("key", 1)
+    return kv
+
+
+def test_backups_and_exports_contain_no_locks(locked, tmp_path):
+    assert backup.create(locked, tmp_path, share=1).keys == 2
+    assert backup.export_to(locked, io.BytesIO(), share=1) == 2
+
+
+@pytest.mark.parametrize("overwrite", [False, True])
+@pytest.mark.parametrize("form", ["backup", *FORMATS])
+def test_locks_in_files_of_an_earlier_release_are_skipped(locked, tmp_path, form, overwrite):
+    file, call = io.BytesIO(), locked._session.call
+    with pytest.MonkeyPatch.context() as earlier_release:
+        earlier_release.setattr(ring_rows, "is_lease_name", lambda _: False)
+        assert backup.create(locked, tmp_path, share=1).keys == 4
+        if form in FORMATS:
+            assert backup.export_to(locked, file, format=form, share=1) == 4
+    renewed = call(write(names=[HELD], ttl_ms=600_000))
+    call(delete(names=[RELEASED]))
+    if form in FORMATS:
+        file.seek(0)
+        done = backup.import_from(locked, file, format=form, overwrite=overwrite)
+    else:
+        done = backup.restore(locked, tmp_path, overwrite=overwrite)
+    assert done.written + done.kept == 2
+    held = call(read(names=[HELD]))
+    assert (held.applied, held.version) == (True, renewed.version)
+    assert held.expires_ms == pytest.approx(renewed.expires_ms, abs=1)
+    assert not call(read(names=[RELEASED])).applied
+
+
+KEYS = [f"item-{number}" for number in range(10)]
+
+
+def versions(kv):
+    return [kv.atomic("stock").read(key).version for key in KEYS]
+
+
+def are_above(later, earlier):
+    return all(new > old for new, old in zip(later, earlier, strict=True))
+
+
+@pytest.fixture
+def saved(ring, kv, tmp_path):
+    """The versions in a backup of a ring whose clocks are 8 s ahead of a new ring's."""
+    ring.advance(8)
+    for key in KEYS:
+        kv.atomic("stock").put(key, 7)
+    backup.create(kv, tmp_path, share=1)
+    return versions(kv)
+
+
+def test_versions_rise_in_a_ring_whose_clocks_are_behind(saved, tmp_path, caplog):
+    with Ring(3, seed=2) as other:
+        assert backup.restore(other[0], tmp_path)[1:] == (len(KEYS), 0, 0)
+        assert are_above(versions(other[0]), saved)
+    assert "lower versions" not in caplog.text
+
+
+def test_an_overwriting_restore_does_not_bring_back_an_old_version(kv, saved, tmp_path):
+    for key in KEYS:
+        kv.atomic("stock").incr(key)
+    latest = versions(kv)
+    backup.restore(kv, tmp_path, overwrite=True)
+    assert are_above(versions(kv), latest)
+    assert not kv.atomic("stock").compare_and_set(KEYS[0], 0, version=saved[0])
+
+
+def test_unchanged_keys_keep_their_versions(kv, saved, tmp_path):
+    assert backup.restore(kv, tmp_path).kept == len(KEYS)
+    assert versions(kv) == saved
+
+
+def test_clocks_far_behind_are_reported_and_a_later_restore_raises_the_versions(
+    saved, tmp_path, monkeypatch, caplog
+):
+    monkeypatch.setattr(ring_writes, "CATCH_UP_SECONDS", 1.0)
+    with Ring(3, seed=2) as other:
+        assert backup.restore(other[0], tmp_path).written == len(KEYS)
+        assert caplog.text.count("lower versions") == 1
+        other.advance(10)
+        assert backup.restore(other[0], tmp_path).kept == len(KEYS)
+        assert are_above(versions(other[0]), saved)
+
+
+CYCLES: Final = 10
+CHANGES: Final = 60
+CYCLE_KEYS: Final = [f"key-{number}" for number in range(150)]
+FAR: Final = 1e9
+"""A time to live, in seconds, that no run reaches."""
+
+
+class Interrupted(Exception):
+    """The backup ends here."""
+
+
+class Model:
+    """A ring with random content, and what each of its keys has to hold: siblings newest first, or
+    the value of an atomic key."""
+
+    def __init__(self, seed: int) -> None:
+        self.random = random.Random(seed)
+        self.ring = Ring(3, seed=seed, partitions=16)
+        self.kv = self.ring.client()
+        self.plain: dict[str, list[Any]] = {}
+        self.atomic: dict[str, int] = {}
+
+    def change(self) -> None:
+        """Make one random change."""
+        chance, key = self.random, self.random.choice(CYCLE_KEYS)
+        value = chance.randbytes(chance.randrange(200))
+        kind = chance.randrange(10)
+        if kind < 5:
+            self.kv.put(key, value, ttl=FAR if kind == 0 else None)
+            self.plain[key] = [value]
+        elif kind == 5:
+            context = self.kv.read(key).context
+            others = [chance.randrange(99), value]
+            for one in others:
+                self.kv.put(key, one, context=context)
+            self.plain[key] = others[::-1]
+        elif kind < 8:
+            self.kv.delete(key)
+            self.plain.pop(key, None)
+        elif kind == 8:
+            self.atomic[key] = self.kv.atomic("counts").incr(key, 3)
+        else:
+            self.kv.atomic("counts").delete(key)
+            self.atomic.pop(key, None)
+
+    def assert_same(self, kv: Any) -> None:
+        """Each key of this ring holds what the model says, and there are no others."""
+        assert set(kv.keys()) == set(self.plain)
+        for key, values in self.plain.items():
+            assert kv.read(key).values == values, key
+        counts = kv.atomic("counts")
+        assert {key: counts.get(key) for key in counts} == self.atomic
+
+
+def interrupt(progress: backup.Progress) -> None:
+    if progress.copied:
+        raise Interrupted
+
+
+@pytest.mark.usefixtures("small_files")
+@pytest.mark.parametrize("seed", range(5))
+def test_a_restored_ring_is_the_same(seed: int, tmp_path: Path) -> None:
+    model, cycles = Model(seed), 0
+    for _ in range(CYCLES):
+        for _ in range(CHANGES):
+            model.change()
+        if model.random.random() < 0.3:
+            with pytest.raises(Interrupted):
+                backup.create(model.kv, tmp_path, share=1, progress=interrupt)
+        made = backup.create(model.kv, tmp_path, share=1, keep=model.random.randint(1, 4))
+        assert made.keys == len(model.plain) + len(model.atomic)
+        assert backup.verify(tmp_path) == (made.name, made.keys)
+        with Ring(model.random.randint(1, 3), seed=seed, partitions=2**seed) as other:
+            done = backup.restore(other[0], tmp_path)
+            assert done == (made.name, made.keys, 0, 0)
+            model.assert_same(other[0])
+        cycles += 1
+    assert cycles == CYCLES
+    model.ring.close()

@@ -59,7 +59,7 @@ class TestMemory(EngineConformance):
         return lambda directory: MemoryEngine()
 
     def test_it_has_nothing_to_checkpoint(self, tmp_path: Path) -> None:
-        with pytest.raises(StorageError, match="nothing on disk"):
+        with pytest.raises(StorageError, match="in memory only"):
             MemoryEngine().checkpoint(tmp_path / "copy")
         assert not (tmp_path / "copy").exists()
 

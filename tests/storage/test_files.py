@@ -94,7 +94,7 @@ def test_a_short_write_that_ends_in_an_error_is_one(
 
         file = RealFiles().open_append(tmp_path / rest)
         monkeypatch.setattr(os, "write", write)
-        with pytest.raises(OSError, match="space" if rest == "raises" else "no reason"):
+        with pytest.raises(OSError, match="space" if rest == "raises" else "wrote 0 bytes"):
             file.append(b"0123456789")
         monkeypatch.undo()
         assert calls[:2] == [10, 6]

@@ -97,7 +97,7 @@ def test_after_a_failed_sync_writes_are_refused_and_reads_go_on(
 
     with monkeypatch.context() as patched:
         patched.setattr(RocksDBEngine, "_sync", sync)
-        with pytest.raises(StorageError, match=r"takes no writes: .*Input/output error; reopen"):
+        with pytest.raises(StorageError, match=r"refuses writes: .*Input/output error; reopen"):
             engine.apply(BATCH, sync=True)
     writes: list[Callable[[], None]] = [
         lambda: engine.apply(BATCH, sync=False),
@@ -107,7 +107,7 @@ def test_after_a_failed_sync_writes_are_refused_and_reads_go_on(
         engine.flush,
     ]
     for write in writes:
-        with pytest.raises(StorageError, match="takes no writes"):
+        with pytest.raises(StorageError, match="refuses writes"):
             write()
     assert seen_by(engine) == before
     assert engine.stats()["failed"] == 1

@@ -99,7 +99,7 @@ def test_a_directory_that_cannot_be_used(tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["log-00000001", "manifest-00000003"])
 def test_the_store_of_another_engine(tmp_path: Path, name: str) -> None:
     (tmp_path / name).touch()
-    with pytest.raises(StorageError, match="another engine"):
+    with pytest.raises(StorageError, match="another storage engine"):
         RocksDBEngine(tmp_path)
     assert [path.name for path in tmp_path.iterdir()] == [name]
 

@@ -20,7 +20,7 @@ from dynamokv.errors import DynamoKVError, StorageError
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import Call, Fault, Operation
 from dynamokv.testing.disk_loss import Kill, PowerCut
-from tests.storage.lsm.crashing import MARKER, NOTHING, Report, telling
+from tests.storage.lsm.crash_harness import MARKER, NOTHING, Report, telling
 from tests.storage.lsm.workload import STORE, History, Run, Script, described, read_some
 
 ALL: Final = PowerCut(contents=1.0, names=1.0)

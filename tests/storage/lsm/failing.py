@@ -45,12 +45,12 @@ def check_it_has_stopped(disk: SimulatedDisk, engine: LSMEngine) -> None:
     assert engine.stats()["failed"] == 1
     for sync in (True, False):
         for batch in ([(b"c", b"1")], []):
-            with pytest.raises(StorageError, match=r"takes no writes: .*; reopen"):
+            with pytest.raises(StorageError, match=r"refuses writes: .*; reopen"):
                 engine.apply(batch, sync=sync)
     for refused in (engine.flush, lambda: engine.drop(b"", b"z")):
-        with pytest.raises(StorageError, match="takes no writes"):
+        with pytest.raises(StorageError, match="refuses writes"):
             refused()
-    with pytest.raises(StorageError, match="takes no writes"):
+    with pytest.raises(StorageError, match="refuses writes"):
         engine.checkpoint(Path("/copy"))
     assert len(disk.trace) == before
     engine.close()

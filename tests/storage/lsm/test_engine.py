@@ -1,5 +1,11 @@
 """What the store promises its caller: when rows are visible and durable, what is refused, and what
-closing lets go of. ``test_failing_disks`` is about the disk."""
+closing lets go of. ``test_failing_disks`` is about the disk.
+
+A store in a relative directory stays there when the process changes its working directory.
+
+The store followed the process into the new directory, and overwrote the files of another store
+there.
+"""
 
 from __future__ import annotations
 
@@ -115,9 +121,9 @@ def test_a_closed_store_takes_no_writes_and_closes_twice() -> None:
     engine.apply([(b"b", b"1")], sync=False)
     engine.close()
     engine.close()
-    with pytest.raises(StorageError, match="it was closed"):
+    with pytest.raises(StorageError, match="the store was closed"):
         engine.apply([(b"c", b"1")], sync=False)
-    with pytest.raises(StorageError, match="it was closed"):
+    with pytest.raises(StorageError, match="the store was closed"):
         engine.flush()
     assert not [file for file in disk.open_files if not file.closed]
     assert rows_of(open_store(disk.survivor(NOTHING))) == {b"a": b"1", b"b": b"1"}
@@ -177,4 +183,22 @@ def test_the_lock_is_taken_before_anything_is_read(tmp_path: Path) -> None:
     engine.close()
     engine = LSMEngine(tmp_path)
     assert rows_of(engine) == {b"a": b"1"}
+    engine.close()
+
+
+def test_a_store_stays_in_the_directory_where_it_was_opened(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("one", "two"):
+        (tmp_path / name).mkdir()
+    monkeypatch.chdir(tmp_path / "one")
+    engine = LSMEngine(Path("data"), LSMOptions(memtable_bytes=1000), background=False)
+    monkeypatch.chdir(tmp_path / "two")
+    rows = {b"%d" % n: b"x" * 100 for n in range(100)}
+    for key, value in rows.items():
+        engine.apply([(key, value)], sync=True)
+    engine.close()
+    assert list((tmp_path / "two").iterdir()) == []
+    engine = LSMEngine(tmp_path / "one" / "data")
+    assert dict(engine.scan(b"", b"z")) == rows
     engine.close()

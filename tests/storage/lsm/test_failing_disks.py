@@ -1,5 +1,8 @@
 """The store on disks that are full or fail: nothing that it refused appears, nothing that it took
-is lost, and it says which of the two it was."""
+is lost, and it says which of the two it was.
+
+A store that finds no descriptor in the middle of its work goes on as soon as there are some.
+"""
 
 from __future__ import annotations
 
@@ -130,7 +133,7 @@ def test_without_room_for_another_log_the_present_one_goes_on_for_a_while() -> N
     engine = open_store(disk, LSMOptions(memtable_bytes=1000))
     disk.faults = [no_space(Operation.OPEN_APPEND, name="wal")]
     rows: Rows = {}
-    with pytest.raises(DiskFull, match="cannot begin a log"):
+    with pytest.raises(DiskFull, match="cannot create a new write-ahead log"):
         fill(engine, rows, 100)
     assert 3 < len(rows) < 15
     assert rows_of(engine) == rows
@@ -158,7 +161,9 @@ def test_a_failed_write_never_appears_and_stops_the_store() -> None:
 def test_a_failed_write_that_cannot_be_cut_off_stops_the_store(operation: Operation) -> None:
     disk, engine = one_row()
     disk.faults = [no_space(Operation.APPEND), broken(operation)]
-    with pytest.raises(StorageError, match="cutting off a failed write failed") as caught:
+    with pytest.raises(
+        StorageError, match="truncating the log after a failed write failed"
+    ) as caught:
         engine.apply([(b"b", b"1")], sync=False)
     assert not isinstance(caught.value, DiskFull)
     check_it_has_stopped(disk, engine)
@@ -233,7 +238,7 @@ def test_a_manifest_that_fails_stops_the_store() -> None:
     engine = open_store(disk, LSMOptions(memtable_bytes=10))
     engine.apply([(b"a", b"1")], sync=False)
     disk.faults = [broken(Operation.SYNC, name="manifest")]
-    with pytest.raises(StorageError, match="the manifest failed: a sync failed"):
+    with pytest.raises(StorageError, match="the manifest file failed: a sync failed"):
         engine.apply([(b"b", b"1")], sync=True)
     check_it_has_stopped(disk, engine)
     for loss in LOSSES:
@@ -245,7 +250,7 @@ def test_a_sync_of_a_table_that_fails_stops_the_store() -> None:
     engine = open_store(disk, LSMOptions(memtable_bytes=10))
     engine.apply([(b"a", b"1")], sync=False)
     disk.faults = [broken(Operation.SYNC, name="build")]
-    with pytest.raises(StorageError, match="a sync failed in a flush"):
+    with pytest.raises(StorageError, match="fsync failed during a background flush"):
         engine.apply([(b"b", b"1")], sync=True)
     check_it_has_stopped(disk, engine)
 
@@ -270,5 +275,50 @@ def test_a_file_that_cannot_be_deleted_is_deleted_later() -> None:
 def test_errors_of_the_disk_are_ours() -> None:
     disk = SimulatedDisk()
     disk.faults = [Fault(operations=[Operation.MAKE_DIR], error=errno.EROFS)]
-    with pytest.raises(StorageError, match="cannot open /store: Read-only file system"):
+    with pytest.raises(StorageError, match="data directory /store: Read-only file system"):
         open_store(disk)
+
+
+OPENING = frozenset(
+    {Operation.LIST_DIR, Operation.READ, Operation.OPEN_READ, Operation.OPEN_APPEND}
+)
+"""Calls that need a descriptor. ``sync_dir`` has had its own since the store was opened."""
+
+
+BATCHES = 12
+"""Of few keys, so that there are flushes and merges."""
+
+
+@pytest.mark.parametrize("lasts", [1, 3, 20])
+def test_at_any_moment(lasts: int) -> None:
+    moment, struck = 0, lasts
+    refused = merges = 0
+    while struck:
+        disk = SimulatedDisk(tracing=False)
+        engine = open_store(disk, LSMOptions(memtable_bytes=1000, merge_tables=2))
+        # A new manifest for every edit.
+        engine.manifest._bytes_max = engine.manifest._rewrite_above = 0
+        fault = Fault(operations=OPENING, error=errno.EMFILE, skip=moment, count=lasts)
+        disk.faults = [fault]
+        rows: Rows = {}
+        for number in range(BATCHES):
+            key, value = b"%d" % (number % 5), b"%03d" % number * 100
+            try:
+                engine.apply([(key, value)], sync=True)
+            except StorageError:
+                refused += 1
+            else:
+                rows[key] = value
+        struck = fault.struck
+        disk.faults = []
+        engine.apply([(b"after", b"1")], sync=True)
+        rows[b"after"] = b"1"
+        assert rows_of(engine) == rows
+        assert engine.stats()["failed"] == 0
+        merges += engine.background_jobs.counters["merges"]
+        engine.close()
+        check_clean(disk, rows)
+        moment += 1
+    assert moment > 20
+    assert merges > moment
+    assert lasts < 20 or refused

@@ -68,7 +68,7 @@ def test_a_flipped_bit_of_a_header_is_a_fault_and_never_a_newer_version() -> Non
     data = encode_header(FileKind.WAL, SALT, 7)
     for bit in range(len(data) * 8):
         found = decode_header(flipped(data, bit), FileKind.WAL)
-        assert found.fault == "the header fails its checksum"
+        assert found.fault == "the file header fails its checksum"
         # Records are under the salt, so it is worth a try where it may be whole.
         assert (found.salt == SALT) == (not 12 <= bit // 8 < 20)
 
@@ -76,16 +76,19 @@ def test_a_flipped_bit_of_a_header_is_a_fault_and_never_a_newer_version() -> Non
 @pytest.mark.parametrize("size", range(HEADER_BYTES))
 def test_half_a_header_is_a_fault(size: int) -> None:
     data = encode_header(FileKind.WAL, SALT, 7)
-    assert decode_header(data[:size], FileKind.WAL).fault == "the header is cut off"
+    assert decode_header(data[:size], FileKind.WAL).fault == "the file header is truncated"
 
 
 def test_a_header_of_another_kind_is_a_fault() -> None:
     data = encode_header(FileKind.TABLE, SALT, 7)
     assert decode_header(data, FileKind.WAL) == Header(
-        SALT, 0, "the header is of kind 2, version 1"
+        SALT, 0, "unexpected file header: file type 2, format version 1"
     )
     older = checked(data[:8] + b"\x00\x00" + data[10:28])
-    assert decode_header(older, FileKind.TABLE).fault == "the header is of kind 2, version 0"
+    assert (
+        decode_header(older, FileKind.TABLE).fault
+        == "unexpected file header: file type 2, format version 0"
+    )
 
 
 def test_a_newer_version_is_refused() -> None:

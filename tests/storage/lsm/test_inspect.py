@@ -134,7 +134,7 @@ def test_damage_is_said_with_its_place(tmp_path: Path) -> None:
     poison = (GOLDEN / "manifest-v1.bin").read_bytes()
     poison += record(poison, 4, b"poison", RecordType.EDIT)
     [line] = damage_in(written(tmp_path, "manifest-00000001", poison))
-    assert line.startswith("DAMAGED: an edit of the manifest cannot be read")
+    assert line.startswith("DAMAGED: an edit record in the manifest file cannot be read")
 
 
 def test_a_damaged_block_does_not_hide_the_others(tmp_path: Path) -> None:

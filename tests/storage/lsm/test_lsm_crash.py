@@ -16,7 +16,7 @@ from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.manifest.manifest import RESERVE_BYTES
 from dynamokv.storage.lsm.options import Compaction, LSMOptions
 from dynamokv.testing.disk import SimulatedDisk
-from tests.storage.lsm.crashing import Campaign
+from tests.storage.lsm.crash_harness import Campaign
 from tests.storage.lsm.damaging import (
     cuts,
     damage_everywhere,

@@ -114,7 +114,9 @@ def test_a_flush_takes_no_batch_for_another(disk: SimulatedDisk) -> None:
     both = first + second[HEADER_BYTES:]
     disk.put(HERE / file_name(Kind.WAL, 1), both)
     outcome = perform(Flush((LogPart(1, len(both), 5, 7),)), disk, HERE)
-    assert outcome == Damaged("wal-00000001", 1, "batch 6 is not where it was written")
+    assert outcome == Damaged(
+        "wal-00000001", 1, "batch 6 of the write-ahead log is out of sequence"
+    )
 
 
 def test_a_flush_names_a_log_that_is_gone_or_unreadable(disk: SimulatedDisk) -> None:
@@ -126,7 +128,7 @@ def test_a_flush_names_a_log_that_is_gone_or_unreadable(disk: SimulatedDisk) -> 
     disk.faults = []
     disk.remove(HERE / "wal-00000002")
     outcome = perform(job, disk, HERE)
-    assert outcome == Damaged("wal-00000002", 2, "it is missing")
+    assert outcome == Damaged("wal-00000002", 2, "the file is missing")
 
 
 def test_a_table_of_a_memtable_is_that_of_its_logs(disk: SimulatedDisk) -> None:

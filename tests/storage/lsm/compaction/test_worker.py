@@ -114,7 +114,7 @@ def test_bytes_that_are_no_outcome_are_an_error(data: bytes) -> None:
     ],
 )
 def test_what_is_nearly_an_outcome_is_an_error(content: object) -> None:
-    with pytest.raises(ValueError, match="not a"):
+    with pytest.raises(ValueError, match="cannot decode"):
         decode_outcome(cbor2.dumps(content))
 
 

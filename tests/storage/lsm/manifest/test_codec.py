@@ -136,7 +136,7 @@ def check_refused(payload: bytes) -> None:
     ],
 )
 def test_what_is_nearly_an_edit_is_none(payload: bytes) -> None:
-    with pytest.raises(CorruptionError, match="an edit of the manifest cannot be read"):
+    with pytest.raises(CorruptionError, match="an edit record in the manifest file cannot be read"):
         decode_edit(payload)
 
 
@@ -147,7 +147,7 @@ def test_what_is_nearly_an_edit_is_none(payload: bytes) -> None:
 )
 def test_a_table_that_makes_no_sense_is_refused(change: dict[str, Any]) -> None:
     payload = encode_edit(Edit(added=((0, replace(META, **change)),)))
-    with pytest.raises(CorruptionError, match="table 3 makes no sense"):
+    with pytest.raises(CorruptionError, match="SSTable 3 has inconsistent fields"):
         decode_edit(payload)
 
 

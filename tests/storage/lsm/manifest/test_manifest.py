@@ -159,10 +159,10 @@ def test_a_rename_of_current_that_may_have_happened_is_the_end(shown: bool) -> N
         Fault(operations=[Operation.REPLACE], name=CURRENT, done=float(shown)),
         Fault(operations=[Operation.READ], name=CURRENT, where=lambda call: not shown),
     ]
-    with pytest.raises(StorageError, match="making a manifest the current one failed"):
+    with pytest.raises(StorageError, match="switching to a new manifest file failed"):
         manifest.begin(2, tree_of(1))
     disk.faults = []
-    with pytest.raises(StorageError, match="takes no writes"):
+    with pytest.raises(StorageError, match="refuses writes"):
         manifest.append(adding(3))
     assert {"manifest-00000001", "manifest-00000002"} <= set(names_of(disk))
     assert recovered(disk).faults == []
@@ -184,7 +184,7 @@ def test_a_directory_that_cannot_be_synced_behind_current_is_the_end() -> None:
     disk = SimulatedDisk()
     manifest = begun(disk)
     disk.faults = [Fault(operations=[Operation.SYNC_DIR], skip=1)]
-    with pytest.raises(StorageError, match="making a manifest the current one failed"):
+    with pytest.raises(StorageError, match="switching to a new manifest file failed"):
         manifest.begin(2, tree_of(1))
 
 
@@ -196,7 +196,7 @@ def test_an_edit_that_may_be_on_the_disk_is_the_end() -> None:
         manifest.append(adding(1))
     assert not isinstance(caught.value, DiskFull)
     disk.faults = []
-    with pytest.raises(StorageError, match="takes no writes"):
+    with pytest.raises(StorageError, match="refuses writes"):
         manifest.append(adding(2))
 
 
@@ -240,5 +240,5 @@ def test_a_reserve_that_cannot_be_had_is_no_error(caplog: pytest.LogCaptureFixtu
     manifest = begun(disk)
     disk.faults = [Fault(operations=[Operation.APPEND], name=RESERVE)]
     manifest.keep_reserve()
-    assert "no space kept in reserve" in caplog.text
+    assert "cannot create the RESERVE file" in caplog.text
     assert names_of(disk) == [CURRENT, "manifest-00000001"]

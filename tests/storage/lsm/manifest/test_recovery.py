@@ -92,7 +92,7 @@ def test_a_cut_at_every_byte_is_an_edit_that_was_not_made() -> None:
             assert found.known_below == found.tree.next_number
         else:
             assert (found.tree, found.number) == (Tree(), 0)
-            assert reasons(found) == ["it does not begin with a tree"]
+            assert reasons(found) == ["the manifest does not begin with the full list of SSTables"]
 
 
 def test_every_flipped_bit() -> None:
@@ -106,7 +106,7 @@ def test_every_flipped_bit() -> None:
             assert found.cut_bytes == places[3].end - places[3].offset
         elif hit == [0] or 12 <= bit // 8 < 20:
             assert (found.tree, found.number) == (Tree(), 0)
-            assert reasons(found) == ["it does not begin with a tree"]
+            assert reasons(found) == ["the manifest does not begin with the full list of SSTables"]
         elif hit:
             lost = EDITS[hit[0] - 1]
             assert found.tree == trees([edit for edit in EDITS if edit is not lost])
@@ -115,7 +115,7 @@ def test_every_flipped_bit() -> None:
             assert found.known_below == trees(EDITS[: hit[0] - 1]).next_number
         else:
             assert found.tree == trees(EDITS)
-            assert reasons(found) == ["the header fails its checksum"]
+            assert reasons(found) == ["the file header fails its checksum"]
             assert found.known_below == 6
 
 
@@ -126,7 +126,7 @@ def test_a_lost_edit_makes_others_not_fit() -> None:
     place = records(data)[1]
     found = recover(disk_with(flipped(data, place.offset * 8)))
     assert found.tree == tree_of(1, 2, 7)
-    assert "tables [3] are removed and were not there" in reasons(found)
+    assert "a manifest edit removes SSTables [3], which are not in the store" in reasons(found)
     assert found.known_below == 3
     # What it took away is known all the same.
     assert not found.could_have_had(3)
@@ -137,14 +137,14 @@ def test_a_repeated_edit_is_not_made_again() -> None:
     place = records(DATA)[1]
     found = recover(disk_with(DATA + DATA[place.offset : place.end]))
     assert found.tree == trees(EDITS)
-    assert reasons(found) == ["edit 1 stands where 4 belongs"]
+    assert reasons(found) == ["found manifest edit 1, expected edit 4"]
 
 
 @pytest.mark.parametrize(
     ("payload", "type", "reason"),
     [
         (b"poison", RecordType.EDIT, "cannot be read"),
-        (b"\xa0", RecordType.BATCH, "a record of type 1 in a manifest"),
+        (b"\xa0", RecordType.BATCH, "unexpected record type 1 in the manifest"),
     ],
 )
 def test_a_poison_edit_costs_itself_only(payload: bytes, type: RecordType, reason: str) -> None:
@@ -198,7 +198,7 @@ def test_current_that_cannot_be_read() -> None:
     disk.faults = [Fault(operations=[Operation.READ], name=CURRENT)]
     found = recover(disk)
     assert found.tree == trees(EDITS)
-    assert reasons(found) == ["it cannot be read: Input/output error"]
+    assert reasons(found) == ["the file cannot be read: Input/output error"]
 
 
 @pytest.mark.parametrize("others", [{}, {"manifest_00000008": OTHER}], ids=["alone", "another"])
@@ -209,7 +209,7 @@ def test_current_names_what_is_not_there(others: dict[str, bytes]) -> None:
     assert found.number == (8 if others else 0)
     assert found.tree == (tree_of(7) if others else Tree())
     assert [(fault.file, fault.reason) for fault in found.faults] == [
-        (NAME, "it does not begin with a tree")
+        (NAME, "the manifest does not begin with the full list of SSTables")
     ]
 
 

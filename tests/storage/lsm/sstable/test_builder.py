@@ -165,7 +165,7 @@ def test_what_is_not_read_back_is_not_believed(tmp_path: Path, damage: str, coun
 
     making = builder(tmp_path / "table", FORMAT, ReadChanges(change))
     making.add(numbered(count))
-    with pytest.raises(CorruptionError, match="table: what was written is not what is read"):
+    with pytest.raises(CorruptionError, match="table differs from what was written"):
         making.finish()
     making.abandon()
     assert not (tmp_path / "table").exists()

@@ -105,7 +105,7 @@ def test_a_piece_is_of_its_file_its_place_and_its_kind() -> None:
 def test_a_codec_that_is_not_known_is_an_error() -> None:
     with pytest.raises(CorruptionError, match="codec 2"):
         decompress(b"abc", 2)
-    with pytest.raises(CorruptionError, match="zstd cannot read it"):
+    with pytest.raises(CorruptionError, match="zstd cannot decompress"):
         decompress(b"abc", Codec.ZSTD)
     assert decompress(b"abc", Codec.RAW) == b"abc"
 
@@ -146,7 +146,7 @@ def test_properties_come_back_and_may_have_company() -> None:
 
 @pytest.mark.parametrize("payload", [b"", b"\xff", cbor2.dumps([]), cbor2.dumps({"rows": 1})])
 def test_what_is_no_properties_is_an_error(payload: bytes) -> None:
-    with pytest.raises(CorruptionError, match="properties cannot be read"):
+    with pytest.raises(CorruptionError, match="cannot decode the SSTable properties"):
         decode_properties(payload)
 
 

@@ -178,7 +178,7 @@ def test_what_the_disk_cannot_read_is_lost(path: Path, meta: TableMeta) -> None:
     rows, [said] = salvaged(table)
     assert rows == rows_but(lost)
     assert said == Lost("table-00000004", *lost, said.reason)
-    assert "the disk cannot read it" in said.reason
+    assert "the disk cannot read the SSTable" in said.reason
     # Header, footer and index too. The salt is gone, or the length of the piece.
     bad = {0}
     assert salvaged(open_table(path, meta, damaged_ok=True, files=files))[0] == rows_but(

@@ -119,7 +119,7 @@ def test_every_truncation_is_found(path: Path, meta: TableMeta) -> None:
     data = path.read_bytes()
     for size in range(len(data)):
         path.write_bytes(data[:size])
-        with pytest.raises(TableDamaged, match=f"it has {size} bytes instead of {len(data)}"):
+        with pytest.raises(TableDamaged, match=f"SSTable has {size} bytes instead of {len(data)}"):
             open_table(path, meta)
         # The same, where the manifest would not know better.
         with pytest.raises(TableDamaged):
@@ -208,7 +208,7 @@ def test_another_table_of_the_same_size_is_found(path: Path, tmp_path: Path) -> 
     build(path, [(b"1" + key[1:], value) for key, value in rows])
     table = open_table(path, meta)
     for key, _ in rows:
-        with pytest.raises(TableDamaged, match="of another table"):
+        with pytest.raises(TableDamaged, match="belongs to another SSTable"):
             get(table, key)
     build(path, [(key, b"w" * 62) for key, _ in rows])
     [bad] = open_table(path, meta).verify()
@@ -282,7 +282,7 @@ def test_what_the_disk_has_lost_is_damage(path: Path, meta: TableMeta, number: i
     assert bad == [(b"", b"pear\0"), (first[-1] + b"\0", keys[-1] + b"\0")]
     for lost in (0, meta.size_bytes - 40):
         start = lost
-        with pytest.raises(TableDamaged, match="disk cannot read it"):
+        with pytest.raises(TableDamaged, match="disk cannot read the SSTable"):
             open_table(path, meta, files=ReadChanges(change))
 
 
@@ -363,7 +363,9 @@ def test_what_is_not_opened_is_closed(
 def test_a_newer_version_is_named(path: Path, meta: TableMeta) -> None:
     path.write_bytes(newer_table(path.read_bytes()))
     for damaged_ok in (False, True):
-        with pytest.raises(CorruptionError, match="table-00000004: format version 2") as caught:
+        with pytest.raises(
+            CorruptionError, match="table-00000004: the file's format version 2"
+        ) as caught:
             open_table(path, meta, damaged_ok=damaged_ok)
         assert not isinstance(caught.value, TableDamaged)
         assert "upgrade dynamokv" in str(caught.value)
@@ -373,5 +375,5 @@ def test_a_file_of_another_kind_is_damage(path: Path, meta: TableMeta) -> None:
     fields = pack(">8sHH8sQ", MAGIC, 1, FileKind.WAL, SALT, 0)
     header = fields + pack(">Q", xxh3_64_intdigest(fields))
     path.write_bytes(header + path.read_bytes()[HEADER_BYTES:])
-    with pytest.raises(TableDamaged, match="kind 1"):
+    with pytest.raises(TableDamaged, match="file type 1"):
         open_table(path, meta)

@@ -46,14 +46,14 @@ def test_a_key_of_the_greatest_length_fits() -> None:
 @pytest.mark.parametrize("row", [(b"k" * 65536, b""), (b"k" * 65536, None)])
 @pytest.mark.parametrize("others", [[], [(b"a", b"1")]])
 def test_a_longer_key_is_refused(row: Row, others: list[Row]) -> None:
-    with pytest.raises(UsageError, match="a key is over 65535 bytes"):
+    with pytest.raises(UsageError, match="a key of more than 65535 bytes"):
         encode_batch([*others, row])
 
 
 def test_a_batch_that_no_record_holds_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batch_module, "PAYLOAD_BYTES_MAX", 100)
     assert len(encode_batch([(b"a", b"x" * 40), (b"b", b"x" * 42)])) == 100
-    with pytest.raises(UsageError, match="a batch of 101 bytes is over 100: split it"):
+    with pytest.raises(UsageError, match="101 bytes is over the limit of 100 bytes"):
         encode_batch([(b"a", b"x" * 40), (b"b", b"x" * 43)])
     assert len(encode_batch([(b"a", b"x" * 89)])) == 100
     with pytest.raises(UsageError, match="split it"):

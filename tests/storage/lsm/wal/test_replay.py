@@ -96,5 +96,5 @@ def test_a_row_that_does_not_fit_is_refused() -> None:
             return VALUE_BYTES_MAX + 1
 
     for key, value in ((b"k" * (KEY_BYTES_MAX + 1), b""), (b"k", Huge())):
-        with pytest.raises(UsageError, match="is over"):
+        with pytest.raises(UsageError, match=r"more than|over the limit"):
             encode_row_record(SEED, 1, key, value)

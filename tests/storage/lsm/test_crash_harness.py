@@ -20,7 +20,7 @@ from dynamokv.storage.lsm.record_writer import RecordWriter
 from dynamokv.storage.lsm.wal import batch as wal_batch
 from dynamokv.storage.lsm.wal import log
 from dynamokv.testing.disk import SimulatedAppendFile, SimulatedDisk
-from tests.storage.lsm.crashing import Broken, Campaign
+from tests.storage.lsm.crash_harness import Broken, Campaign
 from tests.storage.lsm.damaging import (
     Damage,
     damage_everywhere,

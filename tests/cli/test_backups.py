@@ -99,7 +99,7 @@ def test_a_faulty_line_is_one_line(
     file.write_text('{"key": "a", "value": 1}\n{"key": "b"}\n')
     assert main(["import", kv.address, str(file)]) == 2
     said = capsys.readouterr().err
-    assert said.startswith("dynamokv: UsageError: line 2: it has no 'value'; ")
+    assert said.startswith("dynamokv: UsageError: line 2: the entry has no 'value' field; ")
     assert said.count("\n") == 1
 
 

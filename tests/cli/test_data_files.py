@@ -1,4 +1,7 @@
-"""``dynamokv abandon``: what only this member had is given up, and nothing else."""
+"""``dynamokv abandon``: what only this member had is given up, and nothing else.
+
+``dynamokv inspect``: a file in words, and an exit status that says whether it is sound.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.file_names import Kind
-from dynamokv.storage.lsm.framing import HEADER_BYTES
+from dynamokv.storage.lsm.framing import HEADER_BYTES, FileKind
 from dynamokv.storage.lsm.options import Compression, LSMOptions
 from dynamokv.types import Actor
 from dynamokv.wire import codec
@@ -23,6 +26,7 @@ from dynamokv.wire.keys import IDENTITY_ROW, TOPOLOGY_ROW, name_of, partition_ra
 from tests.ring import rings
 from tests.ring.records import ids, settled_record
 from tests.storage.lsm.sstable.tables import flip
+from tests.storage.lsm.stores import newer
 from tests.waiting import until
 
 OPTIONS = LSMOptions(block_bytes=400, compression=Compression.NONE)
@@ -126,7 +130,7 @@ def test_what_is_no_data_directory_stays_as_it_is(
 ) -> None:
     (tmp_path / "CURRENT").write_text("MANIFEST-000005\n")
     assert main(["abandon", str(tmp_path / name)]) == 2
-    assert "is no data directory" in capsys.readouterr().err
+    assert "is not a data directory" in capsys.readouterr().err
     assert [path.name for path in tmp_path.iterdir()] == ["CURRENT"]
 
 
@@ -138,7 +142,7 @@ def test_a_member_that_runs_is_left_alone(
     assert "DataDirLocked" in capsys.readouterr().err
     engine.close()
     assert main(["abandon", str(tmp_path)]) == 2
-    assert "belongs to no ring yet" in capsys.readouterr().err
+    assert "has not joined a ring yet" in capsys.readouterr().err
 
 
 def test_a_new_member_gets_its_copy_when_a_damaged_row_is_given_up(
@@ -168,3 +172,52 @@ def test_a_new_member_gets_its_copy_when_a_damaged_row_is_given_up(
         kept = [number for number in range(200) if member.get(f"{number}") is not None]
         assert 100 < len(kept) < 200
         assert all(newcomer.get(f"{number}") == "v" * 1000 for number in kept)
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> Path:
+    engine = LSMEngine(tmp_path / "store", background=False)
+    engine.apply([(b"apple", b"red"), (b"pear", None)], sync=True)
+    engine.close()
+    return tmp_path / "store"
+
+
+def test_sound_files_exit_with_0(store: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    paths = sorted(map(str, store.iterdir()))
+    assert main(["inspect", *paths]) == 0
+    said = capsys.readouterr()
+    assert said.err == ""
+    lines = said.out.splitlines()
+    assert [line for line in lines if not line.startswith(" ")] == [f"{path}:" for path in paths]
+    assert "  batch 1 at 36: 2 rows, 28 bytes" in lines
+    assert "apple" not in said.out
+    assert main(["inspect", "--rows", *paths]) == 0
+    said = capsys.readouterr()
+    assert "    b'apple': b'red'\n    b'pear': deleted\n" in said.out
+
+
+def test_damage_exits_with_1_and_shows_the_rest(
+    store: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    paths = sorted(store.glob("*-*"))
+    for path in paths:
+        data = path.read_bytes()
+        path.write_bytes(data[:-1])
+        assert main(["inspect", *map(str, paths)]) == 1
+        said = capsys.readouterr()
+        assert said.out.count("DAMAGED") == 1
+        assert said.out.count(":\n") == len(paths)
+        path.write_bytes(data)
+
+
+@pytest.mark.parametrize(("name", "status"), [("notes", 2), (".", 2), ("nowhere", 1), ("new", 1)])
+def test_what_cannot_be_shown_is_one_line(
+    name: str, status: int, store: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (store / "notes").write_text("text")
+    log = next(store.glob("wal-*")).read_bytes()
+    (store / "new").write_bytes(newer(log, FileKind.WAL))
+    assert main(["inspect", str(store / name)]) == status
+    said = capsys.readouterr()
+    assert said.err.count("\n") == 1
+    assert str(store) in said.err

@@ -192,7 +192,7 @@ def test_nothing_is_written_behind_a_tail_that_cannot_be_cut_off() -> None:
     with_room(disk).faults = [Fault(operations=[Operation.TRUNCATE], name="wal")]
     before = listing(disk)[log_of(disk).name]
     for _ in range(2):
-        with pytest.raises(StorageError, match="takes no writes"):
+        with pytest.raises(StorageError, match="refuses writes"):
             engine.apply([NEW], sync=True)
     assert listing(disk)[log_of(disk).name] == before
     assert open_store(copy_of(disk)).forgot
