@@ -102,6 +102,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="MEMBER",
         help="address or id of a permanently failed member that this member replaces",
     )
+    _add_process_options(parser)
+
+
+def _add_process_options(parser: argparse.ArgumentParser) -> None:
+    """The options of the command itself, as opposed to the settings of the member."""
     parser.add_argument(
         "--leave",
         action="store_true",
@@ -157,7 +162,7 @@ async def _serve(arguments: argparse.Namespace) -> int:
         this_task.cancel()
 
     on_signal(stop)
-    farewell = "stopped before it had a place in a ring"
+    farewell = "stopped before the member had joined a ring"
     settings = {"config": arguments.config, "timeout": arguments.timeout, **_given(arguments)}
     node = BackgroundAsyncNode(arguments.address, None, **settings)
     try:
@@ -182,7 +187,7 @@ async def _serve(arguments: argparse.Namespace) -> int:
 
 
 def _http(node: dynamokv.AsyncNode, address: str | None) -> AbstractContextManager[object]:
-    """Serve HTTP, if that is wanted."""
+    """Serve HTTP if ``--http`` was given."""
     if address is None:
         return nullcontext()
     try:
@@ -214,7 +219,7 @@ class _Asked:
 
 
 def _reload(node: dynamokv.AsyncNode, arguments: argparse.Namespace) -> None:
-    """Take the rate limits that the settings have now."""
+    """Reload the rate limits from the settings."""
     try:
         now = dynamokv.NodeConfig.load(
             arguments.config, address=arguments.address, **_given(arguments)
@@ -231,11 +236,11 @@ def _reload(node: dynamokv.AsyncNode, arguments: argparse.Namespace) -> None:
 
 async def _leave(node: dynamokv.AsyncNode) -> None:
     """Leave the ring, or say why not."""
-    print("leaving the ring; a second signal stops it at once", flush=True)
+    print("leaving the ring; a second signal stops the member at once", flush=True)
     try:
         await node.leave()
     except dynamokv.ChangeError as error:
-        print(f"it stays a member: {error}", flush=True)
+        print(f"the member could not leave, and stays in the ring: {error}", flush=True)
 
 
 def _given(arguments: argparse.Namespace) -> dict[str, Any]:

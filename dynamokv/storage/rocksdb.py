@@ -134,7 +134,7 @@ class RocksDBEngine:
     # Reads: any thread.
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, or ``None``.
+        """Return the value of a key, or ``None`` if the key is absent.
 
         Raises:
             CorruptionError: the bytes fail their checksum.
@@ -153,8 +153,8 @@ class RocksDBEngine:
             ) from error
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Rows with start <= key < end in key order, as of this call. Raises as ``get`` does, also
-        from the iterator."""
+        """Iterate over a snapshot of the rows with start <= key < end, in key order. Raises as
+        ``get`` does, also from the iterator."""
         if start >= end:
             return iter(())
         try:
@@ -176,8 +176,8 @@ class RocksDBEngine:
         return merged(pieces, before) if before else present(pieces)
 
     def stats(self) -> Mapping[str, int | float]:
-        """RocksDB's properties. ``rows`` is one of its estimates. ``failed`` is 1 when writes are
-        refused. ``storage_bytes`` counts SSTables and memtables; the latter stand for the
+        """Return RocksDB's statistics. ``rows`` is an estimate. ``failed`` is 1 when writes are
+        refused. ``storage_bytes`` counts SSTables and memtables; the memtables approximate the
         write-ahead log, which holds the same rows."""
         try:
             found = {

@@ -100,7 +100,7 @@ def test_it_can_be_stopped_while_it_waits_for_its_ring(tmp_path: Path, number: i
     process.send_signal(number)
     output, errors = process.communicate(timeout=20)
     assert (process.returncode, errors) == (0, "")
-    assert output == "stopped before it had a place in a ring\n"
+    assert output == "stopped before the member had joined a ring\n"
 
 
 def test_status_shows_every_member_and_its_metrics(capsys: pytest.CaptureFixture[str]) -> None:

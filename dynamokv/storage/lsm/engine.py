@@ -167,7 +167,7 @@ class LSMEngine:
     # Reads: any thread.
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, or ``None``.
+        """Return the value of a key, or ``None`` if the key is absent.
 
         Raises:
             CorruptionError: the key is, or may be, in a damaged part of a file.
@@ -210,7 +210,7 @@ class LSMEngine:
         return value
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Rows with start <= key < end in key order, as of this call.
+        """Iterate over a snapshot of the rows with start <= key < end, in key order.
 
         Raises:
             CorruptionError: part of the range is, or may be, in a damaged part of a file. The
@@ -223,7 +223,7 @@ class LSMEngine:
         return scan_view(view, start, end, self.options.block_bytes, self._damaged)
 
     def remains(self, key: bytes) -> bytes | None:
-        """What is still readable of a quarantined key: its value, or an older one."""
+        """Return the newest readable value of a quarantined key, which may be out of date."""
         view = self.store.view
         for memtable in view.memtables():
             if key in memtable.rows:
@@ -232,7 +232,7 @@ class LSMEngine:
         return None if value is MISSING else value
 
     def quarantined(self) -> list[Range]:
-        """Ranges that reads refuse, because their rows were in a damaged part of a file."""
+        """Return the key ranges that cannot be read because their SSTable blocks are damaged."""
         return [(lost.start, lost.end) for lost in self.store.view.lost]
 
     def stats(self) -> Mapping[str, Stat]:
@@ -296,8 +296,8 @@ class LSMEngine:
         self.write_stall.work_off()
 
     def heal(self, ranges: Sequence[Range]) -> None:
-        """Lift the quarantine of these ranges, after their rows were written again or given up.
-        Rows that were not written again are deleted, because what older tables have of them is out
+        """Lift the quarantine of these ranges, after their rows were written again or abandoned.
+        Rows that were not written again are deleted, because their values in older SSTables are out
         of date. Other damage, and damage that is found from now on, stays in quarantine.
 
         Raises as ``apply`` does, and ``CorruptionError`` if more damage is found. The caller then
@@ -318,8 +318,9 @@ class LSMEngine:
         self.store.heal(back)
 
     def taken_in(self) -> None:
-        """Acknowledge ``forgot``: the caller has made all its consequences durable, so the next
-        opening need not report them. Raises as ``apply`` does."""
+        """Acknowledge the data loss that ``forgot`` reports, so that the next start does not report
+        the loss again. Call this only after the reaction to the loss is durable. Raises as
+        ``apply`` does."""
         self.log.check()
         self.store.remind(False)
 

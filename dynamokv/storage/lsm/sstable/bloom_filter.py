@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import sys
 from array import array
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from functools import cache
 from typing import Final
 
@@ -77,11 +77,6 @@ def build(hashes: Iterable[int], count: int, bits: int) -> array[int]:
     for hash in hashes:
         words[hash % size] &= keep[hash >> MASK_SHIFT]
     return array("Q", words)
-
-
-def lets_through(words: Sequence[int], hash: int) -> bool:
-    """Whether the filter accepts a hash. ``View.find`` and ``Table.get`` inline this check."""
-    return not words[hash % len(words)] & masks()[hash >> MASK_SHIFT]
 
 
 def encode(words: array[int]) -> bytes:

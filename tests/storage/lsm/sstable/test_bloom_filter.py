@@ -22,6 +22,11 @@ KEYS = [b"user:%08d" % i for i in range(20_000)]
 OTHERS = [b"user:%08d" % i for i in range(1_000_000, 1_100_000)]
 
 
+def lets_through(words, hash):
+    """The check that ``View.find`` and ``Table.get`` inline."""
+    return not words[hash % len(words)] & bloom_filter.masks()[hash >> bloom_filter.MASK_SHIFT]
+
+
 def filter_of(keys: list[bytes], bits: int) -> array[int]:
     return bloom_filter.build(map(bloom_filter.key_hash, keys), len(keys), bits)
 
@@ -29,7 +34,7 @@ def filter_of(keys: list[bytes], bits: int) -> array[int]:
 @given(st.lists(st.binary(max_size=20)), st.integers(0, 64))
 def test_no_false_negatives(keys: list[bytes], bits: int) -> None:
     words = filter_of(keys, bits)
-    assert all(bloom_filter.lets_through(words, bloom_filter.key_hash(key)) for key in keys)
+    assert all(lets_through(words, bloom_filter.key_hash(key)) for key in keys)
 
 
 @pytest.mark.parametrize(
@@ -38,18 +43,13 @@ def test_no_false_negatives(keys: list[bytes], bits: int) -> None:
 def test_few_false_positives(bits: int, percent: float) -> None:
     words = filter_of(KEYS, bits)
     assert len(words) * 64 <= len(KEYS) * bits + 63
-    let_through = sum(
-        bloom_filter.lets_through(words, bloom_filter.key_hash(key)) for key in OTHERS
-    )
+    let_through = sum(lets_through(words, bloom_filter.key_hash(key)) for key in OTHERS)
     assert let_through / len(OTHERS) * 100 <= percent
 
 
 def test_no_filter_lets_everything_through() -> None:
     assert filter_of(KEYS, 0) == bloom_filter.OPEN
-    assert all(
-        bloom_filter.lets_through(bloom_filter.OPEN, bloom_filter.key_hash(key))
-        for key in OTHERS[:1000]
-    )
+    assert all(lets_through(bloom_filter.OPEN, bloom_filter.key_hash(key)) for key in OTHERS[:1000])
 
 
 def test_masks_are_fixed_for_ever() -> None:
