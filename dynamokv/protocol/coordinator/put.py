@@ -166,9 +166,10 @@ class PutOp:
                 # The sender groups the names again: nothing has been done yet.
                 return self._end(FailedCode.REGROUP, "the keys have different owners now")
             if state.node_id not in owners:
-                return self._end(
-                    FailedCode.USAGE, "the put was sent to a member that does not own its keys"
-                )
+                # The sender took this node for the lost owner that had its address. Nothing has
+                # been done, so the sender tries the next owner.
+                text = "the put was sent to a member that does not own its keys: retry the call"
+                return self._end(FailedCode.UNAVAILABLE, text)
             return self._replicate(state, keys, (owners,), None)
         if self.starts > limits.RESTARTS_MAX:
             return self._end(

@@ -255,7 +255,7 @@ def test_a_client_that_asks_the_wrong_member_is_told() -> None:
     lone = SingleNode(5)
     effects = lone.receive(CLIENT, put_request(id=9, names=[lone.name(mine=False)]))
     answer = only(m.Failed, effects)
-    assert (answer.id, answer.code) == (9, FailedCode.USAGE)
+    assert (answer.id, answer.code) == (9, FailedCode.UNAVAILABLE), "the sender tries another"
 
 
 def test_the_answer_for_a_client_goes_to_the_client() -> None:
