@@ -40,7 +40,10 @@ def errors():
                     if isinstance(argument, ast.Constant | ast.JoinedStr)
                 ]
                 found += [f"{ast.unparse(node.exc.func)}: {text}" for text in texts if " " in text]
-    return found
+    # The caller of a setting's parser puts the name of the setting in front of its message.
+    return [
+        re.sub(r"^ValueError: (f?.)must ", r"ConfigError: \1{setting} must ", it) for it in found
+    ]
 
 
 def sentences():
