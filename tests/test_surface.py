@@ -6,6 +6,7 @@ Everything else is private by this test, whatever its name, and may change witho
 from __future__ import annotations
 
 import inspect
+import pkgutil
 import subprocess
 import sys
 from pathlib import Path
@@ -76,6 +77,22 @@ def test_every_error_can_be_caught_by_its_public_name() -> None:
     assert "DynamoKVError" in tree
     assert tree <= set(surface())
     assert all(getattr(dynamokv, name) is getattr(errors, name) for name in tree)
+
+
+DOCUMENTED_PATHS: Final = """
+    backup.create config.NodeConfig contrib.asgi.Monitor contrib.asgi.lifespan contrib.asgi.using
+    contrib.django.DynamoCache contrib.flask.Sessions contrib.prometheus.Collector
+    contrib.wsgi.Monitor errors.CorruptionError ports.Row storage.files.DirectoryLock
+    storage.files.RealFiles storage.lsm.compaction.worker storage.lsm.engine.LSMEngine
+    storage.lsm.options.Compaction storage.lsm.options.LSMOptions storage.rocksdb.RocksDBEngine
+    testing.Ring testing.RingFactory testing.SimulatedNode testing.disk
+"""
+"""The import paths that the pages and examples of earlier releases show."""
+
+
+def test_documented_import_paths_keep_working() -> None:
+    for path in DOCUMENTED_PATHS.split():
+        assert pkgutil.resolve_name(f"dynamokv.{path}")
 
 
 def printed(script: str, *arguments: str) -> set[str]:

@@ -12,10 +12,12 @@ import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cache
+from graphlib import TopologicalSorter
 from itertools import chain
 from pathlib import Path, PurePosixPath
 from typing import Final, TypeGuard
 
+import grimp
 import pytest
 
 ROOT: Final = Path(__file__).resolve().parents[1]
@@ -243,6 +245,13 @@ def test_rule_holds(rule: Rule, folders: tuple[str, ...]) -> None:
 def test_purity_has_something_to_hold() -> None:
     seen = {source.package for source in read_tree("dynamokv")} & set(PURE_PACKAGES)
     assert {"causality", "protocol", "ring"} <= seen
+
+
+def test_no_modules_import_each_other_in_a_circle() -> None:
+    """Imports inside functions and under ``TYPE_CHECKING`` count too."""
+    graph = grimp.build_graph("dynamokv", cache_dir=None)
+    imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
+    assert len(list(TopologicalSorter(imports).static_order())) > 100
 
 
 def test_every_folder_is_a_package() -> None:

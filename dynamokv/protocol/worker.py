@@ -98,7 +98,7 @@ class WorkerNode:
         self.member = NodeId(b"")
         self.ready = False
         self._address = address
-        self._linked = False
+        self.linked = False
         self._last_id = 0
         self._calls: dict[int, _Call] = {}
         self._next_deadline = inf
@@ -136,7 +136,7 @@ class WorkerNode:
         self._last_id = id = self._last_id + 1
         self._calls[id] = call = _Call(ticket, message, deadline, self.state.clock.wall_ms())
         self._next_deadline = min(self._next_deadline, deadline)
-        return self._send(id, call) if self._linked else []
+        return self._send(id, call) if self.linked else []
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
@@ -147,7 +147,7 @@ class WorkerNode:
         if type(message) is m.Identified:
             self.member = NodeId(message.node_id)
         elif type(message) is m.Refused and message.detail == m.CLOSING:
-            self._linked = False
+            self.linked = False
             if message.id in self._calls:
                 self._calls[message.id].sent = False
             self._on_lost()
@@ -250,19 +250,19 @@ class WorkerNode:
         if not self.ready:
             self.ready = True
             effects.append(e.Ready())
-        self._linked = True
+        self.linked = True
         return effects + self._send_waiting()
 
     def _send_waiting(self) -> list[Effect]:
         effects: list[Effect] = []
-        if self._linked:
+        if self.linked:
             for id, call in [*self._calls.items()]:
                 if not call.sent:
                     effects += self._send(id, call)
         return effects
 
     def _on_member_lost(self) -> list[Effect]:
-        self._linked = False
+        self.linked = False
         for call in self._calls.values():
             call.lost = call.lost or call.sent
             call.is_uncertain |= call.lost and is_write(call.request)
@@ -286,7 +286,7 @@ class WorkerNode:
                 code = code_without_answer(call.request)
                 if not call.sent and not call.lost:
                     code = m.FailedCode.UNAVAILABLE
-                text = _LATE if self._linked else self._why_absent()
+                text = _LATE if self.linked else self._why_absent()
                 effects += self._reply(id, call, m.Failed(0, code, 1, 0, [], text))
         deadlines = [call.deadline for call in self._calls.values()]
         self._next_deadline = min(deadlines, default=inf)

@@ -384,7 +384,7 @@ def _has_lost_member(store: BlockingStore) -> bool:
     if not isinstance(store, Node):
         return False
     worker: Any = store._running().core
-    return not worker._linked
+    return not worker.linked
 
 
 def _client_of(member: NodeConfig) -> ClientConfig:

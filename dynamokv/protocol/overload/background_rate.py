@@ -55,7 +55,7 @@ MEMORY_OF_BETTER: Final = 4
 have."""
 
 TURN_SECONDS: Final = 0.5
-"""How late a queued task may ask again before it loses its place."""
+"""How late a queued task may ask again before it loses its turn."""
 
 REPAIR_SHARE: Final = 1 / 4
 """The share of read repairs while other tasks queue. Hints, transfers and anti-entropy have as much
@@ -184,7 +184,7 @@ class BackgroundRate:
     def turn(self, now: float, task: Hashable) -> bool:
         """Whether this task may move data now.
 
-        If not, the task is queued, and keeps its place as long as it asks again in time. Tasks
+        If not, the task is queued, and keeps its turn as long as it asks again in time. Tasks
         before it in the queue go first.
         """
         queue = self._queue = {other: until for other, until in self._queue.items() if until > now}

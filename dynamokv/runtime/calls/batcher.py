@@ -235,10 +235,10 @@ class Batcher:
         _, epoch, needed, replicas, records, seals = reply
         size = sum(map(len, records)) / max(1, len(records))
         self._read_bytes += (size - self._read_bytes) / SMOOTHING
-        places = dict(zip(batch.names, range(len(records)), strict=False))
+        indexes = dict(zip(batch.names, range(len(records)), strict=False))
         answer = self._answer
         for caller, request in batch.calls:
-            at = places.get(request.names[0])
+            at = indexes.get(request.names[0])
             if at is None:
                 # The answer was cut at its size limit: request the rest of the keys.
                 left = max(1, round((batch.deadline - self._state.clock.monotonic()) * 1000))

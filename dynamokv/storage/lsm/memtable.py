@@ -20,7 +20,7 @@ from dynamokv.ports import Row
 from dynamokv.storage.lsm.compaction.jobs import LogPart
 
 PREFIX_BYTES: Final = 2
-"""Keys that share so many bytes are one group."""
+"""Keys that share this many bytes are one group."""
 
 SORTED_KEYS: Final = 2000
 """New keys of a group that a scan sorts in among the others. To sort a whole memtable at once takes
