@@ -157,8 +157,8 @@ class JoinError(DynamoKVError):
 
 
 class ClusterMismatch(JoinError):
-    """The contacted member belongs to a different ring, or a setting of this process differs from
-    the value that the ring was created with."""
+    """Joining or connecting failed because the contacted member belongs to a different ring, or
+    because a ring-wide setting of this process, such as ``n``, differs from the ring's."""
 
 
 class AuthenticationError(JoinError):

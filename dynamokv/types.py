@@ -54,8 +54,8 @@ class Consistency(IntEnum):
 
 
 class RateLimit(NamedTuple):
-    """A limit on calls and bytes per second. Settings also accept it as text: ``"100/s"``,
-    ``"5MiB/s"``, or ``"100/s 5MiB/s burst 0.5s"``."""
+    """A limit on calls and bytes per second. In the configuration, you can also write a limit as a
+    string: ``"100/s"``, ``"5MiB/s"``, or ``"100/s 5MiB/s burst 0.5s"``."""
 
     calls: float | None = None
     """Calls per second. Each key of a batch counts as one call."""
@@ -83,8 +83,8 @@ def replicas_needed(level: int, replicas: int) -> int:
 
 
 class Durability(Enum):
-    """When a member syncs writes to disk, which decides what it can lose in a power failure. If
-    only the process crashes, no acknowledged write is lost, at any setting."""
+    """The policy for syncing writes to disk. It decides which writes a power failure can lose; a
+    crash of the process alone never loses an acknowledged write."""
 
     FSYNC = "fsync"
     """Sync before each acknowledgement. Concurrent writes share one fsync (group commit)."""

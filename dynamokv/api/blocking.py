@@ -61,7 +61,7 @@ class BlockingStore(Handle):
         consistency: Level | None = None,
         timeout: float | None = None,
     ) -> Entry:
-        """Read ``key`` with its details. Arguments are those of ``get``.
+        """Read ``key`` like ``get``, but return its metadata as well as its value.
 
         Returns:
             An ``Entry`` with the value, all concurrent values, the time to live, and a ``context``.
@@ -90,7 +90,7 @@ class BlockingStore(Handle):
         Args:
             context: ``read(key).context``, to replace only the values that this read returned.
             ttl: seconds until the value expires.
-            sloppy: False forbids other members to acknowledge in place of replicas that are down.
+            sloppy: False requires a strict quorum, where no member stands in for a down replica.
             consistency, timeout: the consistency level, and seconds to wait; None uses the default.
 
         Raises:
@@ -154,7 +154,7 @@ class BlockingStore(Handle):
         timeout: float | None = None,
     ) -> bool:
         """Extend the expiry of ``key`` to at least ``ttl`` seconds from now, and return whether the
-        key exists. A later expiry time is kept, and a value without an expiry gets none.
+        key exists. A key that already expires later, or never expires, is left unchanged.
 
         Raises:
             Indeterminate, ReadFailed: the expiry may or may not have been extended.
@@ -226,13 +226,13 @@ class BlockingStore(Handle):
 
     def buckets(self, *, atomic: bool = False) -> list[Key]:
         """Return the names of all buckets that contain keys; with ``atomic=True``, the names of the
-        atomic buckets instead. This scans the ring's keys, so it can be slow, and fail like
-        ``keys``."""
+        atomic buckets instead. This call scans the ring's keys, so it can be slow. It raises the
+        same errors as ``keys``."""
         return self._run(listing.buckets(self._session, self._scope, bool(atomic)))
 
     def estimated_count(self) -> int:
-        """Return the number of keys in this store or bucket, without those of other buckets. The
-        count is exact up to about 4,000 keys, and above that an estimate within a few percent."""
+        """Return the number of keys in this store or bucket, excluding keys in other buckets. The
+        count is exact up to about 4,000 keys; larger counts are accurate to a few percent."""
         return self._run(listing.estimated_count(self._session, self._scope))
 
     def bucket(
@@ -250,7 +250,7 @@ class BlockingStore(Handle):
         Args:
             resolver: combines the values of concurrent writes: ``"latest"``, ``"union"``,
                 ``"merge"``, ``"keep_all"``, or a function from a list of values to one value.
-            ttl, consistency, timeout: defaults for the bucket's calls; None keeps this store's.
+            ttl, consistency, timeout: defaults for the bucket's calls; None inherits the store's.
         """
         return Bucket(self._session, self._scope.within(name, resolver, ttl, consistency, timeout))
 
@@ -268,7 +268,7 @@ class BlockingStore(Handle):
     def lock(
         self, name: Key, *, ttl: float = 30.0, on_lost: Callable[[], object] | None = None
     ) -> Lock:
-        """Return the distributed lock ``name``, not yet acquired: ``with kv.lock("report")``.
+        """Return a distributed lock called ``name``. To acquire it, use ``with lock:``.
 
         Args:
             ttl: seconds after which the lock expires if its holder crashes or is cut off.
@@ -336,8 +336,8 @@ class BlockingStore(Handle):
 
 
 class Bucket(BlockingStore):
-    """A namespace of keys with its own default settings, as returned by ``kv.bucket(name)`` of a
-    blocking store. It has the store's key-value methods."""
+    """A namespace of keys with its own default settings, returned by ``kv.bucket(name)`` in the
+    blocking API. It has the same key-value methods as ``kv``, such as ``get`` and ``put``."""
 
     def __init__(self, session: Access, scope: Scope) -> None:
         self._session = session

@@ -48,8 +48,8 @@ class ThreadHandle(Closing):
         return self._session.thread
 
     def start(self) -> Self:
-        """Connect a handle from ``from_url`` now instead of at its first call, and return the
-        handle. Handles from ``join`` and ``connect`` are already connected.
+        """Connect now instead of at the first call, and return this object. This is only useful
+        after ``from_url``, because ``join`` and ``connect`` return connected objects.
 
         Raises:
             JoinError, StorageError: connecting failed. The next call retries.
@@ -59,9 +59,9 @@ class ThreadHandle(Closing):
         return self
 
     def close(self) -> None:
-        """Close this handle, within 2 seconds. A closed member still belongs to the ring, and
-        resumes when it is restarted with the same data directory. A connection that handles from
-        ``from_url`` share closes with the last of those handles."""
+        """Close this client or member, within 2 seconds. A closed member stays in the ring, and
+        resumes when restarted with the same data directory. If the object came from ``from_url``,
+        its shared connection stays open until all objects that use it are closed."""
         self._session.end()
 
 

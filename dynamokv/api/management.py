@@ -68,7 +68,7 @@ class AsyncManagement(AsyncStore):
 
         Returns:
             A dict: ``copies`` maps each member's address to the number of partition replicas that
-                it would receive, ``moving`` is their sum, and ``of`` is the ring's total.
+                it would receive, ``moving`` is their sum, and ``of`` counts all replicas.
 
         Raises:
             ChangeRefused: ``leaving`` names an unknown member.
@@ -133,7 +133,7 @@ class BlockingManagement(BlockingStore):
 
         Returns:
             A dict: ``copies`` maps each member's address to the number of partition replicas that
-                it would receive, ``moving`` is their sum, and ``of`` is the ring's total.
+                it would receive, ``moving`` is their sum, and ``of`` counts all replicas.
 
         Raises:
             ChangeRefused: ``leaving`` names an unknown member.

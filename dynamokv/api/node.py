@@ -300,7 +300,7 @@ def join(
         zone: this member's failure domain, such as a rack. Replicas go to different zones.
         weight: this member's share of the data, relative to the other members.
         config: a ``NodeConfig``, or the path of a TOML file.
-        timeout: seconds to wait for the join. The timer restarts while copying data makes progress.
+        timeout: seconds to wait for the join. The timer is reset whenever more data is copied.
         overrides: any other field of ``NodeConfig``, for example ``durability="interval"``,
             ``replace="10.0.0.7:7401"`` or ``wait=False``.
 

@@ -76,8 +76,8 @@ class Entry(ByFields):
 
     @property
     def context(self) -> bytes:
-        """An opaque token for the values that this read returned. Pass it to ``put`` or ``delete``
-        as ``context=`` to replace only those values, and to keep concurrent writes."""
+        """An opaque token that identifies the versions that this read saw. Pass it as ``context=``
+        to ``put`` or ``delete`` to replace only those versions, and keep concurrent writes."""
         return self.receipt.context
 
     @property

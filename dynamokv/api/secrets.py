@@ -17,7 +17,7 @@ def new_secret() -> str:
 
 
 def public_key(secret: str | Path) -> str:
-    """Return the public key that belongs to a secret, to add to a ring's authorized keys.
+    """Return the public key of a secret, for the ring's ``authorized_keys`` file.
 
     Args:
         secret: the text that ``new_secret`` returned, or the path of a file with that text.

@@ -132,9 +132,9 @@ class AsyncAtomicBucket(Handle):
         request: Key | None = None,
         timeout: float | None = None,
     ) -> bool:
-        """Store ``value`` only if ``key`` still has ``version``, and return whether it was stored.
-        Pass ``read(key).version``, or 0 to require a missing key. See ``put`` for the other options
-        and errors."""
+        """Store ``value`` only if the key's current version equals ``version``, and return whether
+        it was stored. Get the version from ``read(key).version``, or pass 0 to require that the key
+        does not exist. See ``put`` for the other options and errors."""
         version = calls.required_version(version)
         options: Any = {"version": version, "ttl": ttl, "request": request, "timeout": timeout}
         return (await self._run(calls.write(self._scope, key, value, **options))).applied
@@ -183,8 +183,8 @@ class AsyncAtomicBucket(Handle):
     async def touch(
         self, key: Key, ttl: float | None = None, *, timeout: float | None = None
     ) -> bool:
-        """Make ``key`` expire ``ttl`` seconds from now, and return whether the key exists. If
-        neither the call nor the bucket sets a ``ttl``, the expiry is removed. The key's value and
+        """Make ``key`` expire ``ttl`` seconds from now, and return whether the key exists. Without
+        a ``ttl`` here or as the bucket's default, the key no longer expires. The key's value and
         version do not change. Errors are those of ``put``."""
         return await self._run(calls.touch(self._scope, key, ttl, timeout))
 

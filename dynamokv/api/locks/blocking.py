@@ -74,7 +74,7 @@ class Lock(BlockingHolder):
         While the ring is unreachable, the call retries and logs a warning.
 
         Args:
-            blocking: False makes a single attempt. A number is taken as the ``timeout``.
+            blocking: False makes a single attempt. A number here is treated as ``timeout``.
             timeout: seconds to wait; None waits without limit, and 0 makes a single attempt. Even
                 with a shorter timeout, the call waits up to one second for the ring's reply.
 

@@ -64,16 +64,16 @@ class Holder(Handle, abc.ABC):
 
     @property
     def held(self) -> bool:
-        """Whether this object holds the lock, or leads the election, right now. It becomes False
-        before another holder can take over. Reading it sends no request, so check it often."""
+        """True if this object currently holds the lock or is the elected leader. It turns False
+        before another process can take over. The check is local, and cheap to repeat."""
         lease = self._lease
         return lease is not None and lease.held
 
     @property
     def token(self) -> int:
-        """The fencing token: a number that increases with each new holder, or 0 before the first
-        acquisition. Send it with your writes, so that their target can reject an outdated
-        holder."""
+        """The fencing token: a number that increases with each new holder of the lock, or 0 before
+        the first acquisition. Send it with writes to an external system, such as a database, so
+        that the system can reject writes from a former holder."""
         lease = self._lease
         return 0 if lease is None or lease.inherited else lease.token
 
