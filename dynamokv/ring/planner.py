@@ -1,7 +1,7 @@
 """Rebalancing planner: says which partitions get which owners next, after members have joined, left
 or failed. A pure function of the members and the present owners.
 
-Consistent hashing would compute every placement again. Here a partition moves only for a reason, and
+Consistent hashing would recompute every placement. Here a partition moves only for a reason, and
 the first reasons go before the others:
 
 1. The copies of a partition are spread evenly over as many zones as there are. Otherwise the loss

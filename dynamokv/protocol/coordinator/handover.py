@@ -21,7 +21,7 @@ Handler: TypeAlias = Callable[[bytes, Any], list[Effect]]
 HANDED_OVER: Final = having(Trait.HANDED_OVER)
 
 QUIET_LOOKS: Final = 10
-"""Clients have turned to other members when none has asked during this many polls. They are counted,
+"""Clients have moved on if none has called during this many polls. Polls count, and not seconds,
 because a loop that stalls hears nothing meanwhile."""
 
 
