@@ -43,7 +43,7 @@ export PIP_USER := 0
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 
 .DEFAULT_GOAL := help
-.PHONY: help demo examples test check lowest newest chaos nemesis sim mutants fuzz bench scale format clean
+.PHONY: help demo examples test check lowest newest chaos nemesis sim mutants fuzz bench bench-check scale format clean
 .NOTPARALLEL:
 
 help: ## this list
@@ -58,7 +58,7 @@ examples: $(READY_DEV) ## four small web services whose instances are members, u
 	    printf '\n%s\n' "examples/$$service"; $(PY) examples/$$service/demo.py || exit 1; \
 	done
 
-test: $(READY_DEV) $(READY_SECOND) ## run all tests; the pure packages must be covered to the last branch
+test: $(READY_DEV) $(READY_SECOND) ## run the tests; the pure packages must be covered to the last branch
 	@test -n '$(COVERED)' || { echo 'make: no tests of the pure packages found' >&2; exit 1; }
 	$(PY) -m coverage erase
 	@# The tests of the pure packages only compute. They take the time in which the others wait for
@@ -110,6 +110,9 @@ fuzz: $(READY_DEV) ## look for input that breaks a parser, for hours: SECONDS=60
 
 bench: $(READY_BENCH) ## measure, also beside other stores where they are installed
 	@$(PY) -m benchmarks
+
+bench-check: $(READY_DEV) ## run each benchmark briefly, to see that it still works
+	$(PY) -m pytest $(PARALLEL) $(CORES) -m workload tests/benchmarks
 
 scale: $(READY_DEV) ## what a ring costs its members as it grows, in virtual time
 	@$(PY) -m benchmarks scale --write-docs

@@ -66,7 +66,7 @@ def absent() -> Iterator[str]:
 def test_nothing_is_opened_before_the_first_use(absent: str) -> None:
     cache = DynamoCache(absent, {"OPTIONS": {"timeout": 0.1}})
     cache.close()
-    with pytest.raises(dynamokv.JoinTimeout, match=f"no member answered at {absent}: is one"):
+    with pytest.raises(dynamokv.JoinTimeout, match=f"no member answered at {absent}: check"):
         cache.get("key")
 
 

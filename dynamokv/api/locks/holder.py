@@ -188,7 +188,7 @@ def timeout_of(blocking: bool | float | None, timeout: float | None) -> float | 
     """The seconds that ``acquire`` may wait; None for no limit. Raises ``UsageError``."""
     if blocking is not True and blocking is not None:
         if timeout is not None:
-            raise UsageError(f"acquire({blocking!r}) takes no timeout: pass only one of the two")
+            raise UsageError(f"acquire({blocking!r}) takes no timeout: pass blocking or timeout")
         timeout = blocking or 0
     if timeout is None:
         return None

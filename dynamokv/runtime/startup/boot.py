@@ -98,7 +98,7 @@ def _own_row(engine: StorageEngine, key: bytes) -> bytes | None:
         row = engine.get(key)
         if row is None and key == row_keys.IDENTITY_ROW and ours is not None and ours.set_aside:
             raise CorruptionError(
-                f"the identity row may have been in the damaged files {', '.join(ours.set_aside)}"
+                f"this member's id may be lost with the damaged files {', '.join(ours.set_aside)}"
             )
     except CorruptionError as error:
         row = ours.remains(key) if ours is not None else None

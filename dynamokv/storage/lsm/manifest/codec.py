@@ -58,7 +58,7 @@ def decode_edit(payload: bytes) -> Edit:
     try:
         fields = cbor2.loads(payload)
         if type(fields) is not dict:
-            raise ValueError("the edit is not a CBOR map")
+            raise ValueError("the manifest edit is not a CBOR map")
         unknown = set(map(_int, fields)) - set(_READERS)
         if unknown:
             raise UnknownFields(
