@@ -63,7 +63,7 @@ def main(given: Sequence[str]) -> int:
 
 
 def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namespace:
-    """Parse the common options, and one option for each number in the workload's ``Counts``."""
+    """Parse the common options, and one for each number or list of names in ``Counts``."""
     parser = argparse.ArgumentParser(
         "python -m benchmarks",
         description=workload.__doc__ if workload else OVERVIEW,
@@ -83,15 +83,18 @@ def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namesp
     if workload:
         counts = parser.add_argument_group("size of the run", inspect.getdoc(workload.Counts))
         for name, value in dataclasses.asdict(workload.FULL).items():
+            option = f"--{name.replace('_', '-')}"
             if type(value) in (int, float):
-                option = f"--{name.replace('_', '-')}"
                 default = f"default: {value:,}"
                 counts.add_argument(option, type=type(value), metavar="N", help=default)
+            elif isinstance(value, tuple) and {type(item) for item in value} == {str}:
+                some = f"only some of: {', '.join(value)}"
+                counts.add_argument(option, nargs="+", choices=value, metavar="NAME", help=some)
     return parser.parse_args(given)
 
 
 def _counts(workload: ModuleType, options: argparse.Namespace) -> Any:
-    """The workload's ``Counts`` of the chosen size, with the numbers that options override."""
+    """The workload's ``Counts`` of the chosen size, with the values that options override."""
     counts = getattr(workload, options.size)
     given = {name: getattr(options, name, None) for name in dataclasses.asdict(counts)}
     return dataclasses.replace(counts, **{name: n for name, n in given.items() if n is not None})

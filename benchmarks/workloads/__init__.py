@@ -6,6 +6,7 @@ WORKLOADS: Final = {
     "ring": "latency, throughput and CPU time of three members, against bare sockets",
     "micro": "the parts of a request, each alone",
     "peers": "against Redis, memcached, PySyncObj and etcd",
+    "services": "a call in applications that also compute, against Redis and PostgreSQL",
     "many": "100,000 keys, three writers, 10,000 concurrent calls",
     "encrypted": "an encrypted ring against a plain ring",
     "limited": "a client at its rate limit, and the effect on another client",

@@ -12,24 +12,20 @@ import contextlib
 import http.client
 import json
 import os
-import socket
-import subprocess
-import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
+from benchmarks.harness import servers
 from benchmarks.harness.calls import BATCH, CALLERS, LARGE, LARGE_KEY, VALUE, Call
-from benchmarks.harness.child import STOP_SECONDS, Processes
+from benchmarks.harness.child import Processes
 from benchmarks.harness.cluster import free_ports
+from benchmarks.harness.servers import HOST
 from benchmarks.harness.stores import Store
-
-HOST: Final = "127.0.0.1"
-START_SECONDS: Final = 30.0
 
 
 class PeerFailed(Exception):
-    """Another store did not start, or failed a call."""
+    """Another store failed a call."""
 
 
 @contextlib.asynccontextmanager
@@ -40,10 +36,7 @@ async def redis(folder: Path) -> AsyncIterator[Store]:
     """
     import redis
 
-    (port,) = free_ports(1)
-    command = ["redis-server", "--port", str(port), "--bind", HOST, "--dir", str(folder)]
-    command += ["--save", "", "--appendonly", "yes", "--appendfsync", "no"]
-    with _servers(lambda: _listens(port), command), redis.Redis(host=HOST, port=port) as client:
+    with servers.redis(folder) as port, redis.Redis(host=HOST, port=port) as client:
 
         def put_batch(_: str) -> None:
             with client.pipeline(transaction=False) as pipeline:
@@ -71,7 +64,7 @@ async def memcached(folder: Path) -> AsyncIterator[Store]:
     (port,) = free_ports(1)
     command = ["memcached", "-l", HOST, "-p", str(port), "-m", "512"]
     command += ["-u", "root"] if os.geteuid() == 0 else []
-    with _servers(lambda: _listens(port), command):
+    with servers.running(lambda: servers.listens(port), command):
         client = aiomcache.Client(HOST, port, pool_size=CALLERS)
         named: dict[str, Call] = {
             "get": lambda key: client.get(key.encode()),
@@ -105,7 +98,7 @@ async def etcd(folder: Path) -> AsyncIterator[Store]:
         ]
         for number in range(3)
     ]
-    with _servers(lambda: any(map(_is_leader, client_ports)), *commands):
+    with servers.running(lambda: any(map(_is_leader, client_ports)), *commands):
         async with aetcd.Client(HOST, next(filter(_is_leader, client_ports))) as client:
 
             async def get(key: str) -> object:
@@ -149,7 +142,7 @@ async def pysyncobj(folder: Path) -> AsyncIterator[Store]:
         for port in ports[1:]:
             await followers.spawn(_pysyncobj_member, folder, port, ports)
         with _pysyncobj_member(folder, ports[0], ports) as (member, data):
-            _wait_until(member.isReady, "PySyncObj")
+            servers.wait_until(member.isReady, "PySyncObj")
             yield Store({"get": get, "put": put}, {"get.one": data.get})
 
 
@@ -175,47 +168,6 @@ def _pysyncobj_member(folder: Path, port: int, ports: list[int]) -> Iterator[tup
         yield member, data
     finally:
         member.destroy_synchronous()
-
-
-@contextlib.contextmanager
-def _servers(is_ready: Callable[[], bool], *commands: list[str]) -> Iterator[None]:
-    """Run the commands, and enter the block when ``is_ready``."""
-    with contextlib.ExitStack() as stack:
-        processes = []
-        for command in commands:
-            processes.append(subprocess.Popen(command))
-            stack.callback(_stop, processes[-1])
-        _wait_until(is_ready, commands[0][0], *processes)
-        yield
-
-
-def _stop(process: subprocess.Popen[bytes]) -> None:
-    """Stop a server. All three of etcd must be gone before this child's own time to stop is up."""
-    process.terminate()
-    try:
-        process.wait(STOP_SECONDS / 5)
-    except subprocess.TimeoutExpired:
-        process.kill()
-        process.wait()
-
-
-def _wait_until(
-    is_ready: Callable[[], bool], name: str, *processes: subprocess.Popen[bytes]
-) -> None:
-    deadline = time.monotonic() + START_SECONDS
-    while not is_ready():
-        for process in processes:
-            if process.poll() is not None:
-                raise PeerFailed(f"{process.args!r} exited with status {process.returncode}")
-        if time.monotonic() > deadline:
-            raise PeerFailed(f"{name} was not ready after {START_SECONDS:.0f} s")
-        time.sleep(0.02)
-
-
-def _listens(port: int) -> bool:
-    with contextlib.suppress(OSError), socket.create_connection((HOST, port)):
-        return True
-    return False
 
 
 def _is_leader(port: int) -> bool:
