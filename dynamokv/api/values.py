@@ -255,8 +255,8 @@ def _check(value: object, depth: int, shape: list[str]) -> None:
         )
     if isinstance(value, dict):
         has_subclasses = False
-        # cbor2 encodes the underlying dict. The ``items`` of a subclass may have another order
-        # (OrderedDict) or other values (MultiDict), and the shape would then fit other arrays.
+        if type(value) is not dict:
+            _ENCODERS[type(value)] = _encode_underlying_dict
         for key, item in dict.items(value):
             if type(key) not in PLAIN:
                 if not isinstance(key, _atoms()):
@@ -278,6 +278,12 @@ def _check(value: object, depth: int, shape: list[str]) -> None:
                 _check(item, depth + 1, [])
     else:
         raise TypeError(f"the default serializer has no encoding for {_type_name(value)}")
+
+
+def _encode_underlying_dict(encoder: cbor2.CBOREncoder, value: dict[Any, Any]) -> None:
+    """cbor2 6.2 would encode the ``items`` of a subclass. These may have another order
+    (OrderedDict) or other values (MultiDict), and the shape would then fit other arrays."""
+    encoder.encode_map(dict(dict.items(value)))
 
 
 def _type_name(value: object) -> str:
