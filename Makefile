@@ -43,7 +43,7 @@ export PIP_USER := 0
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 
 .DEFAULT_GOAL := help
-.PHONY: help demo examples test check lowest newest chaos nemesis sim mutants fuzz bench bench-check scale format clean
+.PHONY: help demo examples test check lowest newest chaos nemesis sim mutants fuzz bench programs scale format clean
 .NOTPARALLEL:
 
 help: ## this list
@@ -111,8 +111,8 @@ fuzz: $(READY_DEV) ## look for input that breaks a parser, for hours: SECONDS=60
 bench: $(READY_BENCH) ## measure, also beside other stores where they are installed
 	@$(PY) -m benchmarks
 
-bench-check: $(READY_DEV) ## run each benchmark briefly, to see that it still works
-	$(PY) -m pytest $(PARALLEL) $(CORES) -m workload tests/benchmarks
+programs: $(READY_DEV) ## the tests that run the benchmarks, the demo and the example services
+	$(PY) -m pytest $(PARALLEL) $(CORES) -m program tests/benchmarks tests/cli tests/examples
 
 scale: $(READY_DEV) ## what a ring costs its members as it grows, in virtual time
 	@$(PY) -m benchmarks scale --write-docs

@@ -7,7 +7,7 @@ import pytest
 from benchmarks.__main__ import main
 from benchmarks.workloads import services
 
-pytestmark = [pytest.mark.workload, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.program, pytest.mark.timeout(240)]
 
 
 @pytest.fixture

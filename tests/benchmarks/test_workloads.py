@@ -20,7 +20,7 @@ from benchmarks.harness.machine import HAS_PROC
 from benchmarks.workloads import WORKLOADS, elastic, latency, peers, ring, trees
 from tests import waiting
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.program
 
 NEEDS_PROC = re.compile(r"\bcpu|\.memory\.|rocksdict\.amplification")
 

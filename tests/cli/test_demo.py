@@ -20,6 +20,7 @@ from tests.waiting import until
 STEPS = 12
 
 
+@pytest.mark.program
 def test_every_statement_holds(tmp_path: Path) -> None:
     process = start(tmp_path, "demo")
     output, errors = process.communicate(timeout=50)

@@ -49,6 +49,7 @@ def test_concurrent_edits_merge_alike_in_any_order(service: Any) -> None:
 
 
 @pytest.mark.timeout(180)
+@pytest.mark.program
 def test_no_item_is_lost_when_an_instance_is_killed(tmp_path: Path) -> None:
     small = {"DYNAMOKV_PARTITIONS": PARTITIONS}
     run = run_python(str(FOLDER / "demo.py"), cwd=tmp_path, TMPDIR=str(tmp_path), **small)

@@ -28,6 +28,7 @@ RUNS: Final = {
 @pytest.mark.parametrize(
     ("name", "last"), [("sessions", "and each stayed logged in"), ("flags", "the limiter")]
 )
+@pytest.mark.program
 def test_a_service_keeps_its_word(name: str, last: str, tmp_path: Path) -> None:
     environment = {
         "DYNAMOKV_PARTITIONS": PARTITIONS,
