@@ -1,7 +1,7 @@
 """Management calls on the caller's side: leave, remove, recover and plan.
 
 ``change`` is a generator without I/O. ``manage`` runs it on an event loop, and the simulated ring
-runs it in virtual time. Whoever runs the generator also closes it, so that a cancelled call drops
+runs it in virtual time. The driver of the generator also closes it, so that a cancelled call drops
 its request.
 
 Rules:
