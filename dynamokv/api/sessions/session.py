@@ -16,7 +16,7 @@ import os
 from collections.abc import Callable, Coroutine
 from functools import partial
 from itertools import compress
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from dynamokv.api.replies import error_without_answer
 from dynamokv.api.sessions.application_loop import ApplicationLoop, LoopStopped, running_loop
@@ -30,6 +30,7 @@ from dynamokv.errors import (
     UsageError,
 )
 from dynamokv.protocol.coordinator.batch import group
+from dynamokv.runtime.direct import DirectRuntime, Unfinished
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.owners import Process
 from dynamokv.runtime.thread import CLOSED, LoopThread, ThreadFuture
@@ -469,10 +470,20 @@ def _end_started() -> None:
 def call_all_on(
     loop: LoopThread | ApplicationLoop, runtime: Runtime, messages: list[Any]
 ) -> list[Any]:
-    """Run requests on the loop of another thread, and wait for all of them."""
+    """Run requests for a thread other than the loop's, and wait for all of them. A single request
+    takes the runtime's direct way, if there is one, as far as that leads."""
+    unfinished = None
+    if isinstance(runtime, DirectRuntime) and len(messages) == 1:
+        reply = runtime.call_directly(messages[0])
+        if not isinstance(reply, Unfinished):
+            return [reply]
+        unfinished, messages = reply, [reply.request]
     thread_futures = [ThreadFuture() for _ in messages]
     try:
-        loop.post(_submit_all, runtime, messages, thread_futures)
+        if unfinished is None:
+            loop.post(_submit_all, runtime, messages, thread_futures)
+        else:
+            loop.post(cast("DirectRuntime", runtime).resume, unfinished, thread_futures[0])
         return [
             loop.wait(thread_future, message.budget_ms / 1000 + ANSWER_GRACE_SECONDS)
             for message, thread_future in zip(messages, thread_futures, strict=True)
@@ -482,7 +493,9 @@ def call_all_on(
         with contextlib.suppress(ClosedError):
             loop.post(_forget_all, runtime, thread_futures)
         if isinstance(error, ClosedError):
-            raise closed_error(error, messages, [it.ticket for it in thread_futures]) from None
+            is_sent = unfinished is not None and unfinished.is_sent
+            started = [is_sent or it.ticket for it in thread_futures]
+            raise closed_error(error, messages, started) from None
         if type(error) is TimeoutError:
             raise error_without_answer(messages, STUCK) from None
         raise
