@@ -7,8 +7,10 @@ of 400, and bytes after the end. A peer could use these to exhaust memory or to 
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from io import BytesIO
-from typing import Any, NoReturn
+from typing import Any, Final, NoReturn
 
 import cbor2
 
@@ -21,7 +23,19 @@ _KNOWN_TAGS = (
 """Tags that cbor2 decodes by itself. Each is refused by number, because ``tag_hook`` gets only the
 others."""
 
-encode = cbor2.dumps
+_ENCODERS: Final[dict[type, Callable[[cbor2.CBOREncoder, Any], None]]] = {
+    list: cbor2.CBOREncoder.encode_array,
+    tuple: cbor2.CBOREncoder.encode_array,
+    int: cbor2.CBOREncoder.encode_int,
+    bool: cbor2.CBOREncoder.encode_bool,
+    bytes: cbor2.CBOREncoder.encode_bytes,
+    str: cbor2.CBOREncoder.encode_string,
+}
+"""cbor2's own encoders by type. Without this table, cbor2 recognizes a list through the abstract
+base classes. They run Python code, and cbor2 ignores what a signal handler raises there (Ctrl-C).
+The other types are listed because a miss in the table costs more than encoding them."""
+
+encode = partial(cbor2.dumps, encoders=_ENCODERS)
 """Encode one item. A named tuple becomes the list of its fields."""
 
 

@@ -198,3 +198,14 @@ def test_a_huge_length_costs_nothing(decode: Any, lead: str, content: bytes) -> 
 def peak_bytes() -> int:
     unit = 1 if sys.platform == "darwin" else 1024
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * unit
+
+
+def test_encoding_a_message_runs_no_python_code_that_could_swallow_a_signal():
+    message, entered = (8, 2**60, True, "text", [b"key"], [[0]]), []
+    sys.setprofile(lambda frame, event, _: event == "call" and entered.append(frame.f_code))
+    try:
+        data = codec.encode(message)
+    finally:
+        sys.setprofile(None)
+    assert entered == []
+    assert data == cbor2.dumps(message)
