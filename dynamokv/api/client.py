@@ -36,7 +36,8 @@ def load_config(
 
 
 def _session(config: ClientConfig, seconds: float) -> Session:
-    return Session(lambda: open_client(config, seconds), "this client is not connected")
+    opener, hint = partial(open_client, config, seconds), "this client is not connected"
+    return Session(opener, hint, switch_interval=config.switch_interval)
 
 
 class DistributedKVStore(AsyncManagement, AsyncClosing):

@@ -57,13 +57,14 @@ def load_config(
 
 def _session(node: AsyncNode | Node, seconds: float, hint: str) -> Session:
     """The session of a member. Only a member without a data directory can rejoin as a new one."""
+    interval = node.config.switch_interval
     if node.config.shared:
         from dynamokv.runtime.shared.host import open_shared  # most members are not shared
 
-        return Session(lambda: open_shared(node.config, seconds), hint)
+        return Session(lambda: open_shared(node.config, seconds), hint, switch_interval=interval)
     in_memory = node.config.data_dir is None
     again = (lambda lost: rejoin(lost, node.config, seconds)) if in_memory else None
-    return Session(lambda: open_node(node.config, seconds), hint, again)
+    return Session(lambda: open_node(node.config, seconds), hint, again, switch_interval=interval)
 
 
 def _limiter(

@@ -31,6 +31,7 @@ from dynamokv.config.parsing import (
     name,
     number_of_bytes,
     optional,
+    or_off,
     path,
     power_of_two,
     rate_limit,
@@ -50,6 +51,9 @@ from dynamokv.types import Consistency, Durability, RateLimit
 
 CLUSTER_WIDE = ("partitions", "n")
 """Settings that are fixed at founding. A joining process with other values is refused."""
+
+SWITCH_SECONDS: Final = 0.001
+"""Default switch interval. Threads that compute lose more at shorter ones."""
 
 _Config = TypeVar("_Config", "NodeConfig", "ClientConfig")
 
@@ -220,6 +224,11 @@ class NodeConfig(ByFields):
     """Factory of a custom storage engine, called with the data directory. Default: the built-in LSM
     engine, or an in-memory engine without ``data_dir``."""
 
+    switch_interval: float | None = SWITCH_SECONDS
+    """While the handle is open, Python's switch interval (``sys.setswitchinterval``) is lowered to
+    this many seconds, so that calls wait less for threads that compute. It is never raised, and is
+    restored when the last handle closes. ``off`` or ``None`` leaves it alone."""
+
     serializer: Serializer | None = None
     """Custom serializer for values: an object with ``dumps`` and ``loads``. Default: CBOR. Every
     member and client of a ring must use the same serializer."""
@@ -284,6 +293,11 @@ class ClientConfig(ByFields):
     in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
     """Maximum total bytes of the keys, values and replies in flight. Above the limit, calls raise
     ``Overloaded``. Increase the limit for many concurrent large values, if memory allows."""
+
+    switch_interval: float | None = SWITCH_SECONDS
+    """While the handle is open, Python's switch interval (``sys.setswitchinterval``) is lowered to
+    this many seconds, so that calls wait less for threads that compute. It is never raised, and is
+    restored when the last handle closes. ``off`` or ``None`` leaves it alone."""
 
     serializer: Serializer | None = None
     """Custom serializer for values: an object with ``dumps`` and ``loads``. Default: CBOR. Every
@@ -406,6 +420,7 @@ _SHARED_PARSERS: Final[dict[str, Parser]] = {
     "request_timeout": _REQUEST_SECONDS,
     "in_flight_max": within(integer, 1, 1_000_000),
     "in_flight_bytes_max": within(number_of_bytes, limits.MiB, 1 << 40),
+    "switch_interval": or_off(within(seconds, 0.00001, 1.0)),
     "serializer": optional(serializer),
     "secret": secrets,
     "secret_file": optional(path),

@@ -55,6 +55,20 @@ def optional(parser: Parser) -> Parser:
     return lambda value: None if value is None else parser(value)
 
 
+def or_off(parser: Parser) -> Parser:
+    """Accept ``off`` as well, as None: a file or an environment variable cannot hold None."""
+
+    def parse(value: Any) -> Any:
+        if value is None or (isinstance(value, str) and unquoted(value).lower() == "off"):
+            return None
+        try:
+            return parser(value)
+        except ValueError as error:
+            raise ValueError(f"{error} ('off' switches it off)") from None
+
+    return parse
+
+
 def within(parser: Parser, low: float, high: float) -> Parser:
     """Accept only numbers between the bounds, both inclusive."""
 

@@ -30,6 +30,7 @@ from dynamokv.errors import (
     UsageError,
 )
 from dynamokv.protocol.coordinator.batch import group
+from dynamokv.runtime import switch_interval
 from dynamokv.runtime.direct import DirectRuntime, Unfinished
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.owners import Process
@@ -152,6 +153,7 @@ class Session(BlockingAccess):
         opener: opens the process.
         hint: what to do if it was not opened.
         again: opens it again after it has lost its place in the ring. None: it stays as it is.
+        switch_interval: Python's switch interval is lowered to this while the session is open.
 
     Attributes:
         thread: runs the event loop for the blocking API; None for the asyncio API.
@@ -166,10 +168,13 @@ class Session(BlockingAccess):
         opener: Callable[[], Coroutine[Any, Any, Runtime]],
         hint: str,
         again: Callable[[Runtime], Coroutine[Any, Any, Runtime]] | None = None,
+        *,
+        switch_interval: float | None = None,
     ) -> None:
         self.thread: LoopThread | None = None
         self.join: Joining | None = None
         self.startup_wait: float | None = None
+        self._switch_interval = switch_interval
         self.loop: ApplicationLoop | None = None
         self.opens_at_first_call = False
         self._opener = opener
@@ -312,6 +317,7 @@ class Session(BlockingAccess):
             if not self._closed:
                 raise
         else:
+            switch_interval.lower(self, self._switch_interval)
             self._scheduler = self._scheduler or LoopScheduler(runtime, self.thread)
             self._scheduler.runtime = runtime
             self._runtime = runtime  # after the scheduler, because other threads read it
@@ -347,6 +353,7 @@ class Session(BlockingAccess):
         runtime, self._runtime = self._runtime, None
         if runtime is not None:
             if runtime.loop.is_closed():
+                switch_interval.restore(self)
                 await runtime.abandon()
                 return
             if runtime.loop is not asyncio.get_running_loop():
@@ -364,6 +371,7 @@ class Session(BlockingAccess):
             if self._scheduler is not None:
                 await self._scheduler.drain()
         finally:
+            switch_interval.restore(self)
             await runtime.close()
 
     # --- on the loop ------------------------------------------------------------------------------

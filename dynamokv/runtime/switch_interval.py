@@ -1,0 +1,63 @@
+"""Python's switch interval, lowered while handles are open.
+
+A thread that wants the GIL waits one switch interval before it asks the running thread to let go.
+A call pays that at every wake-up of the event loop, in its own process and in its peers.
+
+Rules:
+    - The interval belongs to the whole process. It is the shortest of the application's own value
+      and the settings of all open handles, so it is never raised.
+    - A value that this module did not set is the application's. It stays until the next handle
+      opens or closes, and it is the one that is restored.
+    - A forked child has no open handle, so it gets the application's value.
+    - Values are whole microseconds, as in the interpreter. Seconds would lose one at a round trip.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from _thread import RLock
+
+_lock = RLock()
+_wanted: dict[object, int] = {}
+"""The setting of each open handle."""
+
+_of_application = 0
+_last_set: int | None = None
+
+
+def lower(handle: object, seconds: float | None) -> None:
+    """Keep the interval at ``seconds`` or below until ``restore``. None leaves it alone."""
+    if seconds is not None:
+        with _lock:
+            _wanted[handle] = round(seconds * 1e6)
+            _apply()
+
+
+def restore(handle: object) -> None:
+    """Undo ``lower``, if it was called for this handle."""
+    with _lock:
+        if _wanted.pop(handle, None) is not None:
+            _apply()
+
+
+def _apply() -> None:
+    global _of_application, _last_set
+    current = round(sys.getswitchinterval() * 1e6)
+    if current != _last_set:
+        _of_application = current
+    shortest = min([_of_application, *_wanted.values()])
+    _last_set = shortest if _wanted else None
+    # The interpreter rounds down.
+    sys.setswitchinterval((shortest + 0.5) / 1e6)
+
+
+def _forget_parent() -> None:
+    global _lock
+    _lock = RLock()
+    if _wanted:
+        _wanted.clear()
+        _apply()
+
+
+os.register_at_fork(after_in_child=_forget_parent)
