@@ -22,7 +22,7 @@ NO_DESCRIPTOR: Final = frozenset({errno.EMFILE, errno.ENFILE})
 SHORTAGE: Final = NO_DESCRIPTOR | {errno.EAGAIN, errno.ENOMEM}
 """Error numbers when a process cannot be started now, but perhaps later."""
 
-LOOP: Final = 3
+LOOP: Final = 4
 """Descriptors of an event loop."""
 
 START: Final = 32

@@ -19,6 +19,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from dynamokv import gil
 from dynamokv.logs import get_logger
 from dynamokv.ports import StorageEngine
 from dynamokv.protocol.effects import Write
@@ -114,7 +115,7 @@ class Committer(CommitQueue):
 
     def _answered(self) -> None:
         """A job has finished. Called on the loop."""
-        error = os.read(self._answers.readable, ANSWER_BYTES_MAX)[1:].decode()
+        error = gil.read(self._answers.readable, ANSWER_BYTES_MAX)[1:].decode()
         on_result, self._on_result = self._on_result, None
         assert on_result is not None, "there is one answer to each job"
         on_result(error)
@@ -132,8 +133,9 @@ def _work(
     while (work := jobs.get()) is not None:
         error = work()
         del work  # it refers to the rows, which may be large
-        # The first byte makes the pipe readable also when there is no error text.
-        os.write(answers.writable, b"." + error.encode("utf-8", "replace"))
+        # The first byte makes the pipe readable also when there is no error text. The write cannot
+        # block: the answer to the previous job has been read.
+        gil.write(answers.writable, b"." + error.encode("utf-8", "replace"))
     try:
         engine.close()
     except Exception as raised:  # nothing more can be done: the process drops its files anyway

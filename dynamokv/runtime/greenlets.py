@@ -18,6 +18,8 @@ from functools import cache
 from typing import Any
 from weakref import WeakSet
 
+from dynamokv.runtime import event_loop
+
 _other_loop: dict[Any, asyncio.AbstractEventLoop | None] = {}
 """For each greenlet with a loop of ours, the running loop to set at its next switch: its own loop
 when it resumes, and the application's loop (usually None) when it pauses."""
@@ -29,7 +31,7 @@ _selectors: WeakSet[selectors.BaseSelector] = WeakSet()
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """A loop for the calling thread of this library, which may be a greenlet."""
     if not _is_patched():
-        return asyncio.new_event_loop()
+        return event_loop.new_event_loop()
     greenlet = sys.modules["greenlet"]
     current = greenlet.getcurrent()
     _swap_loops_at_switches(current.parent)

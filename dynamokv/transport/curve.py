@@ -20,9 +20,9 @@ import zmq
 from dynamokv.logs import get_logger
 from dynamokv.ports import ROUTE_BYTES
 from dynamokv.security.keyring import Keyring, Role
-from dynamokv.transport import parts
-from dynamokv.transport.links import RCVMORE, Owner, Router
-from dynamokv.transport.parts import NOBLOCK
+from dynamokv.transport import nonblocking, parts
+from dynamokv.transport.links import Owner, Router
+from dynamokv.transport.nonblocking import NOBLOCK
 from dynamokv.transport.sockets import LOCAL_DOMAIN, Watched
 
 log = get_logger("dynamokv.transport")
@@ -97,7 +97,7 @@ class KeyHandler(Watched):
         super().__init__(loop, socket)
 
     def take(self) -> None:
-        question = self.socket.recv_multipart(NOBLOCK)
+        question = nonblocking.receive(self.socket)
         self.readable()
         route, delimiter, version, id = question[:4]
         key = ""
@@ -142,22 +142,14 @@ class CheckedRouter(Router):
 
     def take(self) -> None:
         """Take one frame, if the key of its sender is admitted now."""
-        socket, transport = self.socket, self.transport
-        route = socket.recv(NOBLOCK, copy=False)
-        key = ""
-        try:
-            key = str(route.get("User-Id"))
-            role = self._keyring.roles.get(key)
-        except zmq.ZMQError:  # no handler has admitted this connection
-            role = None
-        frame = socket.recv(NOBLOCK)
-        if self.readable() and socket.getsockopt(RCVMORE):
-            frame = parts.receive_rest(socket, frame)
-            self.readable()
-            if not frame:
-                transport.frames_rejected += 1
-                return
-        source, is_client = route.bytes, role is Role.CLIENT
+        (source, *received), key = nonblocking.receive_with_user(self.socket)
+        self.readable()
+        transport, frame = self.transport, parts.join(received)
+        if frame is None:
+            transport.frames_rejected += 1
+            return
+        role = self._keyring.roles.get(key)
+        is_client = role is Role.CLIENT
         if role is None or (is_client and (len(source) != ROUTE_BYTES or source[0])):
             # A client that names its connection itself could take the name of a member.
             self.refused += 1

@@ -14,10 +14,9 @@ import zmq
 from dynamokv.config import split_address
 from dynamokv.logs import get_logger
 from dynamokv.resources import NO_DESCRIPTOR
-from dynamokv.transport import parts
+from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.host_names import HostNames, literal
 from dynamokv.transport.monitor import LINK_EVENTS, Change, LinkMonitor
-from dynamokv.transport.parts import NOBLOCK
 from dynamokv.transport.reserve import Reserve
 from dynamokv.transport.sockets import Watched, encrypt
 
@@ -135,17 +134,12 @@ class Router(Watched):
         super().__init__(transport.loop, socket)
 
     def take(self) -> None:
-        socket, transport = self.socket, self.transport
-        route = socket.recv(NOBLOCK)
-        frame = socket.recv(NOBLOCK)
-        # If nothing waits, no part of this message does either.
-        if self.readable() and socket.getsockopt(RCVMORE):
-            frame = parts.receive_rest(socket, frame)
-            self.readable()
-            if not frame:
-                transport.frames_rejected += 1
-                return
-        if transport.listener is not None:
+        route, *received = nonblocking.receive(self.socket)
+        self.readable()
+        transport, frame = self.transport, parts.join(received)
+        if frame is None:
+            transport.frames_rejected += 1
+        elif transport.listener is not None:
             transport.listener.on_frame(route, frame)
 
     def drained(self) -> None:
@@ -181,16 +175,11 @@ class Connection(Watched):
             log.error("cannot connect to %r: %s", link.address, error.strerror)
 
     def take(self) -> None:
-        socket, transport = self.socket, self.link.transport
-        frame = socket.recv(NOBLOCK)
-        # As above.
-        if self.readable() and socket.getsockopt(RCVMORE):
-            frame = parts.receive_rest(socket, frame)
-            self.readable()
-            if not frame:
-                transport.frames_rejected += 1
-                return
-        if transport.listener is not None:
+        transport, frame = self.link.transport, parts.join(nonblocking.receive(self.socket))
+        self.readable()
+        if frame is None:
+            transport.frames_rejected += 1
+        elif transport.listener is not None:
             transport.listener.on_frame(self.link.names[-1], frame)
 
     def drained(self) -> None:

@@ -11,7 +11,7 @@ from typing import Final
 
 import zmq
 
-from dynamokv.transport.parts import NOBLOCK
+from dynamokv.transport import nonblocking
 from dynamokv.transport.sockets import Watched
 
 _EVENT: Final = Struct("=Hi")
@@ -45,7 +45,7 @@ class Change(Enum):
 def receive_event(socket: zmq.Socket[bytes]) -> tuple[int, int]:
     """The next event and its value. Raises ``zmq.Again`` if there is none."""
     # Not by ``zmq.utils.monitor``, whose import also loads the asyncio part of pyzmq.
-    event, _ = socket.recv_multipart(NOBLOCK)
+    event, _ = nonblocking.receive(socket)
     kind, number = _EVENT.unpack(event)
     return kind, number
 

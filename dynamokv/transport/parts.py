@@ -18,6 +18,7 @@ from typing import Final
 import zmq
 
 from dynamokv import limits
+from dynamokv.transport import nonblocking
 
 PART_BYTES: Final = 64 * limits.KiB
 """Crosses the slowest link (``limits.LINK_BYTES_PER_SECOND``) in a tenth of a second."""
@@ -26,8 +27,7 @@ KEPT_BYTES: Final = 8 * limits.MiB
 """Half of the memory that the heap keeps for large frames. A value of 1 MiB is in memory some eight
 times at once: as a value, a record, a frame, its parts for each peer, and a row of the log."""
 
-NOBLOCK: Final = int(zmq.NOBLOCK)
-_SNDMORE: Final = int(zmq.SNDMORE)
+NOBLOCK: Final = nonblocking.NOBLOCK
 
 
 @cache
@@ -45,29 +45,23 @@ def keep_heap() -> None:
 
 def send(socket: zmq.Socket[bytes], frame: bytes) -> None:
     """Queue a frame. Raises ``zmq.Again`` if the queue is full."""
-    view = memoryview(frame)
-    last = (len(frame) - 1) // PART_BYTES * PART_BYTES
-    for start in range(0, last, PART_BYTES):
-        socket.send(view[start : start + PART_BYTES], NOBLOCK | _SNDMORE)
-    socket.send(view[last:], NOBLOCK)
+    start = 0
+    while len(frame) - start > PART_BYTES:
+        nonblocking.send(socket, frame[start : start + PART_BYTES], more=True)
+        start += PART_BYTES
+    nonblocking.send(socket, frame[start:])
+
+
+def join(parts: list[bytes]) -> bytes | None:
+    """The frame that was sent as these parts; None if the message is not one of this library."""
+    if len(parts) == 1:
+        return parts[0]
+    *full, last = map(len, parts)
+    if set(full) != {PART_BYTES} or not 0 < last <= PART_BYTES:
+        return None
+    return b"".join(parts) if sum(full) + last <= limits.FRAME_BYTES_MAX else None
 
 
 def receive_rest(socket: zmq.Socket[bytes], first: bytes) -> bytes:
-    """The complete frame that begins with this part; empty if the message is not one of this
-    library."""
-    parts: list[bytes | memoryview] = [first]
-    size_bytes = len(first)
-    valid = len(first) == PART_BYTES
-    more = True
-    while more:
-        # A view of libzmq's memory, which knows whether more follows, and is copied only once.
-        part = socket.recv(NOBLOCK, copy=False)
-        more = part.more
-        size_bytes += len(part)
-        fits = len(part) == PART_BYTES if more else 0 < len(part) <= PART_BYTES
-        valid = valid and fits and size_bytes <= limits.FRAME_BYTES_MAX
-        if valid:
-            parts.append(part.buffer)
-        else:
-            parts.clear()
-    return b"".join(parts)
+    """The frame that begins with this part; empty if the message is not one of this library."""
+    return join([first, *nonblocking.receive(socket)]) or b""

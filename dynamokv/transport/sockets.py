@@ -15,11 +15,12 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import zmq
 
 from dynamokv import limits
+from dynamokv.transport import nonblocking
 
 if TYPE_CHECKING:
     from dynamokv.security.keyring import Door
@@ -80,10 +81,6 @@ def configured(socket: zmq.Socket[bytes]) -> zmq.Socket[bytes]:
     return socket
 
 
-_EVENTS = int(zmq.EVENTS)
-_POLLIN = int(zmq.POLLIN)
-
-
 class Watched:
     """A socket that is drained on the event loop.
 
@@ -117,10 +114,9 @@ class Watched:
         self.drained()
 
     def readable(self) -> bool:
-        """Whether a message waits, or the rest of one. This costs less than the exception of a
-        failed attempt to receive."""
-        events: Any = self.socket.getsockopt(_EVENTS)
-        self.waits = waits = bool(events & _POLLIN)
+        """Whether a message waits. This costs less than the exception of a failed attempt to
+        receive."""
+        self.waits = waits = nonblocking.readable(self.socket)
         return waits
 
     def look_again(self) -> None:

@@ -21,7 +21,7 @@ import os
 import warnings
 import weakref
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import zmq
 
@@ -29,7 +29,7 @@ from dynamokv import limits, resources
 from dynamokv.config import split_address
 from dynamokv.errors import AddressInUse, ConfigError
 from dynamokv.logs import get_logger
-from dynamokv.transport import parts
+from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.context import bind, start_context
 from dynamokv.transport.host_names import HostNames, LookUp, literal, look_up
 from dynamokv.transport.links import (
@@ -41,7 +41,6 @@ from dynamokv.transport.links import (
     open_monitored,
 )
 from dynamokv.transport.monitor import CONNECTION_EVENTS, ConnectionMonitor
-from dynamokv.transport.parts import NOBLOCK, PART_BYTES
 from dynamokv.transport.probes import VacancyWatch
 from dynamokv.transport.reserve import Reserve
 from dynamokv.transport.sockets import SILENT_MS, Watched, configured
@@ -61,11 +60,6 @@ SAFETY_SECONDS = 0.25
 
 SOCKETS_PER_LINK = 3
 """The DEALER socket and both ends of its monitor."""
-
-_SNDMORE = int(zmq.SNDMORE)
-
-_send: Final = zmq.backend.Socket.send
-"""``zmq.Socket.send`` without its options, which cost time for each frame."""
 
 
 class ZeroMQTransport:
@@ -265,10 +259,7 @@ class ZeroMQTransport:
         if connection is None:
             return self._router is not None and self._send_by_route(self._router, peer, frame)
         try:
-            if len(frame) <= PART_BYTES:
-                _send(connection.socket, frame, NOBLOCK)
-            else:
-                parts.send(connection.socket, frame)
+            parts.send(connection.socket, frame)
         except zmq.Again:
             return False
         if self._router is None:
@@ -278,11 +269,8 @@ class ZeroMQTransport:
 
     def _send_by_route(self, router: Router, peer: bytes, frame: bytes) -> bool:
         try:
-            _send(router.socket, self._routes.get(peer, peer), NOBLOCK | _SNDMORE)
-            if len(frame) <= PART_BYTES:
-                _send(router.socket, frame, NOBLOCK)
-            else:
-                parts.send(router.socket, frame)
+            nonblocking.send(router.socket, self._routes.get(peer, peer), more=True)
+            parts.send(router.socket, frame)
         except zmq.ZMQError as error:
             if error.errno not in (zmq.EAGAIN, zmq.EHOSTUNREACH):
                 raise

@@ -20,6 +20,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.values import CBOR, decode_value, encode_value
+from dynamokv.runtime import event_loop
 from dynamokv.storage.lsm.engine import LSMEngine
 from tests.waiting import until
 
@@ -121,7 +122,7 @@ def test_an_interrupt_is_raised_at_any_moment_of_encoding_and_decoding_a_value()
 
 def test_an_interrupt_leaves_no_half_of_an_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     """asyncio printed a warning and an ``AttributeError`` when it collected such a loop."""
-    make, made, interrupted = asyncio.new_event_loop, [], threading.Event()
+    make, made, interrupted = event_loop.new_event_loop, [], threading.Event()
 
     def interrupted_meanwhile() -> asyncio.AbstractEventLoop:
         signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
@@ -129,7 +130,7 @@ def test_an_interrupt_leaves_no_half_of_an_event_loop(monkeypatch: pytest.Monkey
         made.append(make())
         return made[0]
 
-    monkeypatch.setattr(asyncio, "new_event_loop", interrupted_meanwhile)
+    monkeypatch.setattr(event_loop, "new_event_loop", interrupted_meanwhile)
     with pytest.raises(KeyboardInterrupt):
         dynamokv.connect(["127.0.0.1:1"])
     interrupted.set()

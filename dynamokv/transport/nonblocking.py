@@ -1,0 +1,127 @@
+"""Sending and receiving on ZeroMQ sockets without waiting, and without releasing the GIL.
+
+pyzmq releases the GIL for each part that it sends or receives, even if the call cannot block. So
+these functions call the libzmq that pyzmq has loaded directly (``dynamokv.gil``). Where that is not
+possible, they use pyzmq.
+
+Rules:
+    - Both ways have the same results and raise the same errors: ``zmq.Again`` in place of a wait,
+      and ``zmq.ZMQError`` with ``ENOTSOCK`` for a closed socket.
+    - The address of a socket is never stored. pyzmq sets it to null when the socket is closed, and
+      libzmq refuses that.
+    - No ``zmq_msg_t`` outlives the call that made it.
+"""
+
+from __future__ import annotations
+
+import errno
+import sys
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+import zmq
+
+from dynamokv.gil import c_function
+
+NOBLOCK: Final = int(zmq.NOBLOCK)
+_NOBLOCK_MORE: Final = NOBLOCK | int(zmq.SNDMORE)
+_EVENTS: Final = int(zmq.EVENTS)
+_POLLIN: Final = int(zmq.POLLIN)
+
+_BACKEND: Final = getattr(sys.modules[zmq.backend.Socket.__module__], "__file__", None)
+"""pyzmq's extension module. Its symbols lead to its own libzmq, even if the process has two."""
+
+_libzmq: Final = partial(c_function, library=_BACKEND)
+_FUNCTIONS: Final = (
+    _send := _libzmq("zmq_send", "int", "void_p", "char_p", "size_t", "int"),
+    _getsockopt := _libzmq("zmq_getsockopt", "int", "void_p", "int", "void_p", "void_p"),
+    _msg_init := _libzmq("zmq_msg_init", "int", "void_p"),
+    _msg_recv := _libzmq("zmq_msg_recv", "int", "void_p", "void_p", "int"),
+    _msg_data := _libzmq("zmq_msg_data", "void_p", "void_p"),
+    _msg_more := _libzmq("zmq_msg_more", "int", "void_p"),
+    _msg_gets := _libzmq("zmq_msg_gets", "char_p", "void_p", "char_p"),
+    _msg_close := _libzmq("zmq_msg_close", "int", "void_p"),
+)
+
+KEEPS_GIL = _BACKEND is not None and None not in _FUNCTIONS
+"""Whether libzmq is called directly."""
+
+if KEEPS_GIL:
+    import ctypes
+
+    _msg_data.restype = ctypes.POINTER(ctypes.c_char)
+    # ``zmq_msg_t``: 64 opaque bytes, aligned as a pointer.
+    _Message = ctypes.c_uint64 * 8
+    _Int = ctypes.c_int * 1
+    # libzmq writes the same size back, so all calls can share it.
+    _INT_BYTES = (ctypes.c_size_t * 1)(ctypes.sizeof(_Int))
+
+
+def send(socket: zmq.Socket[bytes], part: bytes, *, more: bool = False) -> None:
+    """Queue a copy of one part of a message. ``more``: it is not the last part."""
+    flags = _NOBLOCK_MORE if more else NOBLOCK
+    if not KEEPS_GIL:
+        socket.send(part, flags)
+        return
+    while _send(socket.underlying, part, len(part), flags) < 0:
+        _raise_unless_interrupted()
+
+
+def receive(socket: zmq.Socket[bytes]) -> list[bytes]:
+    """All parts of the next message."""
+    if not KEEPS_GIL:
+        return socket.recv_multipart(NOBLOCK)
+    message = _Message()
+    _msg_init(message)
+    try:
+        return _receive_parts(socket, message)
+    finally:
+        _msg_close(message)
+
+
+def receive_with_user(socket: zmq.Socket[bytes]) -> tuple[list[bytes], str]:
+    """``receive``, and the user id that the ZAP handler gave to the sender; empty for none."""
+    if not KEEPS_GIL:
+        frames, user = socket.recv_multipart(NOBLOCK, copy=False), ""
+        with suppress(zmq.ZMQError):
+            user = str(frames[-1].get("User-Id"))
+        return [frame.bytes for frame in frames], user
+    message = _Message()
+    _msg_init(message)
+    try:
+        parts = _receive_parts(socket, message)
+        return parts, (_msg_gets(message, b"User-Id") or b"").decode()
+    finally:
+        _msg_close(message)
+
+
+def readable(socket: zmq.Socket[bytes]) -> bool:
+    """Whether a message waits."""
+    if not KEEPS_GIL:
+        return bool(socket.getsockopt(_EVENTS) & _POLLIN)  # type: ignore[operator]
+    events = _Int()
+    while _getsockopt(socket.underlying, _EVENTS, events, _INT_BYTES) < 0:
+        _raise_unless_interrupted()
+    return bool(events[0] & _POLLIN)
+
+
+def _receive_parts(socket: zmq.Socket[bytes], message: Any) -> list[bytes]:
+    """Receive part after part into ``message``, which holds the last one afterwards."""
+    parts = []
+    while True:
+        while (size_bytes := _msg_recv(message, socket.underlying, NOBLOCK)) < 0:
+            _raise_unless_interrupted()
+        parts.append(_msg_data(message)[:size_bytes])
+        if not _msg_more(message):
+            return parts
+
+
+def _raise_unless_interrupted() -> None:
+    number = ctypes.get_errno()
+    if number == errno.EAGAIN:
+        raise zmq.Again(number)
+    if number == zmq.ETERM:
+        raise zmq.ContextTerminated(number)
+    if number != errno.EINTR:
+        raise zmq.ZMQError(number)
