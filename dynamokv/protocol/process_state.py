@@ -6,6 +6,7 @@ The store is not part of it, so that a client never imports what only a member n
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from enum import Enum
 
 from dynamokv import limits
@@ -14,6 +15,7 @@ from dynamokv.ports import Clock, Rng
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.load_control import LoadControl
 from dynamokv.protocol.ownership import Ownership
+from dynamokv.ring.record import RingRecord
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import FailedCode
 
@@ -66,6 +68,7 @@ class ProcessState(Ownership):
         connecting: members that a client begins to connect to, and until when it waits for that.
         up: linked members that requests are sent to.
         slow: members of ``up`` that are asked last where there is a choice.
+        far: members outside this process's zone, if another member is inside it.
         full: members whose disks refuse writes, this one included. Others count them as slow.
         stopping: members that have said that they stop, and until when they should have.
         seen_up: members that have been up before.
@@ -85,6 +88,7 @@ class ProcessState(Ownership):
         self.connecting: dict[NodeId, float] = {}
         self.up: set[NodeId] = set(self.linked)
         self.slow: set[NodeId] = set()
+        self.far: frozenset[NodeId] = frozenset()
         self.full: set[NodeId] = set()
         self.stopping: dict[NodeId, float] = {}
         self.seen_up: set[NodeId] = set()
@@ -99,6 +103,30 @@ class ProcessState(Ownership):
             hedge_after=settings.hedge_after,
             background_bytes_per_second=settings.background_bytes_per_second,
         )
+
+    def set_topology(self, topology: RingRecord) -> frozenset[int]:
+        zone = self.settings.zone
+        zones = {one.node_id: one.zone for one in topology.members if one.node_id != self.node_id}
+        has_neighbour = zone and zone in zones.values()
+        self.far = frozenset([peer for peer in zones if has_neighbour and zones[peer] != zone])
+        return super().set_topology(topology)
+
+    def read_order(self, peers: Sequence[NodeId], turn: int, now: float) -> list[NodeId]:
+        """The order in which a read asks these peers: lagging ones last, and among equally fast
+        ones those of the own zone first. Equal peers rotate with ``turn``, such as a request id,
+        which needs no random source."""
+        answer_times, far = self.load.answer_times, self.far
+        best = peers
+        others: Sequence[NodeId] = ()
+        if answer_times.lags or far:
+            # One that is down has no lag, and would make all others seem to be laggards.
+            lags = answer_times.laggards(self.up.intersection(peers), now)
+            ranks = {peer: (peer not in self.up, lags.get(peer, 0), peer in far) for peer in peers}
+            ordered = sorted(peers, key=ranks.__getitem__)
+            best = [peer for peer in ordered if ranks[peer] == ranks[ordered[0]]]
+            others = ordered[len(best) :]
+        first = turn % (len(best) or 1)
+        return [*best[first:], *best[:first], *others]
 
     def why_not(self, peer: NodeId) -> NotAsked | None:
         """Why this peer cannot be sent a request now; ``None`` if it can."""

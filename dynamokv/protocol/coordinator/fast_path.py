@@ -23,7 +23,7 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.new_versions import NewVersion, make_plain
-from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests, ticket_of
+from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.quorum import Quorum
 from dynamokv.protocol.effects import Effect, Origin
@@ -66,11 +66,15 @@ class FastGet(FastOperation):
         "version",
     )
 
-    def __init__(self, id: int, origin: Origin, request: m.GetRequest, began: float) -> None:
+    def __init__(
+        self, id: int, origin: Origin, request: m.GetRequest, began: float, delay: float
+    ) -> None:
         self.id = id
         self.origin = origin
         self.request = request
         self.began = began
+        self.delay = delay
+        self.turn = began + delay
 
     def start(
         self, state: NodeState, key: bytes, owners: tuple[NodeId, ...], record: bytes, peer: NodeId
@@ -83,8 +87,6 @@ class FastGet(FastOperation):
         self.record = record
         self.peer = peer
         self.raised = state.horizons.raised
-        self.delay = delay = state.load.hedging.delay
-        self.turn = self.began + delay
         budget_ms, digests = self.request.budget_ms, [records.digest(record)]
         self.deadline = self.began + budget_ms / 1000
         fetch = _new(m.Fetch, (self.id, version, budget_ms, [key], digests))
@@ -212,7 +214,7 @@ class FastPath:
         is_late = queue_delay.is_over(peer, request.budget_ms) or queue_delay.is_behind(now)
         if request.epoch != state.version or is_late:
             return None
-        return self.begin(Origin(peer, request.id), request)
+        return self.begin(_new(Origin, (peer, request.id)), request)
 
     def begin(self, origin: Origin, request: Any) -> list[Effect] | None:
         """Start a request; ``None`` if it does not qualify."""
@@ -225,8 +227,9 @@ class FastPath:
             others = self._others[owners] = self._others_if_healthy(owners)
         if not others:
             return None
-        begin: Any = self._get if type(request) is m.GetRequest else self._put
-        return begin(origin, request, key, owners, others)  # type: ignore[no-any-return]
+        if type(request) is m.GetRequest:
+            return self._get(origin, request, key, owners, others)
+        return self._put(origin, request, key, owners, others)
 
     def _others_if_healthy(self, owners: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
         state = self.state
@@ -249,7 +252,11 @@ class FastPath:
         load, now = state.load, state.clock.monotonic()
         credit, hedging = load.credit, load.hedging
         id, size = pending.last_id + 1, MESSAGE_BYTES + len(request.names[0])
-        peer = others[id % len(others)]
+        if load.answer_times.lags or state.far:
+            peer = state.read_order(others, id, now)[0]
+            delay = load.hedge_delay((peer,))
+        else:
+            peer, delay = others[id % len(others)], hedging.delay
         if (
             state.slow
             or state.returned
@@ -261,7 +268,7 @@ class FastPath:
             record = state.reader.visible(key) or ABSENT
         except StorageError:
             return None
-        operation = FastGet(pending.new_id(), origin, request, now)
+        operation = FastGet(pending.new_id(), origin, request, now, delay)
         effects = operation.start(state, key, owners, record, peer)
         question = (MESSAGE_BYTES + len(key), now, operation.deadline)
         credit.take(peer, id, question, fetches=True)
@@ -311,9 +318,9 @@ class FastPath:
         load, now = state.load, state.clock.monotonic()
         asked = load.credit.give_back(peer, id, now)
         if asked is not None:
-            load.hedging.answered(now - asked)
-        if effects and operation is not None:
-            self.pending.end(id, ticket_of(operation), now)
+            load.answer_times.answered(peer, type(message), now - asked, now)
+        if effects:
+            self.pending.end(id, now)
         return effects
 
     def written(self, id: int) -> list[Effect] | None:
@@ -324,9 +331,9 @@ class FastPath:
             if operation is None or not operation.is_light:
                 return None
             return self.pending.reply(id, state.node_id, m.Replicated(id))
-        effects = operation.on_reply(state, state.node_id, m.Replicated(id))
+        effects = operation.on_reply(state, state.node_id, _new(m.Replicated, (id,)))
         if effects:
-            self.pending.end(id, ticket_of(operation), state.clock.monotonic())
+            self.pending.end(id, state.clock.monotonic())
         return effects
 
 

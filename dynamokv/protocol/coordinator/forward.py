@@ -4,13 +4,17 @@ A client forwards every request, because it owns nothing. A member forwards a wr
 own the key, or if its disk refuses writes. It coordinates its reads itself.
 
 Rules:
-    - All writes of a key go to its first owner while that serves. Reads rotate over the owners.
+    - Reads go to the owner that has lately answered soonest (``ProcessState.read_order``).
+    - Writes of a key go to its first owner while that serves. A put at ``QUORUM`` or ``ALL`` passes
+      over owners that lag by milliseconds: whichever owner coordinates it, it replaces all that a
+      quorum has acknowledged (``put.py``).
     - Owners that are slow, or whose answers are long overdue, are tried last. A client has no
       failure detector, so only this steers it around a stalled member.
     - So is an owner that has said that it stops: a write on its way when the connection ends could
       not be told from one that took effect.
     - If a read is late, it is also sent to the next owner. A healthy coordinator would have hedged
-      the read by now, so the coordinator itself is what does not answer.
+      the read by now, so the coordinator itself is what does not answer. A get that asks a lagging
+      owner is hedged early.
     - Requests for atomic keys go to the first owner as well, and are retried after any failure,
       because they are applied once.
     - One hop: the owner coordinates, and its answer is returned unchanged.
@@ -36,13 +40,14 @@ from dynamokv import limits
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.process_state import ProcessState
-from dynamokv.types import NodeId
+from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.messages import (
     AtomicBatch,
     AtomicRequest,
     CallRequest,
     Failed,
     FailedCode,
+    GetRequest,
     Message,
     PutRequest,
 )
@@ -62,6 +67,11 @@ MILLISECOND: Final = 0.001
 """The unit of budgets on the wire. By rounding, an owner may see a budget as spent up to this much
 early."""
 
+PUT_LAG_SECONDS: Final = 0.002
+"""A put stays with the first owner up to this lag. Concurrent puts at one coordinator replace each
+other, but at two they become siblings, so a small gain is not worth the change."""
+
+_OVERLAPPING: Final = (int(Consistency.QUORUM), int(Consistency.ALL))
 _ATOMIC: Final = having(Trait.ATOMIC)
 _FOR_ANY_MEMBER: Final = having(Trait.FOR_ANY_MEMBER)
 _TO_FIRST_OWNER: Final = having(Trait.FOR_FIRST_OWNER)
@@ -121,23 +131,37 @@ class ForwardOp:
                 "the ring's topology changed too often during the request: retry the call",
             )
         request: Any = self.request
-        kind = type(request)
+        kind, now = type(request), state.clock.monotonic()
         if kind in _TO_FIRST_OWNER:
             # A write without a context replaces what its coordinator holds. If the writes of a key
             # rotated over the owners, a later write could reach an owner that lacks the earlier
             # one.
             turn = owners.index(first_owner(state, request.names[0]))
+            self.untried = [*owners[turn:], *owners[:turn]]
+            if state.load.answer_times.lags and kind is PutRequest:
+                self._put_laggards_last(state, request, now)
         else:
-            turn = self.id % len(owners)
-        self.untried = [*owners[turn:], *owners[:turn]]
+            self.untried = state.read_order(owners, self.id, now)
         self.asked = []
         if kind in _HEDGED:
-            self.turn = state.clock.monotonic() + limits.FORWARD_LATE_SECONDS
-            state.load.hedging.budget.earn()
-        self.failures = [f"{owner.hex()[:8]} (down)" for owner in owners if owner not in state.up]
+            load, delay = state.load, limits.FORWARD_LATE_SECONDS
+            if self.untried[0] in load.answer_times.lags and kind is GetRequest:
+                delay = load.hedging.early(load.answer_times.gets.outlier, delay)
+            self.turn = now + delay
+            load.hedging.budget.earn()
+        self.failures = []
+        if not state.up.issuperset(owners):
+            self.failures = [f"{one.hex()[:8]} (down)" for one in owners if one not in state.up]
         if state.node_id in owners and not state.writable:
             self.failures.append(f"{state.node_id.hex()[:8]} (its disk refuses writes)")
-        return self._next(state)
+        return self._next(state, now)
+
+    def _put_laggards_last(self, state: ProcessState, request: PutRequest, now: float) -> None:
+        """The others keep their order, so that all senders choose the same coordinator."""
+        if request.level in _OVERLAPPING:
+            up = state.up.intersection(self.untried) - {state.node_id}
+            laggards = state.load.answer_times.laggards(up, now, PUT_LAG_SECONDS)
+            self.untried.sort(key=laggards.__contains__)
 
     def on_reply(self, state: ProcessState, peer: bytes, message: Message) -> list[Effect]:
         """Return the owner's answer, or try the next owner if this one did nothing.
@@ -199,7 +223,7 @@ class ForwardOp:
                 return []
             state.counters["hedged_forwards"] += 1
             self.has_lost_attempt = True
-            return self._next(state)
+            return self._next(state, now)
         self.failures += [f"{owner.hex()[:8]} (no answer in time)" for owner in self.asked]
         return self._end(code_without_answer(self.request), "")
 
@@ -216,11 +240,10 @@ class ForwardOp:
     def _try_another(self, state: ProcessState, peer: bytes, reason: str) -> list[Effect]:
         self.asked.remove(NodeId(peer))
         self.failures.append(f"{peer.hex()[:8]} ({reason})")
-        return self._next(state)
+        return self._next(state, state.clock.monotonic())
 
-    def _next(self, state: ProcessState) -> list[Effect]:
-        now, credit = state.clock.monotonic(), state.load.credit
-        left = self.deadline - now
+    def _next(self, state: ProcessState, now: float) -> list[Effect]:
+        credit, left = state.load.credit, self.deadline - now
         stopping = state.stopping
         if self.untried and (state.slow or stopping or credit.is_silent(self.untried[0], now)):
             self.untried.sort(
@@ -234,7 +257,7 @@ class ForwardOp:
             owner = self.untried.pop(0)
             if owner == state.node_id or owner not in state.up:
                 continue
-            if why_not := state.why_not(owner):
+            if credit.short and (why_not := state.why_not(owner)):
                 self.failures.append(f"{owner.hex()[:8]} ({why_not.value})")
                 self.short.append(owner)
             else:

@@ -6,6 +6,8 @@ Rules:
       answer is "same", which carries no data.
     - The first requests go to as many owners as the level needs, and to owners that returned
       recently, which may have missed writes.
+    - It prefers owners that have lately answered soonest, then those of its own zone
+      (``ProcessState.read_order``).
     - If an answer is late, the read is hedged: one more owner is asked for each missing answer,
       within a budget (``overload/hedging.py``).
     - A read never waits for an owner that is known to be down. Owners that are slow, or whose
@@ -121,11 +123,7 @@ class GetOp:
         if quorum.verdict is Verdict.LOST:
             return self._end(*quorum.why_not(state))
         hedging, now = state.load.hedging, state.clock.monotonic()
-        self.backoff = hedging.delay
-        self.turn = now + hedging.delay
-        # Rotate reads over the owners by request number: that needs no random source.
-        turn = self.id % len(spare) if spare else 0
-        self.spare = spare[turn:] + spare[:turn]
+        self.spare = state.read_order(spare, self.id, now)
         quorum.prefer(self.spare)
         missing, late = quorum.missing((), self.spare), now - hedging.delay
         credit = state.load.credit
@@ -134,6 +132,8 @@ class GetOp:
                 key=lambda owner: (credit.is_behind(owner, late, now), owner in state.slow)
             )
         effects = self._ask(state, missing)
+        self.backoff = state.load.hedge_delay(self.waiting)
+        self.turn = now + self.backoff
         if state.returned:
             returned = state.recently_returned(now)
             self.spare.sort(key=lambda owner: owner not in returned)

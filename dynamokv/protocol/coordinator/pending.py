@@ -170,7 +170,7 @@ class PendingRequests(Generic[State]):
         load, now = self.state.load, self.state.clock.monotonic()
         asked = load.credit.give_back(peer, id, now)
         if asked is not None:
-            load.hedging.answered(now - asked)
+            load.answer_times.answered(peer, type(message), now - asked, now)
         operation = self._full_operation(id)
         if operation is None:
             self.state.counters["late_replies"] += 1
@@ -234,6 +234,7 @@ class PendingRequests(Generic[State]):
     def peer_down(self, peer: bytes) -> list[Effect]:
         """Fail everything that this peer was asked."""
         self.state.load.credit.forget(peer)
+        self.state.load.answer_times.forget(peer)
         self.state.stopping.pop(NodeId(peer), None)
         effects: list[Effect] = []
         for operation in self._all():
@@ -251,7 +252,7 @@ class PendingRequests(Generic[State]):
         for operation in self._all():
             if type(operation.request) is m.GetRequest:
                 effects += operation.on_timer(self.state, operation.deadline)
-                self.end(operation.id, ticket_of(operation), self.state.clock.monotonic())
+                self.end(operation.id, self.state.clock.monotonic())
         return effects
 
     def partitions_read(self, partitions: Collection[int], before: int) -> set[int]:
@@ -271,7 +272,7 @@ class PendingRequests(Generic[State]):
             read = {partition_of(key) for key in keys}.intersection(partitions)
             if read and operation.replied:
                 self.state.counters["repairs_shed"] += 1
-                self.end(operation.id, ticket_of(operation), self.state.clock.monotonic())
+                self.end(operation.id, self.state.clock.monotonic())
             else:
                 found |= read
         return found
@@ -280,7 +281,7 @@ class PendingRequests(Generic[State]):
         """Drop the request that the application no longer waits for."""
         id = self.by_ticket.get(ticket)
         if id is not None:
-            self.end(id, ticket, self.state.clock.monotonic())
+            self.end(id, self.state.clock.monotonic())
         return []
 
     def expire(self, now: float) -> list[Effect]:
@@ -319,7 +320,7 @@ class PendingRequests(Generic[State]):
                 self.by_ticket[operation.origin.id] = operation.id
             heapq.heappush(self._timers, (min(operation.turn, operation.deadline), operation.id))
         if operation.done:
-            self.end(operation.id, ticket_of(operation), now)
+            self.end(operation.id, now)
         elif operation.replied and operation.id not in self.state.load.admission.trailing:
             admission, background_rate = self.state.load.admission, self.state.load.background_rate
             background_rate.answered(now - admission.trail(operation.id))
@@ -337,28 +338,22 @@ class PendingRequests(Generic[State]):
     def _shed(self, now: float) -> None:
         """Drop the oldest read that is answered and only waits to repair."""
         self.state.counters["repairs_shed"] += 1
-        oldest = self._full_operation(next(iter(self.state.load.admission.trailing)))
-        assert oldest is not None
-        self.end(oldest.id, ticket_of(oldest), now)
+        self.end(next(iter(self.state.load.admission.trailing)), now)
 
     def _all(self) -> list[Operation[State]]:
         """All requests as full operations, in the order in which they began."""
         found = [self._full_operation(id) for id in list(self.operations)]
         return [operation for operation in found if operation is not None]
 
-    def end(self, id: int, ticket: int, now: float) -> None:
+    def end(self, id: int, now: float) -> None:
         """Remove a request and its ticket, and release what it held."""
         load = self.state.load
-        del self.operations[id]
+        peer, ticket = self.operations.pop(id).origin
+        if not peer:
+            self.by_ticket.pop(ticket, None)
         began = load.admission.leave(id)
         if began is not None:
             load.background_rate.answered(now - began)
-        self.by_ticket.pop(ticket, None)
-
-
-def ticket_of(operation: Operation[Any] | FastOperation) -> int:
-    """The application's ticket for this request; -1 if another process sent it."""
-    return -1 if operation.origin.peer else operation.origin.id
 
 
 def _charge(

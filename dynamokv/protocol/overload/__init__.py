@@ -6,6 +6,7 @@ rate limit for background work.
 - ``admission`` bounds the requests in flight.
 - ``credit`` bounds what is outstanding at each peer.
 - ``queue_delay`` drops requests that expired in a queue.
+- ``answer_times`` finds the peers that answer later than others.
 - ``hedging`` decides when a late read asks one more owner.
 - ``background_rate`` throttles background work.
 - ``retry_budget`` is the budget that retries and hedges share.

@@ -21,7 +21,7 @@ Rules:
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import Final
+from typing import Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
@@ -40,21 +40,9 @@ BEHIND: Final = Refusal(
 """For requests of other processes, while this node cannot keep up (``queue_delay.py``)."""
 
 
-class _Held:
-    """The bytes that a single request holds.
-
-    Attributes:
-        size: the request, and its answers or what is reserved for them, whichever is more.
-    """
-
-    __slots__ = ("answers", "began", "reads", "request", "size")
-
-    def __init__(self, began: float, request: int, size: int, reads: bool) -> None:
-        self.began = began
-        self.request = request
-        self.size = size
-        self.reads = reads
-        self.answers = 0
+_Held: TypeAlias = tuple[float, bool, int, int, int]
+"""One request: when it began, whether it reads, its own bytes, those of its answers, and the bytes
+that it holds, which include a reserve for answers. A plain tuple, because each request has one."""
 
 
 class Admission:
@@ -91,7 +79,7 @@ class Admission:
 
     def enter(self, id: int, now: float, size: int, *, reads: bool) -> None:
         reserved = size + int(self._typical_answers) if reads else size
-        self._held[id] = _Held(now, size, reserved, reads)
+        self._held[id] = now, reads, size, 0, reserved
         self.requests += 1
         self.bytes += reserved
 
@@ -100,32 +88,31 @@ class Admission:
 
     def grow(self, id: int, size: int) -> None:
         """Add the size of an answer to its request."""
-        held = self._held[id]
-        held.answers += size
-        beyond = max(0, held.request + held.answers - held.size)
-        held.size += beyond
-        self.bytes += beyond
+        began, reads, request, answers, before = self._held[id]
+        answers += size
+        held = max(before, request + answers)
+        self._held[id] = began, reads, request, answers, held
+        self.bytes += held - before
 
     def trail(self, id: int) -> float:
         """Mark a read as answered: the rest is background work. Returns when it began."""
         self.requests -= 1
         self.trailing[id] = None
-        return self._held[id].began
+        began, *_ = self._held[id]
+        return began
 
     def leave(self, id: int) -> float | None:
         """Remove a finished request. Returns when it began, or ``None`` if it was already marked as
         answered."""
-        held = self._held.pop(id)
-        self.bytes -= held.size
-        if held.reads:
-            self._typical_answers += (held.answers - self._typical_answers) / (
-                limits.ANSWER_SMOOTHING
-            )
+        began, reads, _, answers, held = self._held.pop(id)
+        self.bytes -= held
+        if reads:
+            self._typical_answers += (answers - self._typical_answers) / limits.ANSWER_SMOOTHING
         if id in self.trailing:
             del self.trailing[id]
             return None
         self.requests -= 1
-        return held.began
+        return began
 
     @property
     def can_give_way(self) -> bool:

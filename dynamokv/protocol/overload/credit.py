@@ -92,7 +92,7 @@ class Credit:
 
     def give_back(self, peer: bytes, id: int, now: float) -> float | None:
         """Return the credit of a message that was answered or never sent. Returns when it was sent,
-        if it was a read."""
+        if it was outstanding."""
         window = self._windows.get(peer)
         question = window.questions.pop(id, None) if window is not None else None
         if window is None or question is None:
@@ -110,7 +110,9 @@ class Credit:
             window.bytes < self._bytes_max and len(window.questions) < self._messages_max
         ):
             self.short.discard(peer)
-        return window.fetches.pop(id, None)
+        if window.fetches:
+            window.fetches.pop(id, None)
+        return asked
 
     def forget(self, peer: bytes) -> None:
         """Drop everything that was outstanding on a closed connection."""

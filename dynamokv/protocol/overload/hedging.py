@@ -7,6 +7,8 @@ overloaded (scylladb/scylladb#3156).
 Rules:
     - A read is late after the 95th percentile of this node's recent answer times. The delay is at
       least a floor and at most ``hedge_after``.
+    - A read that asks a lagging peer (``answer_times.py``) is hedged early: as soon as the answer
+      is an outlier. That peer's own outliers may have raised the percentile.
     - Hedges are at most a tenth of the reads. Without a token, the read waits for the owners that
       it asked, and tries again after twice the delay.
     - An owner with an answer that is overdue by this measure is asked last, which avoids the hedge.
@@ -14,20 +16,16 @@ Rules:
 
 from __future__ import annotations
 
-from collections import deque
 from typing import Final
 
 from dynamokv import limits
 from dynamokv.protocol.overload.retry_budget import RetryBudget
 
-SAMPLES: Final = 512
-"""Answer times from which the percentile is taken: 25 of them lie above it."""
-
 PERCENTILE: Final = 0.95
 """At this value, normal operation uses half of the hedging budget."""
 
-_RECOMPUTE: Final = 32
-"""Answers between two computations of the percentile."""
+EARLY_TOKENS: Final = limits.HEDGE_BURST / 2
+"""Early hedges need so many tokens in the budget. The rest is kept for a peer that freezes."""
 
 
 class Hedging:
@@ -42,16 +40,18 @@ class Hedging:
         self.delay = hedge_after
         self.budget = RetryBudget(limits.HEDGE_SHARE, limits.HEDGE_BURST)
         self._longest = hedge_after
-        self._samples: deque[float] = deque(maxlen=SAMPLES)
-        self._due = _RECOMPUTE
 
-    def answered(self, seconds: float) -> None:
-        """Record how long a peer took to answer a read."""
-        self._samples.append(seconds)
-        self._due -= 1
-        if self._due <= 0:
-            self._due = _RECOMPUTE
-            ordered = sorted(self._samples)
-            late = ordered[int(PERCENTILE * len(ordered))]
-            floor = min(limits.HEDGE_FLOOR_SECONDS, self._longest)
-            self.delay = min(self._longest, max(floor, late))
+    def adapt(self, ordered: list[float]) -> None:
+        """Take the delay from the sorted times of recent reads."""
+        late = ordered[int(PERCENTILE * len(ordered))]
+        self.delay = min(self._longest, max(limits.HEDGE_FLOOR_SECONDS, late))
+
+    def early(self, outlier: float, delay: float) -> float:
+        """The delay for a read that asks a lagging peer, in the place of the normal ``delay``.
+
+        Args:
+            outlier: seconds after which the answer is an outlier.
+        """
+        if self.budget.tokens < EARLY_TOKENS:
+            return delay
+        return min(delay, max(limits.HEDGE_FLOOR_SECONDS, outlier))

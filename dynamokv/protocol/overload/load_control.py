@@ -1,9 +1,12 @@
-"""Load control: admission, credit, hedging, retries, background rate and queue delay of a node."""
+"""Load control: the parts of the overload protection of one process."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from dynamokv import limits
 from dynamokv.protocol.overload.admission import Admission
+from dynamokv.protocol.overload.answer_times import AnswerTimes
 from dynamokv.protocol.overload.background_rate import BackgroundRate
 from dynamokv.protocol.overload.credit import Credit
 from dynamokv.protocol.overload.hedging import Hedging
@@ -27,9 +30,17 @@ class LoadControl:
         self.admission = Admission(in_flight_max, in_flight_bytes_max)
         self.credit = Credit(credit_messages, credit_bytes)
         self.hedging = Hedging(hedge_after)
+        self.answer_times = AnswerTimes(self.hedging.adapt)
         self.retries = RetryBudget(limits.RETRY_SHARE, limits.RETRY_BURST)
         self.background_rate = BackgroundRate(background_bytes_per_second)
         self.queue_delay = QueueDelay()
+
+    def hedge_delay(self, asked: Iterable[bytes]) -> float:
+        """Seconds after which a read that has asked these replicas is hedged."""
+        hedging, answer_times = self.hedging, self.answer_times
+        if answer_times.lags.keys().isdisjoint(asked):
+            return hedging.delay
+        return hedging.early(answer_times.reads.outlier, hedging.delay)
 
     def figures(self) -> dict[str, int | float]:
         requests, seconds = self.background_rate.answers()

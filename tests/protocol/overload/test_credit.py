@@ -62,7 +62,7 @@ def test_messages_are_bounded_for_each_peer() -> None:
     assert taken(credit, 1, 2, 3) == [True, True, False]
     assert ask(credit, 4, peer=OTHER)
     assert (credit.outstanding(PEER), credit.refused) == ((2, 200), 1)
-    assert credit.give_back(PEER, 1, 0.1) is None
+    assert credit.give_back(PEER, 1, 0.1) == 0.0, "when it was asked"
     assert taken(credit, 5, 6) == [True, False]
 
 

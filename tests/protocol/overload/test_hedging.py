@@ -35,16 +35,15 @@ def test_a_budget_is_a_share_of_the_work_and_saves_up_no_more_than_its_burst() -
 def test_a_read_is_late_after_the_percentile_between_its_bounds() -> None:
     hedging = Hedging(0.03)
     assert hedging.delay == 0.03
-    for number in range(100):
-        hedging.answered(0.005 if number % 50 else 0.02)
-    assert hedging.delay == pytest.approx(0.005)
-    for _ in range(1000):
-        hedging.answered(0.00001)
+    hedging.adapt([0.005] * 98 + [0.02] * 2)
+    assert hedging.delay == 0.005
+    hedging.adapt([0.00001] * 100)
     assert hedging.delay == HEDGE_FLOOR_SECONDS
-    for _ in range(1000):
-        hedging.answered(4.0)
+    hedging.adapt([4.0] * 100)
     assert hedging.delay == 0.03, "as it is configured, at the latest"
-    assert Hedging(0.0005).delay == 0.0005
+    hedging = Hedging(0.0005)
+    hedging.adapt([0.00001] * 100)
+    assert hedging.delay == 0.0005
 
 
 def test_a_node_learns_from_its_own_reads() -> None:

@@ -161,7 +161,7 @@ ROUNDS: Final = (
         (
             Edit(
                 PendingRequests.partitions_read,
-                "self.end(operation.id, ticket_of(operation), self.state.clock.monotonic())",
+                "self.end(operation.id, self.state.clock.monotonic())",
                 "pass",
             ),
         ),

@@ -12,11 +12,14 @@ from dynamokv.protocol.coordinator import read_repair
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.overload.admission import Admission
+from dynamokv.protocol.overload.answer_times import AnswerTimes
 from dynamokv.protocol.overload.background_rate import BackgroundRate
 from dynamokv.protocol.overload.credit import Credit
+from dynamokv.protocol.overload.hedging import Hedging
 from dynamokv.protocol.overload.queue_delay import QueueDelay
 from dynamokv.protocol.overload.retry_budget import RetryBudget
 from tests.protocol.coordinator import test_get
+from tests.protocol.overload import test_answer_times, test_hedging
 from tests.simulation import overload_trials
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
@@ -91,7 +94,29 @@ LOAD: Final = (
                 "owner in state.slow",
             ),
         ),
-        trial=overload_trials.one_is_slow,
+        trial=shown_by(test_hedging.test_who_owes_an_answer_for_long_is_asked_last),
+    ),
+    Mutant(
+        "a lagging peer is asked as often as any other",
+        "a read prefers the owners that have lately answered soonest",
+        (Edit(AnswerTimes.answered, "seconds > recent.outlier", "False"),),
+        trial=shown_by(test_answer_times.test_reads_rotate_evenly_over_the_owners_that_do_not_lag),
+    ),
+    Mutant(
+        "a lag never expires",
+        "a peer that was slow is tried again",
+        (Edit(AnswerTimes.laggards, "now < expires", "True"),),
+        trial=shown_by(
+            test_answer_times.test_a_get_that_tries_a_slow_coordinator_again_is_hedged_early
+        ),
+    ),
+    Mutant(
+        "early hedges take the whole budget",
+        "half of the hedging budget is kept for a peer that freezes",
+        (Edit(Hedging.early, "self.budget.tokens < EARLY_TOKENS", "False"),),
+        trial=shown_by(
+            test_answer_times.test_early_hedges_leave_half_of_the_budget_for_a_frozen_peer
+        ),
     ),
     Mutant(
         "who lost an answer is never asked again",

@@ -1,0 +1,132 @@
+"""Answer times: which peers have lately answered later than is usual, and by how much.
+
+A member shares its process with an application. While that computes, the member answers in
+milliseconds instead of microseconds: far too soon for the failure detector, but most of the time of
+a read that waits for it.
+
+Rules:
+    - Like is compared with like. Reads and writes of replicas, and gets and puts of coordinators,
+      each have their own usual time: the lower quartile of the recent answers of all peers.
+      Failures are not measured, so a peer cannot seem fast by refusing.
+    - An answer that takes over twice the usual time, plus a margin, is an outlier. A peer's *lag*
+      is the moving average of what its outliers took beyond the usual time. Each timely answer
+      halves it, until it is dropped.
+    - Peers without a lag are equal, and so are peers with similar lags. Reads rotate over equal
+      peers, so that the fastest one does not get the load of all.
+    - Writes go to all owners, so they keep the lags current. Without them, a lag expires, and the
+      next read measures the peer again.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from math import inf
+from typing import Any, Final
+
+from dynamokv.types import NodeId
+from dynamokv.wire import messages as m
+
+SAMPLES: Final = 512
+"""Answer times from which the percentiles are taken: 25 of them lie above the 95th."""
+
+FIRST_SAMPLES: Final = 8
+RECOMPUTE_SAMPLES: Final = 64
+"""Answers before the percentiles are first computed, and between two computations at most."""
+
+MARGIN_SECONDS: Final = 0.0005
+"""Smaller differences come from the scheduler. A peer that waits for the GIL loses a millisecond or
+more."""
+
+LAG_LIFETIMES: Final = 200
+LAG_SECONDS_MAX: Final = 2.0
+"""A lag expires after so many times its length, and after this time at the latest. So a caller
+spends about 0.5 % of its time on finding out that a peer is still slow."""
+
+
+class RecentAnswers:
+    """The times of the recent answers of one kind, from all peers.
+
+    Attributes:
+        usual: their lower quartile, which holds even if most peers are slow.
+        outlier: seconds after which an answer is an outlier.
+        due: answers until the next computation.
+    """
+
+    __slots__ = ("_listener", "due", "outlier", "samples", "usual")
+
+    def __init__(self, listener: Callable[[list[float]], None] | None = None) -> None:
+        self.samples: deque[float] = deque(maxlen=SAMPLES)
+        self.usual = self.outlier = inf
+        self.due = FIRST_SAMPLES
+        self._listener = listener
+
+    def recompute(self) -> None:
+        ordered = sorted(self.samples)
+        self.due = min(len(ordered), RECOMPUTE_SAMPLES)
+        self.usual = ordered[len(ordered) // 4]
+        self.outlier = 2 * self.usual + MARGIN_SECONDS
+        if self._listener is not None:
+            self._listener(ordered)
+
+
+class AnswerTimes:
+    """The answer times of the peers of one process.
+
+    Args:
+        on_reads: is given the sorted times of replicas' reads, whenever they are computed.
+
+    Attributes:
+        reads: of replicas.
+        gets: of coordinators.
+        lags: by peer, its lag in seconds and when that expires. An expired lag stays until the
+            peer answers in time.
+    """
+
+    def __init__(self, on_reads: Callable[[list[float]], None]) -> None:
+        self.reads, self.gets, writes = RecentAnswers(on_reads), RecentAnswers(), RecentAnswers()
+        self.lags: dict[bytes, tuple[float, float]] = {}
+        self._by_answer: dict[type[Any], RecentAnswers] = {
+            m.Same: self.reads,
+            m.Fetched: self.reads,
+            m.Replicated: writes,
+            m.Siblings: writes,
+            m.GetDone: self.gets,
+            m.PutDone: RecentAnswers(),
+        }
+
+    def answered(self, peer: bytes, kind: type[Any], seconds: float, now: float) -> None:
+        """Record how long a peer took to send an answer of this type."""
+        recent = self._by_answer.get(kind)
+        if recent is None:
+            return
+        if seconds > recent.outlier:
+            self._average(peer, seconds - recent.usual, now)
+        elif peer in self.lags:
+            self._average(peer, 0.0, now)
+        recent.samples.append(seconds)
+        recent.due -= 1
+        if not recent.due:
+            recent.recompute()
+
+    def laggards(
+        self, peers: Iterable[NodeId], now: float, tolerance: float = 0.0
+    ) -> dict[NodeId, float]:
+        """Those of the peers that lag over twice as much as the best of them, plus ``tolerance``
+        seconds, each with its lag."""
+        current = {}
+        for peer in peers:
+            lag, expires = self.lags.get(peer, (0.0, inf))
+            current[peer] = lag if now < expires else 0.0
+        similar = 2 * min(current.values(), default=0.0) + tolerance
+        return {peer: lag for peer, lag in current.items() if lag > similar}
+
+    def forget(self, peer: bytes) -> None:
+        """Drop the lag of a peer whose connection has ended."""
+        self.lags.pop(peer, None)
+
+    def _average(self, peer: bytes, excess: float, now: float) -> None:
+        before, _ = self.lags.pop(peer, (0.0, now))
+        lag = (before + excess) / 2
+        if lag > MARGIN_SECONDS / 2:
+            self.lags[peer] = lag, now + min(lag * LAG_LIFETIMES, LAG_SECONDS_MAX)
