@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import os
 import platform
+import sys
 import time
 from collections.abc import Awaitable, Iterable
 from pathlib import Path
@@ -32,6 +33,11 @@ def describe() -> dict[str, str | int]:
         "kernel": f"{platform.system()} {platform.release()}",
         "architecture": platform.machine(),
     }
+
+
+def is_free_threaded() -> bool:
+    """Whether this process runs without the GIL."""
+    return not getattr(sys, "_is_gil_enabled", lambda: True)()
 
 
 def cpu_seconds(*pids: int) -> float:

@@ -1,6 +1,7 @@
 """Tables and bar charts for the documentation, which ``--write-docs`` updates.
 
-A workload owns the text of a page between ``<!-- its name -->`` and ``<!-- end -->``.
+A workload owns the text of a page between ``<!-- its name -->`` and ``<!-- end -->``. Where
+several runs share a table, each owns its rows.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from xml.sax.saxutils import escape
 
 from benchmarks.harness.child import ROOT
 
+README: Final = ROOT / "README.md"
 PERFORMANCE: Final = ROOT / "docs" / "performance.md"
 
 # The layout of a chart, in pixels.
@@ -33,16 +35,40 @@ STYLE: Final = (
 
 def replaced(page: Path, marker: str, *paragraphs: str) -> str:
     """The text of the page, with the paragraphs in place of the text after ``marker``."""
+    before, _, after = _split(page, marker)
+    return before + "\n\n".join(paragraphs) + "\n" + after
+
+
+def with_rows(page: Path, marker: str, lines: Iterable[Sequence[str]], source: str = "") -> str:
+    """The text of the page, with these lines in the table after ``marker``.
+
+    A line replaces the row with the same first cell, or is appended. ``source`` replaces the text
+    below the table, if it is given.
+    """
+    old_table, _, old_source = _split(page, marker)[1].strip().partition("\n\n")
+    head, rule, *rows = old_table.splitlines()
+    by_label = {row.split("|")[1].strip(): row for row in rows}
+    by_label |= {line[0]: _row(line) for line in lines}
+    paragraphs = ("\n".join((head, rule, *by_label.values())), source or old_source)
+    return replaced(page, marker, *filter(None, paragraphs))
+
+
+def _split(page: Path, marker: str) -> tuple[str, str, str]:
+    """The text of the page up to the marker, between the two markers, and from the second on."""
     before, start, rest = page.read_text("utf-8").partition(f"<!-- {marker} -->\n")
-    _, end, after = rest.partition("<!-- end -->")
+    inside, end, after = rest.partition("<!-- end -->")
     if not end:
         raise ValueError(f"{page} needs the lines <!-- {marker} --> and <!-- end -->")
-    return before + start + "\n\n".join(paragraphs) + "\n" + end + after
+    return before + start, inside, end + after
+
+
+def _row(cells: Sequence[str]) -> str:
+    return f"| {' | '.join(cells)} |"
 
 
 def table(head: Sequence[str], lines: Iterable[Sequence[str]], labels: int = 1) -> str:
     """A Markdown table. The first ``labels`` columns are text, and the others are numbers."""
-    first, *rest = (f"| {' | '.join(line)} |" for line in (head, *lines))
+    first, *rest = map(_row, (head, *lines))
     return "\n".join((first, "|---" * labels + "|--:" * (len(head) - labels) + "|", *rest))
 
 

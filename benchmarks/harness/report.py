@@ -27,6 +27,7 @@ COLUMNS: Final = ("", "median", "low", "high", "unit", "target", "verdict")
 
 def begin(what: str, *, quick: bool) -> dict[str, Any]:
     """The head of the document: what is measured, when, where, and with which versions."""
+    python = f"{platform.python_implementation()} {platform.python_version()}"
     return {
         "format": FORMAT,
         "began": datetime.now(UTC).isoformat(timespec="seconds"),
@@ -34,7 +35,7 @@ def begin(what: str, *, quick: bool) -> dict[str, Any]:
         "quick": quick,
         "machine": machine.describe(),
         "versions": {
-            "python": f"{platform.python_implementation()} {platform.python_version()}",
+            "python": f"{python} free-threaded" if machine.is_free_threaded() else python,
             "dynamokv": dynamokv.__version__,
             "libzmq": zmq.zmq_version(),
             **{name: metadata.version(name) for name in ("pyzmq", "cbor2", "xxhash", "zstandard")},

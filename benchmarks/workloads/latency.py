@@ -1,128 +1,159 @@
-"""Latency percentiles at an eighth and at half of a ring's peak throughput.
+"""The rate at which p99 stays under 10 ms for reads and 50 ms for writes, against Redis.
 
-Three members make the calls themselves, like three instances of an application. A closed loop
-finds their peak throughput. Then an open loop offers a fraction of it. Compaction and anti-entropy
-run as usual, and the run misses a target if they did not.
+Three members make the calls themselves, like three instances of an application. Three processes
+with redis.asyncio do the same for Redis. An open loop offers equal numbers of gets and puts, and
+latency counts from the time at which a call was due. The stores take turns at each rate, from the
+highest rate down, until each has held the limits without a failed call.
+
+Each turn of the ring is long enough for a flush. Redis waits until the ring's background work has
+ended. Without Redis, the report has only the ring's figures.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from benchmarks.harness import page, stores
-from benchmarks.harness.cluster import Cluster, cluster
-from benchmarks.harness.figures import PERCENTILES, Figure, Results, Rows, Target, progress
+from benchmarks.harness import background, page, stores
+from benchmarks.harness.child import Child
+from benchmarks.harness.cluster import cluster
+from benchmarks.harness.figures import Figure, Results, Rows, Target, progress
 from benchmarks.harness.load import Load, Outcomes, merged
 from benchmarks.harness.report import shown
+from benchmarks.workloads import peers
 from dynamokv.limits import KiB, MiB
 
-SHARE: Final = 0.5
-LIGHT_SHARE: Final = 0.125
-"""The offered load of the two phases, as fractions of the peak."""
+RATES: Final = (12_000, 8000, 6000, 4000, 2000, 1000)
+"""Calls per second of all processes together."""
 
-GROUP: Final = "three members, half gets and half puts at QUORUM, at half of the peak throughput"
-LIGHT: Final = "three members, half gets and half puts at QUORUM, at an eighth of the peak"
-BACKGROUND: Final = {"merges": "compactions", "trees_compared": "Merkle trees compared"}
-"""Counters of the members' background work, with their labels."""
-
-
-def _percentiles(prefix: str, group: str) -> dict[str, Figure]:
-    return {
-        f"{prefix}.{call}.{name}": Figure(group, f"{call}, {label}", "ms")
-        for call in ("get", "put")
-        for name, (label, _) in PERCENTILES.items()
-    }
-
+P99_MS_MAX: Final = {"get": 10.0, "put": 50.0}
+SIDES: Final = {"ours": "dynamokv", "theirs": "Redis"}
+PARTS: Final = {
+    "get.p50": ("get p50", "ms"),
+    "get.p99": ("get p99", "ms"),
+    "put.p99": ("put p99", "ms"),
+    "failed": ("failed", "calls"),
+}
+HELD: Final = "highest rate with p99 under 10 ms for gets and 50 ms for puts (0: none)"
 
 FIGURES: Final = {
-    **_percentiles("latency.light", LIGHT),
-    "latency.sustained": Figure(GROUP, "peak throughput, 64 callers at each member", "ops/s"),
-    "latency.offered": Figure(GROUP, "offered load", "ops/s"),
-    **_percentiles("latency", GROUP),
-    "latency.failed": Figure(GROUP, "failed calls", "calls"),
-    **{f"latency.{name}": Figure(GROUP, label, "times") for name, label in BACKGROUND.items()},
-}
+    f"latency.{rate}.{name}": Figure(f"{rate:,} calls per second", label, unit)
+    for rate in RATES
+    for name, label, unit in (
+        *(
+            (f"{side}.{part}", f"{label}: {store}", unit)
+            for side, store in SIDES.items()
+            for part, (label, unit) in PARTS.items()
+        ),
+        *((name, f"{label} of each member", "times") for name, label in background.JOBS.items()),
+    )
+} | {f"latency.held.{side}": Figure(HELD, store, "ops/s") for side, store in SIDES.items()}
 TARGETS: Final = {
-    "latency.light.get.p99": Target("the ring is mostly idle", at_most=10.0),
-    "latency.light.put.p99": Target("the ring is mostly idle", at_most=50.0),
-    "latency.get.p99": Target("a half idle ring has no queues", at_most=10.0),
-    "latency.put.p99": Target("only a compacting replica delays a put", at_most=50.0),
-    "latency.failed": Target("the ring is healthy", at_most=0.0),
-    "latency.merges": Target("realistic latencies include background work", at_least=1.0),
-    "latency.trees_compared": Target("realistic latencies include background work", at_least=1.0),
+    "latency.held.ours": Target("a mostly idle ring has no queues", at_least=min(RATES))
 }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
     """
-    calls: of each member, to find the peak: enough to include flushes and a compaction.
-    seconds: at half of the peak. The lighter phase takes a quarter of this time.
+    highest, lowest: of the rates that are tried, in calls per second.
+    calls: in a turn of the ring. Half of them are puts, and a memtable takes 26,000 rows.
+    seconds: the longest turn of the ring. Below 2,000 calls per second, it may see no flush.
+    redis_seconds: a turn of Redis.
     """
 
     keys: int = 100_000
-    calls: int = 150_000
-    seconds: float = 120.0
+    highest: int = max(RATES)
+    lowest: int = min(RATES)
+    calls: int = 64_000
+    seconds: float = 32.0
+    redis_seconds: float = 3.0
     memtable_bytes: int = 32 * MiB
     members: int = 3
 
 
 FULL: Final = Counts()
-QUICK: Final = Counts(keys=1100, calls=200, seconds=1.0, memtable_bytes=64 * KiB, members=1)
+SHORT: Final = replace(FULL, highest=6000, lowest=4000, seconds=10.0, redis_seconds=1.5)
+QUICK: Final = Counts(
+    keys=1100, highest=2000, calls=500, redis_seconds=0.2, memtable_bytes=64 * KiB, members=1
+)
 
 
 async def measure(counts: Counts, results: Results) -> None:
     async with cluster(counts.members, memtable_bytes=counts.memtable_bytes) as ring:
-        members = ring.members.values()
-
-        async def throughput(count: int) -> float:
-            jobs = (one.run(stores.throughput, "mixed", count, counts.keys) for one in members)
-            return sum(await asyncio.gather(*jobs))
-
-        async def offer(rate: float, seconds: float) -> Outcomes:
-            progress(f"{rate:,.0f} calls per second for {seconds:.0f} s")
-            jobs = (one.run(_offer, rate / len(members), seconds, counts.keys) for one in members)
-            return merged(await asyncio.gather(*jobs))
-
+        members = list(ring.members.values())
         progress(f"writing {counts.keys:,} keys")
-        await ring.members["a"].run(stores.fill, counts.keys)
-        progress("finding the peak throughput")
-        await throughput(counts.calls // 32)  # warms up
-        peak = await throughput(counts.calls)
-        light = await offer(LIGHT_SHARE * peak, counts.seconds / 4)
-        before = await _background_work(ring)
-        half = await offer(SHARE * peak, counts.seconds)
-        background = await _background_work(ring) - before
-    results.add("latency.sustained", peak)
-    results.add("latency.offered", SHARE * peak)
-    results.add("latency.failed", half.errors.total())
-    for prefix, outcomes in (("latency.light", light), ("latency", half)):
-        for call in ("get", "put"):
-            for name, (_, fraction) in PERCENTILES.items():
-                results.add(f"{prefix}.{call}.{name}", outcomes.percentile_ms(fraction, call))
-    for name in BACKGROUND:
-        results.add(f"latency.{name}", background[name])
+        await members[0].run(stores.fill, counts.keys)
+        redis = await peers.redis_callers(ring, results, counts.keys, processes=len(members))
+        held = dict.fromkeys(SIDES if redis else ["ours"], 0)
+        for rate in (rate for rate in RATES if counts.lowest <= rate <= counts.highest):
+            progress(f"{rate:,} calls per second")
+            turns = {}
+            await background.wait_until_done(ring)
+            if redis:
+                turns["theirs"] = await _offer(redis, rate, counts.redis_seconds, counts.keys)
+            seconds = min(counts.calls / rate, counts.seconds)
+            async with background.counted(ring) as done:
+                turns["ours"] = await _offer(members, rate, seconds, counts.keys)
+            for name, count in done.items():
+                results.add(f"latency.{rate}.{name}", count)
+            for side, outcomes in turns.items():
+                _report(f"latency.{rate}.{side}", outcomes, results)
+                if holds(outcomes):
+                    held[side] = max(held[side], rate)
+            if all(held.values()):
+                break
+    for side, rate in held.items():
+        results.add(f"latency.held.{side}", rate)
 
 
-async def _offer(store: stores.Store, rate: float, seconds: float, among: int) -> Outcomes:
-    load = Load({call: store.calls[call] for call in ("get", "put")}, among)
+def holds(outcomes: Outcomes) -> bool:
+    """Whether no call failed, and both kinds of call kept their limit."""
+    return not outcomes.errors and all(
+        outcomes.percentile_ms(0.99, call) < limit for call, limit in P99_MS_MAX.items()
+    )
+
+
+def _report(prefix: str, outcomes: Outcomes, results: Results) -> None:
+    results.add(f"{prefix}.get.p50", outcomes.percentile_ms(0.5, "get"))
+    for call in P99_MS_MAX:
+        results.add(f"{prefix}.{call}.p99", outcomes.percentile_ms(0.99, call))
+    results.add(f"{prefix}.failed", outcomes.errors.total())
+    results.notes += [f"{prefix}: {line}" for line in outcomes.error_lines()]
+
+
+async def _offer(callers: Sequence[Child], rate: int, seconds: float, among: int) -> Outcomes:
+    jobs = (one.run(_open_loop, rate / len(callers), seconds, among) for one in callers)
+    return merged(await asyncio.gather(*jobs))
+
+
+async def _open_loop(store: stores.Store, rate: float, seconds: float, among: int) -> Outcomes:
+    load = Load({call: store.calls[call] for call in P99_MS_MAX}, among)
     return await load.offer(rate, seconds)
 
 
-async def _background_work(ring: Cluster) -> Counter[str]:
-    found = [await member.run(stores.counters) for member in ring.members.values()]
-    return Counter({name: sum(counters[name] for counters in found) for name in BACKGROUND})
-
-
 def pages(rows: Rows, source: str) -> dict[Path, str]:
-    columns = {"get p50, ms": "get.p50", "get p99, ms": "get.p99", "put p99, ms": "put.p99"}
-    lines = (
-        (load, *(shown(rows[f"{prefix}.{name}"].median) for name in columns.values()))
-        for load, prefix in (("an eighth", "latency.light"), ("half", "latency"))
-    )
-    table = page.table(("load, of the peak throughput", *columns), lines)
-    return {page.PERFORMANCE: page.replaced(page.PERFORMANCE, "latency", table, source)}
+    if "latency.held.theirs" not in rows:
+        return {}
+    head = ("calls a second", "store", *(", ".join(part) for part in PARTS.values()))
+    lines = [
+        (
+            f"{rate:,}" if side == "ours" else "",
+            store,
+            *(shown(rows[f"latency.{rate}.{side}.{part}"].median) for part in PARTS),
+        )
+        for rate in reversed(RATES)
+        if f"latency.{rate}.ours.failed" in rows
+        for side, store in SIDES.items()
+    ]
+    ours, theirs = (rows[f"latency.held.{side}"].median for side in SIDES)
+    verdict = f"The ring held these limits {_up_to(ours)}, and Redis {_up_to(theirs)}."
+    table = page.table(head, lines, labels=2)
+    return {page.PERFORMANCE: page.replaced(page.PERFORMANCE, "latency", verdict, table, source)}
+
+
+def _up_to(rate: float) -> str:
+    return f"at {rate:,.0f} calls a second" if rate else "at none of the rates"

@@ -1,16 +1,14 @@
 """What ``--write-docs`` puts into the documentation."""
 
 import importlib
+import re
 from xml.etree import ElementTree
 
 import pytest
 
-from benchmarks.harness import page, report
-from benchmarks.harness.child import ROOT
+from benchmarks.harness import machine, page, report
 from benchmarks.harness.figures import Row
-from benchmarks.workloads import peers
-
-README = ROOT / "README.md"
+from benchmarks.workloads import peers, services, sustained
 
 
 def rows_of(figures, value=3.0):
@@ -25,7 +23,9 @@ def words(svg):
     ("name", "line"),
     [
         ("peers", "| get, 64 at once, ops/s | 3.00 | 3.00 | 1.00 |"),
-        ("latency", "| half | 3.00 | 3.00 | 3.00 |"),
+        ("sustained", "64 at once | 3.00 | 3.00 | 1.00 | 2.00 to 9.00 |"),
+        ("services", "| idle instances | 3.00 ms (3.00) | 3.00 (3.00) |"),
+        ("latency", "| 2,000 | dynamokv | 3.00 | 3.00 | 3.00 | 3.00 |"),
         ("storage", "| scan, rows/s | 3.00 | 3.00 | 3.00 |"),
     ],
 )
@@ -38,29 +38,48 @@ def test_a_workload_replaces_its_table_and_names_its_source(name, line):
     assert line in text
     assert f"`python -m benchmarks {name}`, {document['began'][:10]}" in text
     assert "redis 7.0. " in text
-    assert text.count("\n") == page.PERFORMANCE.read_text("utf-8").count("\n")
+    assert re.findall("<!-- .* -->|#.*", text) == re.findall(
+        "<!-- .* -->|#.*", page.PERFORMANCE.read_text("utf-8")
+    )
 
 
-def test_the_readme_shows_the_ratios_of_the_headline_medians():
-    ours = {name: figure for name, figure in peers.FIGURES.items() if name.endswith(".ours")}
-    text = peers.pages(rows_of(peers.FIGURES) | rows_of(ours, 6.0), "")[README]
-    for label, ratio in zip(peers.HEADLINES, ("2.00", "2.00", "0.50"), strict=True):
-        assert f"| {label} | 6.00 | 3.00 | {ratio} |" in text
-    assert text.count("\n") == README.read_text("utf-8").count("\n")
+def test_three_workloads_share_the_table_of_the_readme(tmp_path, monkeypatch):
+    readme = tmp_path / "README.md"
+    readme.write_text("<!-- headline -->\n| | a | b | c |\n|---|--:|--:|--:|\n<!-- end -->\n")
+    monkeypatch.setattr(page, "README", readme)
+    for workload in (sustained, peers, services) * 2:
+        ours = {name: one for name, one in workload.FIGURES.items() if "redis.mean" not in name}
+        rows = rows_of(workload.FIGURES) | rows_of(ours, 6.0)
+        rows |= rows_of({name: one for name, one in ours.items() if name.endswith(".theirs")})
+        readme.write_text(workload.pages(rows, "")[readme])
+    assert readme.read_text().splitlines()[3:-1] == [
+        *(f"| {label} | 6.00 | 3.00 | 2.00 |" for label in sustained.CALLS.values()),
+        *(
+            f"| {label} | 6.00 | 3.00 | 0.50 |"
+            for label in (peers.HEADLINE, *services.HEADLINES.values())
+        ),
+    ]
+
+
+def test_free_threaded_python_adds_its_rows_and_leaves_the_others(monkeypatch):
+    monkeypatch.setattr(machine, "is_free_threaded", lambda: True)
+    text = services.pages(rows_of(services.FIGURES), "its source")[page.PERFORMANCE]
+    changed = set(text.splitlines()) ^ set(page.PERFORMANCE.read_text("utf-8").splitlines())
+    assert changed
+    assert [line for line in changed if ", free-threaded Python |" not in line] == []
 
 
 def test_stores_that_were_not_measured_are_left_out():
     figures = {name: figure for name, figure in peers.FIGURES.items() if ".pysyncobj." in name}
     files = peers.pages(rows_of(figures), "")
-    assert README not in files
-    drawn = words(files[page.PERFORMANCE.with_suffix(".svg")])
-    assert [name for name, peer in peers.PEERS.items() if peer.title in drawn] == ["pysyncobj"]
+    assert page.README not in files
+    assert peers.PEERS["memcached"].title not in files[page.PERFORMANCE]
     assert peers.pages({}, "") == {}
 
 
 def test_a_page_without_the_marker_is_refused():
     with pytest.raises(ValueError, match="needs the lines <!-- unknown -->"):
-        page.replaced(README, "unknown", "text")
+        page.replaced(page.README, "unknown", "text")
 
 
 def test_text_in_a_chart_stays_text():

@@ -126,11 +126,41 @@ def test_healing_leaves_nothing_for_read_repair(quick):
     assert medians["healing.missed.whole"] > 0
 
 
-def test_latency_offers_half_of_the_peak(quick):
-    medians = quick("latency")
-    assert medians["latency.offered"] == latency.SHARE * medians["latency.sustained"] > 0
-    for call in ("get", "put"):
-        assert 0 < medians[f"latency.{call}.p50"] <= medians[f"latency.{call}.p999"]
+needs_redis = pytest.mark.skipif(
+    bool(peers.how_to_install(peers.PEERS["redis"])), reason="Redis is not installed"
+)
+
+
+@needs_redis
+def test_sustained_rates_are_compared_with_redis_over_flushes_and_compactions(quick):
+    medians = quick("sustained")
+    assert not zeros(medians)
+    ours, theirs = (medians[f"sustained.put.{side}"] for side in ("ours", "theirs"))
+    assert medians["sustained.put.ratio"] == pytest.approx(ours / theirs)
+
+
+def test_a_sustained_run_without_a_flush_fails(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("PATH", "")
+    options = ["--puts=10", "--memtable-bytes=50000000", f"--output={tmp_path / 'latest.json'}"]
+    assert main(["sustained", "--quick", *options]) == 1
+    assert "flushes: >= 1 times" in capsys.readouterr().out
+
+
+@needs_redis
+def test_latency_reports_the_highest_rate_within_the_limits():
+    results = Results(latency.FIGURES, latency.TARGETS)
+    asyncio.run(latency.measure(latency.QUICK, results))
+    medians = {row.name: row.median for row in results.rows()}
+    for side in latency.SIDES:
+        held = [
+            rate
+            for rate in latency.RATES
+            if medians.get(f"latency.{rate}.{side}.failed") == 0
+            and medians[f"latency.{rate}.{side}.get.p99"] < 10
+            and medians[f"latency.{rate}.{side}.put.p99"] < 50
+        ]
+        assert medians[f"latency.held.{side}"] == max(held, default=0)
+        assert medians[f"latency.{latency.QUICK.highest}.{side}.get.p50"] > 0
 
 
 def test_no_read_is_lost_or_stale_while_members_change(quick):

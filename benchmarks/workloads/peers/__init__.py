@@ -4,6 +4,8 @@ Member a of a ring makes dynamokv's calls, and a separate process makes the othe
 with the same timing code. The two take turns of tens of milliseconds and are compared within a
 round, so that noise affects both. Only one other store runs at a time. Stores that are not
 installed are skipped and listed. A ratio above 1 means that dynamokv is faster.
+
+These are peak rates: the 1,000 keys stay in memory. See also the workload `sustained`.
 """
 
 from __future__ import annotations
@@ -21,8 +23,8 @@ from pathlib import Path
 from statistics import median
 from typing import Final, NamedTuple
 
-from benchmarks.harness import page, stores
-from benchmarks.harness.child import ROOT, Child, Processes
+from benchmarks.harness import page, servers, stores
+from benchmarks.harness.child import Child, Processes
 from benchmarks.harness.cluster import cluster
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress
 from benchmarks.harness.report import shown
@@ -82,8 +84,9 @@ PEERS: Final = {
         "log without fsync",
         "os",
         (
-            GET,
-            PUT,
+            # The pages show the rates of the workload ``sustained`` instead.
+            GET._replace(on_page=False),
+            PUT._replace(on_page=False),
             Comparison("get.one", "local get at ONE / GET", True, 250),
             Comparison("put.batch", "batch_put of 100 / pipeline of 100", True, 5),
             Comparison("put.large", "put of 1 MiB", True, 2),
@@ -156,12 +159,8 @@ TARGETS: Final = {
     )
 }
 
-HEADLINES: Final = {
-    "reads a second at `QUORUM`": "peers.redis.get",
-    "writes a second, on three replicas": "peers.redis.put",
-    "one read of the local replica (`ONE`), in microseconds": "peers.redis.get.one.alone",
-}
-"""The rows of the README's table, with the comparison that each shows."""
+HEADLINE: Final = "one read of the local replica (`ONE`), in microseconds"
+"""The label of this workload's row in the README's table."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -195,6 +194,20 @@ async def measure(counts: Counts, results: Results) -> None:
                     await theirs.run(stores.fill)
                     sides = {"ours": ring.members["a"], "theirs": theirs}
                     await _compare(name, sides, counts, results)
+
+
+async def redis_callers(
+    parent: Processes, results: Results, keys: int, *, processes: int
+) -> list[Child]:
+    """Start a Redis with these keys, and the children that call it. None if it is not installed."""
+    if how := how_to_install(PEERS["redis"]):
+        results.notes.append(f"redis is not installed: {how}")
+        return []
+    results.details["stores"] = _versions(PEERS["redis"])
+    server = await parent.spawn(servers.redis, parent.folder)
+    await server.run(others.fill_redis, keys)
+    port = await server.run(int)  # The child's subject is the port.
+    return [await parent.spawn(others.redis_client, port) for _ in range(processes)]
 
 
 def how_to_install(peer: Peer) -> str:
@@ -238,12 +251,12 @@ async def _compare(peer: str, sides: Mapping[str, Child], counts: Counts, result
 
 
 def pages(rows: Rows, source: str) -> dict[Path, str]:
-    """The table and the chart of the performance page. With Redis, also the README's table."""
+    """The table of the performance page. With Redis, also a row of the README's table."""
     lines = [
         (
             f"{peer.title}, {peer.persistence}" if one is peer.comparisons[0] else "",
             f"{one.label}, {'us' if one.alone else 'ops/s'}",
-            *_cells(rows, one.name(name)),
+            *cells(rows, one.name(name)),
         )
         for name, peer in PEERS.items()
         for one in peer.comparisons
@@ -252,30 +265,15 @@ def pages(rows: Rows, source: str) -> dict[Path, str]:
     if not lines:
         return {}
     table = page.table(("against", "", *SIDES.values(), "times as fast"), lines, labels=2)
-    files = {
-        page.PERFORMANCE: page.replaced(page.PERFORMANCE, "peers", table, source),
-        page.PERFORMANCE.with_suffix(".svg"): _chart(rows),
-    }
-    if "peers.redis.get.ratio" in rows:
-        headlines = ((label, *_cells(rows, name)) for label, name in HEADLINES.items())
-        table = page.table(("", "dynamokv", "Redis", "times as fast"), headlines)
-        files[ROOT / "README.md"] = page.replaced(ROOT / "README.md", "headline", table)
+    files = {page.PERFORMANCE: page.replaced(page.PERFORMANCE, "peers", table, source)}
+    if "peers.redis.get.one.alone.ratio" in rows:
+        line = (HEADLINE, *cells(rows, "peers.redis.get.one.alone"))
+        files[page.README] = page.with_rows(page.README, "headline", [line])
     return files
 
 
-def _cells(rows: Rows, name: str) -> tuple[str, str, str]:
+def cells(rows: Rows, name: str) -> tuple[str, str, str]:
     """The medians of both sides, and how many times as fast dynamokv is by these medians."""
     ours, theirs = (rows[f"{name}.{side}"].median for side in SIDES)
     ratio = theirs / ours if name.endswith(".alone") else ours / theirs
     return shown(ours), shown(theirs), shown(ratio)
-
-
-def _chart(rows: Rows) -> str:
-    bars = [("dynamokv, three members", "redis", "ours")]
-    bars += [(peer.title, name, "theirs") for name, peer in PEERS.items() if name != "etcd"]
-    bars += [("dynamokv with fsync", "etcd", "ours"), (PEERS["etcd"].title, "etcd", "theirs")]
-    groups: dict[str, dict[str, float]] = {}
-    for (title, peer, side), call in itertools.product(bars, ("get", "put")):
-        if row := rows.get(f"peers.{peer}.{call}.{side}"):
-            groups.setdefault(title, {})[call] = row.median
-    return page.bars("Calls per second, 64 at once, values of 1 KB", groups)

@@ -14,14 +14,17 @@ import json
 import os
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from benchmarks.harness import servers
-from benchmarks.harness.calls import BATCH, CALLERS, LARGE, LARGE_KEY, VALUE, Call
+from benchmarks.harness.calls import BATCH, CALLERS, LARGE, LARGE_KEY, VALUE, Call, names
 from benchmarks.harness.child import Processes
 from benchmarks.harness.cluster import free_ports
 from benchmarks.harness.servers import HOST
 from benchmarks.harness.stores import Store
+
+CONNECTIONS: Final = 500
+"""Of one redis.asyncio client. With the default of 100, a short pause fails an open loop."""
 
 
 class PeerFailed(Exception):
@@ -30,13 +33,18 @@ class PeerFailed(Exception):
 
 @contextlib.asynccontextmanager
 async def redis(folder: Path) -> AsyncIterator[Store]:
-    """One server that logs each write and takes no snapshots.
+    """One server that logs each write and takes no snapshots."""
+    with servers.redis(folder) as port:
+        async with redis_client(port) as store:
+            yield store
 
-    Concurrent calls use redis.asyncio. Sequential calls use the faster blocking client.
-    """
+
+@contextlib.asynccontextmanager
+async def redis_client(port: int) -> AsyncIterator[Store]:
+    """Concurrent calls use redis.asyncio. Sequential calls use the faster blocking client."""
     import redis
 
-    with servers.redis(folder) as port, redis.Redis(host=HOST, port=port) as client:
+    with redis.Redis(host=HOST, port=port) as client:
 
         def put_batch(_: str) -> None:
             with client.pipeline(transaction=False) as pipeline:
@@ -44,7 +52,7 @@ async def redis(folder: Path) -> AsyncIterator[Store]:
                     pipeline.set(key, value)
                 pipeline.execute()
 
-        async with redis.asyncio.Redis(host=HOST, port=port) as pool:
+        async with redis.asyncio.Redis(host=HOST, port=port, max_connections=CONNECTIONS) as pool:
             yield Store(
                 {"get": pool.get, "put": lambda key: pool.set(key, VALUE)},
                 {
@@ -54,6 +62,16 @@ async def redis(folder: Path) -> AsyncIterator[Store]:
                     "get.large": lambda _: client.get(LARGE_KEY),
                 },
             )
+
+
+def fill_redis(port: int, keys: int) -> None:
+    """Set the keys in batches, to prepare a measurement."""
+    import redis
+
+    with redis.Redis(host=HOST, port=port) as client:
+        every = names(keys)
+        for start in range(0, keys, len(BATCH)):
+            client.mset(dict.fromkeys(every[start : start + len(BATCH)], VALUE))
 
 
 @contextlib.asynccontextmanager

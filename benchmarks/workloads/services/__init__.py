@@ -18,11 +18,12 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any, Final
 
-from benchmarks.harness import servers
+from benchmarks.harness import machine, page, servers
 from benchmarks.harness.calls import MILLISECONDS
 from benchmarks.harness.child import Child, Processes
 from benchmarks.harness.cluster import cluster, free_ports
-from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
+from benchmarks.harness.figures import Figure, Results, Rows, Target, progress, rounds
+from benchmarks.harness.report import shown
 from benchmarks.workloads.services import apps, web
 from benchmarks.workloads.services.apps import Plan, Shape, Turn
 from dynamokv.runtime.latency import percentile
@@ -51,6 +52,12 @@ PARTS: Final = {
     "p99": ("get, p99", "ms"),
     "work.ratio": ("own work / that with Redis", "x"),
 }
+
+HEADLINES: Final = {
+    ("thread", "member"): "a get plus a put in a busy service, in milliseconds",
+    ("thread", "shared"): "the same with `shared=True`",
+}
+"""The shapes and stores that the README's table shows, with their labels."""
 
 
 def _runs(shape: Shape, store: str) -> bool:
@@ -215,4 +222,39 @@ async def _take(children: Sequence[Child], turn: Turn) -> dict[str, float]:
         "mean": fmean(request.get + request.put for request in requests) * MILLISECONDS,
         "p99": percentile((request.get for request in requests), 0.99) * MILLISECONDS,
         "work": sum(one.steps for one in requests) + sum(tally.steps for tally in tallies),
+    }
+
+
+def pages(rows: Rows, source: str) -> dict[Path, str]:
+    """A row of the performance page for each shape that was measured, and some of the README's.
+
+    Free-threaded Python has rows of its own, and leaves the other rows and their source alone.
+    """
+    suffix = ", free-threaded Python" if machine.is_free_threaded() else ""
+
+    def median(shape: str, store: str, part: str) -> str:
+        row = rows.get(f"services.{shape}.{store}.{part}")
+        return shown(row.median) if row else ""
+
+    def cell(shape: str, store: str) -> str:
+        mean = median(shape, store, "mean" if store == "redis" else "mean.ratio")
+        unit = " ms" if store == "redis" else ""
+        return mean and f"{mean}{unit} ({median(shape, store, 'p99')})"
+
+    measured = [shape for shape in SHAPES if median(shape, "redis", "mean")]
+    lines = [
+        (SHAPES[shape].title + suffix, *(cell(shape, store) for store in STORES))
+        for shape in measured
+    ]
+    headlines = [
+        (label + suffix, shown(ours.median), shown(redis.median), shown(redis.median / ours.median))
+        for (shape, store), label in HEADLINES.items()
+        if (ours := rows.get(f"services.{shape}.{store}.mean"))
+        and (redis := rows.get(f"services.{shape}.redis.mean"))
+    ]
+    return {
+        page.PERFORMANCE: page.with_rows(
+            page.PERFORMANCE, "services", lines, "" if suffix else source
+        ),
+        page.README: page.with_rows(page.README, "headline", headlines),
     }

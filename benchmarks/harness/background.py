@@ -1,0 +1,42 @@
+"""The flushes and compactions of a ring's members: counting them, and waiting for their end."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+from typing import Any, Final
+
+from benchmarks.harness import stores
+from benchmarks.harness.cluster import Cluster
+from dynamokv.storage.lsm.options import LSMOptions
+
+JOBS: Final = {"flushes": "flushes", "merges": "compactions"}
+"""The counters of finished jobs, with their labels."""
+
+WAIT_SECONDS: Final = 120.0
+POLL_SECONDS: Final = 0.1
+
+
+@contextlib.asynccontextmanager
+async def counted(ring: Cluster) -> AsyncIterator[dict[str, int]]:
+    """After the block, the dict has the jobs of each kind that every member finished during it."""
+    before, done = await _counters(ring), dict[str, int]()
+    yield done
+    pairs = list(zip(before, await _counters(ring), strict=True))
+    done |= {name: min(new[name] - old[name] for old, new in pairs) for name in JOBS}
+
+
+async def wait_until_done(ring: Cluster) -> None:
+    """Wait until no memtable waits for its flush, and no level 0 for its compaction."""
+    full = LSMOptions().merge_tables
+    async with asyncio.timeout(WAIT_SECONDS):
+        while True:
+            members = await _counters(ring)
+            if all(one["memtables"] == 1 and one["level_0_tables"] < full for one in members):
+                return
+            await asyncio.sleep(POLL_SECONDS)
+
+
+async def _counters(ring: Cluster) -> list[dict[str, Any]]:
+    return [await member.run(stores.counters) for member in ring.members.values()]
