@@ -10,8 +10,8 @@ Rules:
       or takes none.
     - A call that is larger than a full bucket overdraws it, and the next ones wait for that.
     - The size of an answer is known afterwards, so it is taken then.
-    - A client is a connection. With authorized keys it is a key, whose holder gains nothing by
-      connecting again.
+    - A client is one handle with all its connections, known by the number that its frames carry.
+      With authorized keys it is a key, whose holder gains nothing by connecting again.
     - Renewals and releases of locks are never limited, and take no tokens. Otherwise a job that
       uses its whole allowance would lose its lock. If their batch is refused because of its other
       calls, the sender repeats each call alone.
@@ -254,8 +254,13 @@ def changed(
 
 def apply_limits(runtime: Runtime, config: NodeConfig) -> None:
     """Limit a running member as its configuration says."""
-    guard = runtime.transport.guard
-    client_of = bytes if guard is None else guard.client_of
+    guard, queue_delay = runtime.transport.guard, runtime.state.load.queue_delay
+
+    def client_of(route: bytes) -> bytes:
+        key = route if guard is None else guard.client_of(route)
+        life = queue_delay.life_of(route)
+        return key if key != route or life is None else b"%d" % life
+
     limit_core(runtime.executor, runtime.core, config, client_of)
 
 

@@ -117,6 +117,11 @@ class QueueDelay:
         """The processes that this one has heard of lately."""
         return [*self._senders]
 
+    def life_of(self, peer: bytes) -> int | None:
+        """The ``life`` in this peer's last frame. All connections of a client carry the same."""
+        sender = self._senders.get(peer)
+        return None if sender is None else sender.life
+
     def forget(self, peer: bytes) -> None:
         """Drop what is known of a closed connection."""
         self._senders.pop(peer, None)

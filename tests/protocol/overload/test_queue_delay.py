@@ -256,3 +256,9 @@ def test_a_pause_of_the_only_client_is_not_a_queue() -> None:
         way.arrive(120.15 + tenth / 10, 1)
         refused += queue_delay.is_behind(120.15 + tenth / 10)
     assert refused < 20
+
+
+def test_the_life_of_a_sender_is_known_from_its_last_frame():
+    queue_delay = QueueDelay()
+    queue_delay.stamped(b"route", 7, 0, 0.0)
+    assert (queue_delay.life_of(b"route"), queue_delay.life_of(b"other")) == (7, None)
