@@ -30,7 +30,7 @@ _selectors: WeakSet[selectors.BaseSelector] = WeakSet()
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """A loop for the calling thread of this library, which may be a greenlet."""
-    if not _is_patched():
+    if not is_patched():
         return event_loop.new_event_loop()
     greenlet = sys.modules["greenlet"]
     current = greenlet.getcurrent()
@@ -77,10 +77,10 @@ def is_beside(loop: asyncio.AbstractEventLoop) -> bool:
     """Whether the caller is another greenlet than that of the application's loop. asyncio reports
     that loop as running there too, but the caller may wait for it like another thread."""
     caller = threading.get_ident()  # of the greenlet
-    return _is_patched() and getattr(loop, "_thread_id", caller) != caller
+    return is_patched() and getattr(loop, "_thread_id", caller) != caller
 
 
-def _is_patched() -> bool:
+def is_patched() -> bool:
     gevent: Any = sys.modules.get("gevent.monkey")
     eventlet: Any = sys.modules.get("eventlet.patcher")
     return bool(

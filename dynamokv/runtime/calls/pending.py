@@ -130,12 +130,17 @@ class Calls:
 
     def manage(self, request: ManageRequest, waiter: Waiter) -> int:
         """Submit a management call. It bypasses the queue and the batches."""
+        if ticket := self.expect(waiter):
+            self._executor.step(e.Manage(ticket, request))
+            self._flush_soon()
+        return ticket
+
+    def expect(self, waiter: Waiter) -> int:
+        """A ticket for a call that bypasses the queue and the batches; 0 after ``close``."""
         if self._closed:
             return self._refuse_new(waiter)
         self._ticket = ticket = self._ticket + 1
         self._waiters[ticket] = (waiter, perf_counter(), Window())
-        self._executor.step(e.Manage(ticket, request))
-        self._flush_soon()
         return ticket
 
     def forget(self, ticket: int) -> None:
