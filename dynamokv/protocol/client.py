@@ -5,17 +5,22 @@ Rules:
       the seeds for the topology. If only some can be reached, it asks one of them. So it finds its
       ring even after every member has moved.
     - The client adopts a newer topology from any answer that carries one.
+    - A blocking call may send its request itself, if the case is plain (``Attempt``). Unless the
+      answer is a success and comes soon, the core takes over, as if it had sent the request.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from copy import copy
+from itertools import count
 from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.forward import ForwardOp
-from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.membership import seeds
 from dynamokv.protocol.membership.former_members import FormerMembers
@@ -24,6 +29,7 @@ from dynamokv.ring.record import addresses_of
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
+from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having
 
 _new: Final = tuple.__new__
@@ -32,6 +38,51 @@ _CALLS: Final = having(Trait.CALL)
 
 LINK_SECONDS: Final = 1.0
 """How long a request waits for the first link to an owner. Later, the owner counts as down."""
+
+_ATTEMPTED: Final = frozenset({m.GetRequest, m.PutRequest, m.AtomicRequest})
+
+_ATTEMPT_IDS: Final = 1 << 60
+"""Distance of the ids of attempts from those that the core gives out."""
+
+
+class Attempt(FastOperation):
+    """The first attempt of a request, which its caller sends to the first of ``owners``.
+
+    Attributes:
+        message: the request as it is sent.
+    """
+
+    __slots__ = ("epoch", "message", "owners", "request")
+
+    def __init__(
+        self, id: int, request: Any, owners: tuple[NodeId, ...], state: ProcessState
+    ) -> None:
+        self.id = id
+        self.request = request
+        self.owners = owners
+        self.epoch = state.epoch
+        self.message = _new(type(request), (id, state.version, *request[2:]))
+        self.began = now = state.clock.monotonic()
+        self.turn = self.deadline = now + request.budget_ms / 1000
+        if type(request) is m.GetRequest:
+            self.turn = now + limits.FORWARD_LATE_SECONDS
+
+    def earn(self, state: ProcessState) -> None:
+        """Add its share to the budgets for retries and hedged reads, once it is sent. A race with
+        another thread miscounts a token at worst."""
+        state.load.retries.earn()
+        if type(self.request) is m.GetRequest:
+            state.load.hedging.budget.earn()
+
+    def full(self, state: ProcessState, new_id: Callable[[], int]) -> ForwardOp:
+        """Convert it into the full operation, which has asked the first owner."""
+        operation = ForwardOp(self.id, self.origin, self.request, self.deadline)
+        operation.epoch, operation.version = self.epoch, self.message.epoch
+        operation.starts, operation.turn = 1, self.turn
+        operation.asked, operation.untried = [self.owners[0]], [*self.owners[1:]]
+        down = [owner for owner in operation.untried if owner not in state.up]
+        operation.failures = [f"{owner.hex()[:8]} (down)" for owner in down]
+        return operation
 
 
 class ClientNode:
@@ -46,6 +97,9 @@ class ClientNode:
         self._asked_epoch = 0
         self._adopted: list[Any] = []
         self._former = FormerMembers(state)
+        # The state with a topology that never changes, for other threads.
+        self._snapshot = copy(state)
+        self._attempt_ids = count(self.pending.last_id + _ATTEMPT_IDS)
         self._handlers: dict[type[Any], Callable[[Any], list[Effect]]] = {
             e.Manage: lambda event: self.request(*event),
             e.Forget: lambda event: self.pending.forget(event.ticket),
@@ -87,6 +141,39 @@ class ClientNode:
         origin = _new(Origin, (e.LOCAL, ticket))
         operation = ForwardOp(self.pending.new_id(), origin, message, deadline)
         return self.pending.start(operation, now)
+
+    def attempt(self, request: Any) -> Attempt | None:
+        """The first attempt of a request for one key, or None if the case is not plain.
+
+        Any thread may call, once the client is ready. The case is plain if the chosen owner is up,
+        and has answered all that the core has sent to it. So an attempt never overtakes a request
+        of the core, and never goes to an owner that the core would avoid.
+        """
+        if type(request) not in _ATTEMPTED or len(request.names) != 1:
+            return None
+        state, id, name = self._snapshot, next(self._attempt_ids), request.names[0]
+        owners = state.locate(name)[1]
+        if type(request) is m.GetRequest:
+            turn = id % len(owners)
+        else:
+            turn = owners.index(first_owner(state, name))
+        owner = owners[turn]
+        if owner not in state.up or state.load.credit.outstanding(owner)[0]:
+            return None
+        if state.stopping and state.stopping.get(owner, 0) > state.clock.monotonic():
+            return None
+        return Attempt(id, request, (*owners[turn:], *owners[:turn]), state)
+
+    def take_over(self, ticket: int, attempt: Attempt) -> None:
+        """Continue a request whose first attempt was sent. Admission control cannot refuse it."""
+        owner, size = attempt.owners[0], message_bytes(attempt.request)
+        attempt.origin = Origin(e.LOCAL, ticket)
+        self.pending.enter(attempt, size, reads=type(attempt.request) is m.GetRequest)
+        self.state.load.credit.take(owner, attempt.id, (size, attempt.began, attempt.deadline))
+
+    def lose(self, attempt: Attempt) -> list[Effect]:
+        """The connection that carried this attempt has ended without the answer."""
+        return self.pending.fail(attempt.id, attempt.owners[0], "connection lost", untouched=False)
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
@@ -132,6 +219,7 @@ class ClientNode:
             return []
         old, new = addresses_of(state.topology), addresses_of(topology)
         state.set_topology(topology)
+        self._snapshot = copy(state)
         self._adopted = fields
         self._former.add(peer for peer in old if peer not in new)
         changed = {peer: address for peer, address in new.items() if old.get(peer) != address}

@@ -410,3 +410,76 @@ def test_a_link_starts_only_requests_that_wait_for_one() -> None:
     assert sent(m.PutRequest, asking.step(e.Request(5, put_request())))
     asking.learn(moved_to(ids(*NEW), *RING.members))
     assert asking.step(e.PeerUp(ids(*NEW)[0])) == []
+
+
+# --- attempts that callers send themselves --------------------------------------------------------
+
+
+def taken_over(asking, request):
+    attempt = asking.client.attempt(request)
+    attempt.earn(asking.client.state)
+    asking.client.take_over(7, attempt)
+    return attempt
+
+
+def test_the_attempt_of_a_write_is_what_the_core_would_send():
+    asking = Asking()
+    attempt = asking.client.attempt(put_request())
+    [(owner, message)] = sent(m.PutRequest, asking.step(e.Request(1, put_request()))).items()
+    assert (attempt.owners[0], attempt.message[1:]) == (owner, message[1:])
+    assert attempt.id != message.id
+
+
+def test_attempts_of_reads_rotate_over_the_owners():
+    client = Asking().client
+    assert {client.attempt(get_request()).owners[0] for _ in MEMBERS} == {*MEMBERS}
+
+
+@pytest.mark.parametrize("why", ["down", "stopping", "asked by the core"])
+def test_there_is_no_attempt_at_an_owner_that_is(why):
+    asking = Asking()
+    owner = asking.client.attempt(put_request()).owners[0]
+    events = {
+        "down": e.PeerDown(owner),
+        "stopping": e.Received(owner, m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING)),
+        "asked by the core": e.Request(1, put_request()),
+    }
+    asking.step(events[why])
+    assert asking.client.attempt(put_request()) is None
+
+
+def test_a_request_for_several_keys_has_no_attempt():
+    assert Asking().client.attempt(get_request(NAME, NAME + b"2")) is None
+
+
+def test_a_write_whose_attempt_is_lost_is_not_sent_again():
+    asking = Asking()
+    effects = asking.client.lose(taken_over(asking, put_request()))
+    assert failed(effects) == FailedCode.INDETERMINATE
+    assert not sent(m.PutRequest, effects)
+
+
+def test_a_write_whose_attempt_is_refused_goes_to_the_next_owner():
+    asking = Asking()
+    attempt = taken_over(asking, put_request())
+    refused = m.Refused(attempt.id, m.RefusedReason.NOT_READY, "not ready yet")
+    assert [*sent(m.PutRequest, asking.receive(attempt.owners[0], refused))] == [attempt.owners[1]]
+
+
+def test_a_read_whose_attempt_is_late_is_hedged_and_its_owner_avoided():
+    asking = Asking()
+    attempt = taken_over(asking, get_request())
+    assert [*sent(m.GetRequest, asking.after(0.3))] == [attempt.owners[1]]
+    for ticket in range(3):
+        assert attempt.owners[0] not in sent(
+            m.GetRequest, asking.step(e.Request(ticket, get_request()))
+        )
+
+
+def test_admission_control_does_not_refuse_an_attempt_that_was_sent():
+    asking = Asking(in_flight_max=1)
+    attempt = asking.client.attempt(put_request())
+    asking.step(e.Request(1, get_request()))
+    asking.client.take_over(7, attempt)
+    done = m.PutDone(attempt.id, 1, 2, [], False, [], [], [])
+    assert reply(asking.receive(attempt.owners[0], done)) == done._replace(id=7)

@@ -15,11 +15,12 @@ from dynamokv.ports import Clock, Rng
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.runtime import forked
+from dynamokv.runtime.client import ClientRuntime
 from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.runtime.key_files import open_keys
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.startup.readiness import arrived
-from dynamokv.transport.zeromq import ZeroMQTransport
+from dynamokv.transport.lines import ClientTransport
 
 
 async def open_client(config: ClientConfig, timeout: float) -> Runtime:
@@ -34,9 +35,9 @@ async def open_client(config: ClientConfig, timeout: float) -> Runtime:
     core = client_core(settings, clock=SystemClock(), rng=SystemRng())
     with resources.explained():
         resources.require(resources.START - resources.LOOP)
-        transport = ZeroMQTransport(loop, keyring=keys.ring if keys else None)
+        transport = ClientTransport(loop, keyring=keys.ring if keys else None)
         forked.watch(transport)
-        runtime = Runtime(loop, core, transport, None, lambda _: b"")
+        runtime = ClientRuntime(loop, core, transport)
         if keys is not None:
             keys.follow(runtime)
         return await arrived(runtime, timeout)

@@ -1,0 +1,154 @@
+"""The runtime of a client, whose blocking calls go from the calling thread to the coordinator.
+
+The caller borrows a line to the coordinator (``transport/lines.py``), sends its request, and waits
+there. It decides nothing: it returns a success that comes soon. In every other case it hands the
+line and the request to the event loop, where the core retries, hedges or fails as usual.
+
+Rules:
+    - Without an idle line, or in a case that is not plain, the call takes the way through the loop.
+    - So does every call under gevent or eventlet. There the loop is a greenlet of the same thread,
+      and a wait in libzmq would stop all greenlets.
+    - So does every call of a client whose limits for requests in flight are lowered, because only
+      the core can count them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.protocol.client import Attempt, ClientNode
+from dynamokv.runtime.direct import DirectRuntime, Unfinished
+from dynamokv.runtime.greenlets import is_patched
+from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.transport.lines import Broken, ClientTransport, Line, Watch
+from dynamokv.transport.parts import PART_BYTES
+from dynamokv.wire import frame as frames
+from dynamokv.wire import messages as m
+from dynamokv.wire.message_size import message_bytes
+
+_new: Final = tuple.__new__
+
+_SUCCESSES: Final = frozenset({m.GetDone, m.PutDone, m.AtomicDone})
+
+REQUEST_BYTES_MAX: Final = PART_BYTES // 2
+"""Larger requests go through the loop, whose flow control counts their bytes."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Sent(Unfinished):
+    """An attempt without a success so far. ``frame``: what has arrived on its line instead."""
+
+    attempt: Attempt
+    line: Line
+    frame: bytes | None
+
+
+class ClientRuntime(DirectRuntime):
+    """A running client."""
+
+    core: ClientNode
+    transport: ClientTransport
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, core: ClientNode, transport: ClientTransport
+    ) -> None:
+        super().__init__(loop, core, transport, None, lambda _: b"")
+        settings = core.state.settings
+        self._counts_requests = (
+            settings.in_flight_max < limits.IN_FLIGHT_MAX
+            or settings.in_flight_bytes_max < limits.IN_FLIGHT_BYTES_MAX
+        )
+        self._tag = self._head = b""
+
+    def on_ready(self) -> None:
+        assert self.state.topology is not None
+        self._tag = frames.tag_of(self.state.topology.cluster_id)
+        self._head = frames.head(self._tag, frames.NO_SENDER)
+        super().on_ready()
+
+    # --- on the calling thread --------------------------------------------------------------------
+
+    def call_directly(self, request: Any) -> Any:
+        attempt = None if self._counts_requests or is_patched() else self.core.attempt(request)
+        if attempt is None or (line := self._send(attempt)) is None:
+            return Unfinished(request)
+        frame = reply = None
+        try:
+            attempt.earn(self.state)
+            frame = line.receive(min(limits.FORWARD_LATE_SECONDS, request.budget_ms / 1000))
+            reply = self._success(attempt, line, frame)
+        except Broken:
+            pass  # the loop finds that as well
+        except BaseException:
+            line.close()
+            raise
+        if reply is not None:
+            line.pool.give_back(line, self.state.clock.monotonic())
+            return reply
+        if self.closed:
+            line.close()
+        return Sent(request, is_sent=True, attempt=attempt, line=line, frame=frame)
+
+    def _send(self, attempt: Attempt) -> Line | None:
+        pool = self.transport.pools.get(attempt.owners[0])
+        if pool is None or message_bytes(attempt.request) > REQUEST_BYTES_MAX:
+            return None
+        stamp = _new(m.Stamp, (self.state.load.queue_delay.life, int(attempt.began * 1000)))
+        return pool.send(frames.encode_frame(self._head, (stamp, attempt.message)))
+
+    def _success(self, attempt: Attempt, line: Line, frame: bytes | None) -> Any:
+        """The reply in this frame, if it says that the attempt has succeeded, and nothing else."""
+        if frame is None or not frame.startswith(frames.head(self._tag, attempt.owners[0])):
+            return None
+        messages = _messages(line, frame)
+        if len(messages) == 1 and type(messages[0]) in _SUCCESSES and messages[0].id == attempt.id:
+            return messages[0]
+        return None
+
+    # --- on the loop ------------------------------------------------------------------------------
+
+    def resume(self, unfinished: Unfinished, future: ThreadFuture) -> None:
+        if not isinstance(unfinished, Sent):
+            super().resume(unfinished, future)
+            return
+        attempt, line = unfinished.attempt, unfinished.line
+        future.ticket = self.calls.expect(future)
+        if not future.ticket:
+            line.close()
+            return
+        self.core.take_over(future.ticket, attempt)
+        # Also after the call has ended: only its answer shows that the owner is no longer silent.
+        seconds = attempt.request.budget_ms / 1000 + limits.ANSWER_LOST_SECONDS
+        on_frame, on_lost = partial(self._on_late, attempt, line), partial(self._on_lost, attempt)
+        Watch(self.transport, line, seconds, on_frame, on_lost).look(unfinished.frame)
+        if attempt.owners[0] not in self.state.up:
+            on_lost()  # its link broke before the core knew of the attempt
+        self.flush()
+
+    def _on_late(self, attempt: Attempt, line: Line, frame: bytes) -> bool:
+        """Handle a frame of a line like one of the link. Returns whether it answers the attempt."""
+        self.executor.on_frame(attempt.owners[0], frame)
+        self.flush()
+        return any(getattr(one, "id", None) == attempt.id for one in _messages(line, frame))
+
+    def _on_lost(self, attempt: Attempt) -> None:
+        self.executor.perform(self.core.lose(attempt))
+        self.flush()
+
+
+def _messages(line: Line, frame: bytes) -> list[Any]:
+    """The messages of a frame; none if it is malformed."""
+    try:
+        return line.messages(frame)
+    except ValueError as error:
+        first = error.__cause__ or error
+    try:
+        line.messages(frame)
+    except ValueError:
+        return []
+    # The frame is fine. A signal handler has raised this, and the application must get it.
+    raise first

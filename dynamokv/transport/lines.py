@@ -1,0 +1,331 @@
+"""Lines: further connections of a client to its members, which calling threads borrow.
+
+A line is a DEALER socket with the address, keys and heartbeats of the member's link. The event loop
+opens and closes lines. A thread that has borrowed one sends a request on it, and waits there.
+
+Rules:
+    - A line has one user at a time: whoever took it from its pool. Taking and returning are single
+      operations of a ``deque``, and need no lock, so a signal handler may interrupt them.
+    - A line closes when its last reference is dropped. An interrupt at any moment leaks nothing.
+    - A line connects once. After a reconnect, its user would wait for an answer that is lost.
+    - When a link breaks, or changes its address or keys, the lines beside it are not lent again.
+    - Lines are opened by a timer, after a thread has found none. So an asyncio client and a short
+      script have none, and a member that refuses them is not asked at each call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import resource
+import weakref
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import count
+from math import ceil
+from typing import TYPE_CHECKING, Final
+
+import zmq
+
+from dynamokv.resources import NO_DESCRIPTOR
+from dynamokv.threads import OwnThread
+from dynamokv.transport import nonblocking, parts
+from dynamokv.transport.links import DESCRIPTORS, close_monitored, endpoint
+from dynamokv.transport.monitor import LINK_EVENTS
+from dynamokv.transport.sockets import encrypt
+from dynamokv.transport.zeromq import ZeroMQTransport
+from dynamokv.wire.frame import FrameReader
+
+if TYPE_CHECKING:
+    from dynamokv.security.keyring import Keyring
+
+LINES_PER_MEMBER: Final = 4
+"""Each costs the member a descriptor. More concurrent calls are faster through the event loop,
+where they share frames."""
+
+LINES_MAX: Final = 32
+DESCRIPTOR_SHARE: Final = 1 / 8
+"""Lines of one client, and the share of the process's descriptors that they may take."""
+
+IDLE_SECONDS = 60.0
+"""A line that nobody has used for this long is closed, because its heartbeats cost both sides."""
+
+RETURN_SECONDS: Final = 0.25
+"""How long ``close`` waits for borrowed lines. A signal handler that closes the client has perhaps
+interrupted the borrower."""
+
+_BREAKS: Final = LINK_EVENTS & ~zmq.EVENT_HANDSHAKE_SUCCEEDED
+_POLLIN: Final = int(zmq.POLLIN)
+
+_numbers: Final = count()
+
+
+class Broken(Exception):
+    """The connection of a line has ended, or its client is closing."""
+
+
+class Line:
+    """One connection to a member.
+
+    Attributes:
+        messages: decodes a frame, on the thread of the line's user.
+        used: when it was last returned with an answer, in monotonic seconds.
+    """
+
+    def __init__(self, pool: Pool, socket: zmq.Socket[bytes], now: float) -> None:
+        self.pool = pool
+        self.used = now
+        self.is_open = True
+        self.messages = FrameReader().messages
+        self._socket = socket
+        self._monitor = socket.get_monitor_socket(_BREAKS, f"inproc://line-{next(_numbers)}")
+        self._both = [(socket, _POLLIN), (self._monitor, _POLLIN)]
+        self._pid = os.getpid()
+        self._finalizer = weakref.finalize(self, _close, socket, self._monitor, self._pid)
+        self._finalizer.atexit = False
+
+    @property
+    def descriptors(self) -> list[int]:
+        """They signal when ``receive`` may have news."""
+        return [int(socket.getsockopt(zmq.FD)) for socket, _ in self._both]
+
+    @property
+    def is_broken(self) -> bool:
+        """Whether its connection has ended, or could not be made."""
+        return nonblocking.readable(self._monitor)
+
+    def send(self, frame: bytes) -> bool:
+        """Queue a frame of one part. False if the line is not connected: nothing was sent."""
+        try:
+            nonblocking.send(self._socket, frame)
+        except zmq.ZMQError:
+            return False
+        return True
+
+    def receive(self, seconds: float) -> bytes | None:
+        """The next frame; None if none arrives in time. Raises ``Broken``."""
+        socket = self._socket
+        try:
+            ready = zmq.zmq_poll(self._both, ceil(seconds * 1000))
+            if not ready:
+                return None
+            if ready[0][0] is not socket:
+                raise Broken
+            return parts.join(nonblocking.receive(socket)) or b""
+        except zmq.ZMQError as error:
+            raise Broken from error
+
+    def close(self) -> None:
+        """Close it. Only its user may, any number of times."""
+        # Not by calling the finalizer, which does nothing once the interpreter is ending.
+        _close(self._socket, self._monitor, self._pid)
+        self._finalizer.detach()
+        self.is_open = False
+
+
+def _close(socket: zmq.Socket[bytes], monitor: zmq.Socket[bytes], pid: int) -> None:
+    if os.getpid() == pid:
+        # The monitor first, because libzmq may be about to report to it.
+        with suppress(zmq.ZMQError):  # it is closed, or the end of the context has stopped it
+            socket.disable_monitor()
+    monitor.close(linger=0)
+    socket.close(linger=0)
+
+
+class Pool:
+    """The lines to one member. Any thread may borrow and return them.
+
+    Attributes:
+        idle: the lines that nobody uses, the last used one at the right.
+        is_short: a thread has found no idle line.
+    """
+
+    def __init__(self) -> None:
+        self.idle: deque[Line] = deque()
+        self.is_short = self.is_closed = False
+
+    def send(self, frame: bytes) -> Line | None:
+        """Borrow a line and send a frame on it. None if nothing was sent."""
+        line = self._take(self.idle.pop)
+        if line is None:
+            self.is_short = True
+        elif line.send(frame):
+            return line
+        else:
+            self.add_last(line)
+        return None
+
+    def give_back(self, line: Line, now: float) -> None:
+        """Return a line on which no answer is outstanding."""
+        line.used = now
+        self.idle.append(line)
+        if self.is_closed:
+            self.close()
+
+    def add_last(self, line: Line) -> None:
+        """Add a line that may not be connected. It is lent only when all others are."""
+        self.idle.appendleft(line)
+        if self.is_closed:
+            self.close()
+
+    def sweep(self, now: float) -> None:
+        """Close the idle lines that are broken, or were not used for long."""
+        kept = []
+        while (line := self._take(self.idle.popleft)) is not None:
+            kept.append(line)
+        for line in reversed(kept):
+            if line.is_broken or now - line.used > IDLE_SECONDS:
+                line.close()
+            else:
+                self.add_last(line)
+
+    def close(self) -> None:
+        """Close the idle lines now, and the others when they are returned."""
+        self.is_closed = True
+        while (line := self._take(self.idle.pop)) is not None:
+            line.close()
+
+    @staticmethod
+    def _take(pop: Callable[[], Line]) -> Line | None:
+        try:
+            return pop()
+        except IndexError:
+            return None
+
+
+class Watch:
+    """The event loop as the user of a line, on which an answer is outstanding.
+
+    Args:
+        on_frame: gets each frame, and returns whether the answer was in it.
+        on_lost: called if the answer will not come: the line broke, or ``seconds`` have passed.
+    """
+
+    def __init__(
+        self,
+        transport: ClientTransport,
+        line: Line,
+        seconds: float,
+        on_frame: Callable[[bytes], bool],
+        on_lost: Callable[[], None],
+    ) -> None:
+        self._loop, self._watches = transport.loop, transport.watches
+        self._line = line
+        self._on_frame, self._on_lost = on_frame, on_lost
+        self._descriptors = line.descriptors
+        self._timer = self._loop.call_later(seconds, self._give_up)
+        self._watches.add(self)
+        for descriptor in self._descriptors:
+            self._loop.add_reader(descriptor, self.look)
+
+    def look(self, frame: bytes | None = None) -> None:
+        """Handle this frame, and all that have arrived."""
+        line = self._line
+        try:
+            while frame is not None or (frame := line.receive(0)) is not None:
+                if self._on_frame(frame):
+                    self._stop()
+                    line.pool.give_back(line, self._loop.time())
+                    return
+                frame = None
+        except Broken:
+            self._give_up()
+
+    def close(self) -> None:
+        """Stop watching, and close the line."""
+        self._stop()
+        self._line.close()
+
+    def _give_up(self) -> None:
+        self.close()
+        self._on_lost()
+
+    def _stop(self) -> None:
+        self._watches.discard(self)
+        self._timer.cancel()
+        while self._descriptors and not self._loop.is_closed():
+            self._loop.remove_reader(self._descriptors.pop())
+
+
+class ClientTransport(ZeroMQTransport):
+    """The sockets of a client: its links, and the lines beside them.
+
+    Attributes:
+        pools: by the names of the working links. Any thread may look one up.
+        watches: the lines that the event loop uses.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, keyring: Keyring | None = None) -> None:
+        super().__init__(loop, keyring=keyring)
+        self.pools: dict[bytes, Pool] = {}
+        self.watches: set[Watch] = set()
+        self._lines: list[weakref.ref[Line]] = []
+
+    def lines(self) -> list[Line]:
+        """All open lines, whoever uses them."""
+        return [line for ref in self._lines if (line := ref()) is not None and line.is_open]
+
+    def report_link(self, peer: bytes, up: bool) -> None:
+        if up:
+            self.pools.setdefault(peer, Pool())
+        elif peer in self.pools:
+            self.pools.pop(peer).close()
+        super().report_link(peer, up)
+
+    def close_sockets(self) -> None:
+        while self.pools:
+            self.pools.popitem()[1].close()
+        for watch in [*self.watches]:
+            watch.close()
+        super().close_sockets()
+
+    def end(self) -> None:
+        """End the context. That wakes the threads that wait on lines, and waits until they have
+        closed them."""
+        if not self.lines():
+            super().end()
+            return
+        ending = OwnThread("dynamokv-close", super().end)
+        with suppress(RuntimeError):  # the interpreter is ending, and starts no threads
+            ending.start()
+            ending.join(RETURN_SECONDS)
+
+    def _check_all(self) -> None:
+        super()._check_all()
+        now = self.loop.time()
+        for peer, pool in self.pools.items():
+            is_short = pool.is_short
+            pool.sweep(now)
+            pool.is_short = False
+            if is_short and self._has_room(pool):
+                self._open_line(peer, pool, now)
+
+    def _has_room(self, pool: Pool) -> bool:
+        lines = self.lines()
+        descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        if 0 < descriptors * DESCRIPTOR_SHARE < (len(lines) + 1) * DESCRIPTORS:
+            return False
+        return len(lines) < LINES_MAX and sum(it.pool is pool for it in lines) < LINES_PER_MEMBER
+
+    def _open_line(self, peer: bytes, pool: Pool, now: float) -> None:
+        link = self._links[peer]
+        assert link.working is not None
+        socket = None
+        try:
+            socket = self.new_socket(zmq.DEALER)
+            self.sockets.discard(socket)  # the line's finalizer refers to it
+            line = Line(pool, socket, now)
+        except zmq.ZMQError as error:
+            if socket is not None:
+                close_monitored(self, socket)
+            if error.errno not in NO_DESCRIPTOR:
+                raise
+            return
+        socket.setsockopt(zmq.IMMEDIATE, 1)
+        socket.setsockopt(zmq.RECONNECT_IVL, -1)
+        if link.working.door is not None:
+            encrypt(socket, link.working.door)
+        socket.connect(endpoint(*link.leads_to))
+        self._lines = [weakref.ref(one) for one in (*self.lines(), line)]
+        pool.add_last(line)

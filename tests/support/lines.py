@@ -1,0 +1,65 @@
+"""The lines of a blocking client: its connections for calls that bypass its event loop."""
+
+from __future__ import annotations
+
+import os
+import socket
+import threading
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from tests.waiting import SECONDS, until
+
+
+def runtime_of(handle):
+    return handle._session.running()
+
+
+def lines_of(client):
+    return runtime_of(client).transport.lines()
+
+
+def calls_through_loop(client):
+    return runtime_of(client).calls._ticket
+
+
+def open_lines(client, keys=1):
+    """Return when reads and writes of this many keys all go directly to their coordinators."""
+
+    def all_direct():
+        before = calls_through_loop(client)
+        for number in range(keys):
+            client.put(f"warm{number}", number)
+            client.get(f"warm{number}")
+        return calls_through_loop(client) == before
+
+    until(all_direct, "the client has a line to each member")
+    return client
+
+
+@contextmanager
+def held(handle):
+    """The event loop of a handle stands still. libzmq still answers heartbeats."""
+    began, released = threading.Event(), threading.Event()
+    runtime_of(handle).loop.call_soon_threadsafe(lambda: (began.set(), released.wait(SECONDS)))
+    assert began.wait(SECONDS)
+    try:
+        yield
+    finally:
+        released.set()
+
+
+def descriptors():
+    return {int(path.name) for path in Path("/dev/fd").iterdir()}
+
+
+def connections_to(member):
+    """Copies of this process's sockets that are connected to the member."""
+    port = int(member.address.rpartition(":")[2])
+    for descriptor in descriptors():
+        with suppress(OSError):
+            if not Path(f"/dev/fd/{descriptor}").is_socket():
+                continue
+            with socket.socket(fileno=os.dup(descriptor)) as copy:
+                if copy.getpeername()[1:2] == (port,):
+                    yield copy
