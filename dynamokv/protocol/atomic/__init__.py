@@ -25,6 +25,8 @@ Rules:
     - *A coordinator that wrote a key under its present term knows it.* No other can have changed it
       since, or proposals under this term fail. So the usual write takes one round trip. The term
       ends if the coordinator's own disk refuses a proposal, which others may hold and show.
+    - *A coordinator that has surveyed a partition under its present term knows which keys are new.*
+      So their first write takes one round trip, too (``survey.py``).
     - *Any owner can read.* A value is decided if a majority holds it, and has promised no later
       term than that of the value (``reads.py``).
     - *Both steps are under one version of the partition*, and a term begins with that version. So

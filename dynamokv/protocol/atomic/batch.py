@@ -17,6 +17,7 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.atomic.decision import Uncertain
 from dynamokv.protocol.atomic.operation import AtomicSteps, is_suspect, own_term, settle
 from dynamokv.protocol.atomic.replica import agrees, awaits_repair, latest
+from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.coordinator.quorum import Verdict, lacks_copy
 from dynamokv.protocol.effects import Effect, Origin, Send, Write, WriteFailed, Written, answer
 from dynamokv.protocol.node_state import NodeState
@@ -53,9 +54,14 @@ class AtomicBatchOp(AtomicSteps):
     """
 
     def __init__(
-        self, id: int, origin: Origin, request: AtomicBatch, now: float, new_id: Callable[[], int]
+        self,
+        origin: Origin,
+        request: AtomicBatch,
+        now: float,
+        new_id: Callable[[], int],
+        surveys: Surveys,
     ) -> None:
-        super().__init__(id, origin, now + request.budget_ms / 1000, new_id)
+        super().__init__(origin, now + request.budget_ms / 1000, new_id, surveys)
         self.request = request
         self.owners = NO_OWNERS
         self.keys: list[bytes] = []
@@ -93,7 +99,7 @@ class AtomicBatchOp(AtomicSteps):
             self.terms[key], self.records[key] = term, record
             self.registers[key] = register = latest(record)
             if register is None or register.term != term:
-                knows_all = False
+                knows_all = knows_all and not record and self._surveys.is_new(key, term)
         return self._decide(state, sure=False) if knows_all else self._claim(state)
 
     # --- what comes back --------------------------------------------------------------------------
@@ -124,7 +130,19 @@ class AtomicBatchOp(AtomicSteps):
             return self._repeat("no majority of the owners accepted the batch")
         if verdict is Verdict.PENDING or state.node_id not in self.quorum.yes:
             return []
-        return self._finish() if self.outcomes is not None else self._decide(state, sure=True)
+        if self.outcomes is not None:
+            return self._finish()
+        surveys = self._begin_surveys()
+        return self._decide(state, sure=True) + surveys
+
+    def _begin_surveys(self) -> list[Effect]:
+        """The claim has a majority: survey the partitions in which the batch creates keys."""
+        effects: list[Effect] = []
+        for at, call in enumerate(self.calls):
+            key = self.keys[at]
+            if call.action != Action.READ and not self.records[key]:
+                effects += self._surveys.begin(key, self.terms[key], self.quorum.yes)
+        return effects
 
     # --- the two steps ----------------------------------------------------------------------------
 

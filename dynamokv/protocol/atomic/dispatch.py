@@ -16,6 +16,7 @@ from dynamokv.protocol.atomic.replica import (
     serve_propose,
     serve_propose_all,
 )
+from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.coordinator.fast_path import FastHandler, serve_current
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import Operation, PendingRequests
@@ -71,6 +72,7 @@ class AtomicCoordinator:
     def __init__(self, state: NodeState, pending: PendingRequests[NodeState]) -> None:
         self._state = state
         self._pending = pending
+        self._surveys = Surveys(state, pending.new_id)
         # By sender, id and epoch. When the first set is full, it takes the place of the second.
         self._seen: tuple[set[tuple[bytes, int, int]], ...] = (set(), set())
 
@@ -83,15 +85,15 @@ class AtomicCoordinator:
         if origin.peer != LOCAL and not self._is_new((origin.peer, origin.id, request.epoch)):
             return []
         if origin.peer == LOCAL and _only_reads(request) and state.owns(request.names[0]):
-            operation = AtomicReadsOp(new_id(), origin, request, now, new_id)
+            operation = AtomicReadsOp(origin, request, now, new_id, self._surveys)
         elif origin.peer == LOCAL and not _leads(state, request.names[0]):
             if batched:
                 request = request._replace(confirmed=marks(state, request.names))
             operation = ForwardOp(new_id(), origin, request, now + request.budget_ms / 1000)
         elif batched:
-            operation = AtomicBatchOp(new_id(), origin, request, now, new_id)
+            operation = AtomicBatchOp(origin, request, now, new_id, self._surveys)
         else:
-            operation = AtomicOp(new_id(), origin, request, now, new_id)
+            operation = AtomicOp(origin, request, now, new_id, self._surveys)
         return self._pending.start(operation, now)
 
     def _is_new(self, request: tuple[bytes, int, int]) -> bool:

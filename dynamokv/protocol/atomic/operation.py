@@ -16,6 +16,7 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.atomic import leases
 from dynamokv.protocol.atomic.decision import Outcome, Uncertain, decide, may_be_forgotten
 from dynamokv.protocol.atomic.replica import awaits_repair, latest, promised_for, serve_claim
+from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, lacks_copy, quorum_of
 from dynamokv.protocol.effects import (
     Effect,
@@ -63,9 +64,12 @@ class AtomicSteps:
 
     is_light = True
 
-    def __init__(self, id: int, origin: Origin, deadline: float, new_id: Callable[[], int]) -> None:
-        self.id = id
+    def __init__(
+        self, origin: Origin, deadline: float, new_id: Callable[[], int], surveys: Surveys
+    ) -> None:
+        self.id = new_id()
         self._new_id = new_id
+        self._surveys = surveys
         self.origin = origin
         self.deadline = self.turn = deadline
         self.replied = self.done = self.proposed = False
@@ -200,13 +204,13 @@ class AtomicOp(AtomicSteps):
 
     def __init__(
         self,
-        id: int,
         origin: Origin,
         request: AtomicRequest,
         now: float,
         new_id: Callable[[], int],
+        surveys: Surveys,
     ) -> None:
-        super().__init__(id, origin, now + request.budget_ms / 1000, new_id)
+        super().__init__(origin, now + request.budget_ms / 1000, new_id, surveys)
         self.request = request
         self.key = self.term = self.record = b""
         self.found: list[bytes] = []
@@ -231,7 +235,8 @@ class AtomicOp(AtomicSteps):
             )
         register = latest(record)
         known = register is not None and register.term == self.term
-        if known and self.request.action != Action.READ:
+        is_new = not record and self._surveys.is_new(self.key, self.term)
+        if (known or is_new) and self.request.action != Action.READ:
             return self._decide(state, record, sure=False)
         return self._claim(state, record)
 
@@ -281,9 +286,12 @@ class AtomicOp(AtomicSteps):
         record = self._read(state)
         if record is None:
             return self._fail("the coordinator cannot read its copy of the key")
+        survey: list[Effect] = []
+        if not record and self.request.action != Action.READ:
+            survey = self._surveys.begin(self.key, self.term, self.quorum.yes)
         for found in self.found:
             record = records.join_records(record or None, found) if found else record
-        return self._decide(state, record, sure=True)
+        return self._decide(state, record, sure=True) + survey
 
     # --- the two steps ----------------------------------------------------------------------------
 

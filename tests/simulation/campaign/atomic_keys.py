@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from itertools import count
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
@@ -42,6 +43,12 @@ if TYPE_CHECKING:
 KEYS: Final = ("turnstile", "stock")
 COUNTERS: Final = tuple(f"counter {number}" for number in range(12))
 """Keys that are only incremented. Their histories are decided however many calls overlap."""
+
+NEW_TOGETHER: Final = (0, 1, 1, 2)
+"""How many counters a user creates with each of its turns."""
+
+NEW_KEY_SECONDS: Final = 0.1
+"""The longest pause between two increments of a new counter."""
 
 CALLS_PER_REQUEST: Final = 0.25
 """Of each user, for each request of the others."""
@@ -78,6 +85,8 @@ class AtomicUsers:
         self.random = Random(f"{world.plan.seed} atomic")
         self.calls: dict[str, list[Call]] = {key: [] for key in KEYS + COUNTERS}
         self._count = 0
+        self._new_keys = (f"new {number}" for number in count())
+        self._created_without: dict[bytes, list[str]] = {}
         self._next_burst_ns: dict[tuple[bytes, int], int] = {}
 
     def begin(self) -> None:
@@ -103,18 +112,36 @@ class AtomicUsers:
             self.world.during_chaos(pause, partial(self._burst, member, calls))
 
     def _burst(self, member: bytes, calls: int) -> None:
-        """Increment a counter whose first owner is this member."""
+        """Increment a counter whose first owner is this member, and create one in its partition.
+        When the member is back, that makes it survey the partition. Then come the counters that
+        were created without it, which it must not take for new ones."""
         user = self._user()
         if user is None or user.state.topology is None:
             return
         for key in COUNTERS:
-            row, _ = user.state.locate(atomic_name(b"", key.encode()))
-            if user.state.owners[partition_of(row)][0] == member:
-                shared = _Shared(self.world, user, self.random)
-                for _ in range(calls):
-                    self._count_on(user, key, shared)
-                shared.batcher.flush()
+            partition = _partition(user, key)
+            if user.state.owners[partition][0] == member:
+                self._count_all([key] * calls, user)
+                new = next(it for it in self._new_keys if _partition(user, it) == partition)
+                self._count_all([new])
+                missed = self._created_without.setdefault(member, [])
+                if calls < BURST:
+                    missed.append(new)
+                while calls == BURST and missed:
+                    self._count_soon(missed.pop())
                 return
+
+    def _count_soon(self, key: str) -> None:
+        pause = self.random.uniform(0, NEW_KEY_SECONDS)
+        self.world.during_chaos(pause, partial(self._count_all, [key]))
+
+    def _count_all(self, keys: list[str], user: Process | None = None) -> None:
+        """Increment these counters at once."""
+        if user := user or self._user():
+            shared = _Shared(self.world, user, self.random)
+            for key in keys:
+                self._count_on(user, key, shared)
+            shared.batcher.flush()
 
     def _count_on(self, user: Process, key: str, shared: _Shared) -> None:
         """An increment with a dated token, as calls without a name have."""
@@ -138,7 +165,15 @@ class AtomicUsers:
             for _ in range(self.random.choice(TOGETHER)):
                 self._call(user, self.random.choice(KEYS), shared)
             shared.batcher.flush()
+            self._create()
         self._rest()
+
+    def _create(self) -> None:
+        """Create counters, and increment each once more through another process."""
+        keys = [next(self._new_keys) for _ in range(self.random.choice(NEW_TOGETHER))]
+        self._count_all(keys)
+        for key in keys:
+            self._count_soon(key)
 
     def _call(self, user: Process, key: str, shared: _Shared) -> None:
         """One of the calls that there are."""
@@ -177,7 +212,7 @@ class AtomicUsers:
         self._run(shared, key, call, _get, "get")
 
     def _run(self, shared: _Shared, key: str, call: ApiCall[Any], apply: Any, text: str) -> None:
-        calls, begin_ns, user = self.calls[key], self.world.now_ns, shared.user
+        calls, begin_ns, user = self.calls.setdefault(key, []), self.world.now_ns, shared.user
         at = len(calls)
         calls.append(Call(begin_ns, NEVER, apply, None, f"{text} by {user.name}"))
 
@@ -204,7 +239,7 @@ class AtomicUsers:
         """All is healed: look at each key once more, and find the order."""
         if not self.world.plan.atomic_users or not self.world.plan.durable:
             return
-        for key in COUNTERS:
+        for key in [key for key in self.calls if key not in KEYS]:
             if wrong := why_not_a_counter(
                 call for call in self.calls[key] if call.apply is not _nothing
             ):
@@ -265,6 +300,10 @@ class _Shared:
 
     def _answer(self, ticket: int, reply: Message) -> None:
         self._waiting.pop(ticket)(reply)
+
+
+def _partition(user: Process, key: str) -> int:
+    return partition_of(user.state.locate(atomic_name(b"", key.encode()))[0])
 
 
 def _alike(calls: list[Call]) -> list[Call]:

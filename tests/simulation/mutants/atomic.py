@@ -16,6 +16,7 @@ from dynamokv.protocol.atomic.late_attempts import LateAttempts
 from dynamokv.protocol.atomic.leases import LeaseTimers
 from dynamokv.protocol.atomic.operation import AtomicOp
 from dynamokv.protocol.atomic.reads import AtomicReadsOp
+from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.atomic.terms import Terms
 from dynamokv.runtime.commit_queue import CommitQueue
 from dynamokv.wire.atomic import Register, term_of
@@ -28,8 +29,10 @@ from tests.protocol.atomic import (
     test_operation,
     test_reads,
     test_replica,
+    test_survey,
 )
 from tests.protocol.atomic.coordinating import OTHER
+from tests.protocol.single_node import NOW
 from tests.simulation.campaign.plan import draw
 from tests.simulation.campaign.run import play
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
@@ -114,6 +117,37 @@ _MUTANTS: Final = (
         "a coordinator keeps its term after another had one",
         "a coordinator that wrote a key under its present term knows it",
         (Edit(Terms.own, "own < promised or ", ""),),
+    ),
+    Mutant(
+        "a coordinator takes every key that it lacks for a new one",
+        "a coordinator that has surveyed a partition knows which keys are new",
+        (Edit(Surveys.is_new, "return False", "return True"),),
+    ),
+    Mutant(
+        "a survey outlives its term",
+        "a survey counts for its own term only",
+        (Edit(Surveys.is_new, "survey.term != term or ", ""),),
+    ),
+    Mutant(
+        "a survey ignores what the coordinator has missed",
+        "a key of which an owner has a version that the coordinator lacks is not new",
+        (Edit(Surveys.is_new, "key not in survey.missed", "True"),),
+    ),
+    Mutant(
+        "a survey compares keys only",
+        "the coordinator's tombstone may be older than another owner's value",
+        (Edit(Surveys._covers, "own is not None and", "own is not None or own and"),),
+        trial=shown_by(
+            test_survey.test_a_collected_key_is_new_unless_an_owner_had_a_later_version,
+            NOW + 1,
+            False,
+        ),
+    ),
+    Mutant(
+        "a survey believes an owner that has lost something",
+        "an owner is asked again after its last page",
+        (Edit(Surveys._on_confirmation, "if type(message) is Same:", "if True:"),),
+        trial=shown_by(test_survey.test_the_list_of_an_owner_that_lost_something_does_not_count),
     ),
     Mutant(
         "a repeated request is applied again",
