@@ -8,6 +8,7 @@ within a round, so that noise from other programs affects both sides.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
@@ -24,6 +25,7 @@ from benchmarks.workloads.ring import echo
 from dynamokv import AsyncNode, Consistency, Node
 
 THREADS: Final = 8
+_NEW_KEYS: Final = itertools.count()
 REPETITIONS: Final = 5
 """Local reads are repeated this often. Noise can only slow them down, so the fastest counts."""
 
@@ -31,6 +33,7 @@ ECHO: Final = "raw pyzmq echo of 1 KB over TCP loopback, DEALER to ROUTER"
 SEQUENTIAL: Final = "AsyncNode at QUORUM, sequential calls"
 CONCURRENT: Final = "AsyncNode at QUORUM, concurrent calls"
 ATOMIC: Final = "atomic keys, 64 concurrent calls"
+FIRST: Final = "atomic keys, sequential calls"
 LOCAL: Final = "get at ONE from the member's own replica"
 BLOCKING: Final = "blocking Node at QUORUM, in another process"
 CLIENT: Final = "DistributedKVStore at QUORUM, a client in its own process"
@@ -64,6 +67,8 @@ FIGURES: Final[dict[str, Figure]] = {
     "atomic.get.over_get": Figure(ATOMIC, "get / get at QUORUM", "x"),
     "atomic.incr": Figure(ATOMIC, "incr of 1,000 keys", "ops/s"),
     "atomic.incr.over_put": Figure(ATOMIC, "incr / put at QUORUM", "x"),
+    "atomic.incr.new": Figure(ATOMIC, "incr of new keys", "ops/s"),
+    "atomic.incr.new.over_known": Figure(ATOMIC, "new keys / 1,000 keys", "x"),
     "atomic.incr.one": Figure(ATOMIC, "incr of one key", "ops/s"),
     "atomic.update.tasks.many": Figure(ATOMIC, "update of 64 keys, tasks", "ops/s"),
     "atomic.update.tasks.one": Figure(ATOMIC, "update of one key, tasks", "ops/s"),
@@ -71,6 +76,10 @@ FIGURES: Final[dict[str, Figure]] = {
     "atomic.update.threads.many": Figure(ATOMIC, "update of 64 keys, threads", "ops/s"),
     "atomic.update.threads.one": Figure(ATOMIC, "update of one key, threads", "ops/s"),
     "atomic.update.threads.one_over_many": Figure(ATOMIC, "one key / 64 keys, threads", "x"),
+    "atomic.known.p50": Figure(FIRST, "incr of a known key, p50", "us"),
+    "atomic.first.p50": Figure(FIRST, "first incr of a key, p50", "us"),
+    "atomic.first.over_known": Figure(FIRST, "first incr / incr of a known key", "x"),
+    "atomic.first.over_put": Figure(FIRST, "first incr / put at QUORUM", "x"),
     "local.asyncio": Figure(LOCAL, "AsyncNode, awaited; best of 5", "us"),
     "local.blocking": Figure(LOCAL, "blocking Node, called; best of 5", "us"),
     **_percentiles("blocking.get", BLOCKING, "get"),
@@ -97,6 +106,7 @@ TARGETS: Final = {
     "concurrent.put": Target("a write costs three members 160 us of two cores", at_least=12_000),
     "atomic.get.over_get": Target("both are one round trip to a majority", at_least=0.5),
     "atomic.incr.over_put": Target("both are written to three owners", at_least=0.5),
+    "atomic.first.over_known": Target("both are one round trip to a majority", at_most=1.2),
     "atomic.incr.one": Target("a hot counter must not limit a service", at_least=2_000),
     **{
         f"atomic.update.{callers}.one_over_many": Target(
@@ -171,6 +181,7 @@ class Round:
     async def run(self, client: Child, echoes: echo.Echoes) -> None:
         await self.sequential(echoes)
         await self.concurrent()
+        await self.first_writes()
         await self.updates()
         await self.batches()
         await self.local()
@@ -216,7 +227,27 @@ class Round:
             self.add(f"concurrent.{call}", plain)
             self.add(name, rate)
             self.add(f"{name}.over_{call}", rate / plain)
+        new = await calls.throughput(atomic.incr, [_new_key() for _ in half])
+        self.add("atomic.incr.new", new)
+        self.add("atomic.incr.new.over_known", new / rate)
         self.add("atomic.incr.one", await calls.throughput(atomic.incr, ["one"] * len(half)))
+
+    async def first_writes(self) -> None:
+        """Puts, increments of known keys and increments of new keys, in alternating slices."""
+        incr, taken = self.a.atomic().incr, defaultdict[str, list[float]](list)
+        kinds: dict[str, calls.Call] = {
+            "put": self.calls["put"],
+            "known": incr,
+            "first": lambda _: incr(_new_key()),
+        }
+        for _ in range(self.counts.slices):
+            for kind, call in kinds.items():
+                taken[kind] += await calls.latencies(call, self.counts.in_slice // 4)
+        put, known, first = (calls.p50_p99(taken[kind])[0] for kind in kinds)
+        self.add("atomic.known.p50", known)
+        self.add("atomic.first.p50", first)
+        self.add("atomic.first.over_known", first / known)
+        self.add("atomic.first.over_put", first / put)
 
     async def updates(self) -> None:
         """Atomic updates by callers with a key each, and by callers that share one key."""
@@ -311,6 +342,10 @@ async def _task_updates(node: AsyncNode, parts: list[list[str]]) -> float:
 def _thread_updates(node: Node, parts: list[list[str]]) -> float:
     update = node.atomic("threads").update
     return calls.thread_throughput(lambda key: update(key, _add_one, default=0), parts)
+
+
+def _new_key() -> str:
+    return f"new-{next(_NEW_KEYS)}"
 
 
 def _add_one(count: int) -> int:
