@@ -14,6 +14,10 @@ Rules:
     - A write whose member was lost never fails as "not applied", whatever the next member says. A
       read that does not show it proves nothing: it may be on one replica only.
     - A member that closes answers what it has begun, and refuses the rest, which waits.
+    - The runtime may send a request past this core, and passes it in as ``Lost`` if no answer
+      comes. Such a request must not overtake one that was sent from here and is not waited for: a
+      change of a rate limit, or a call that was given up. The answer to any later request shows
+      that the member has read those.
 """
 
 from __future__ import annotations
@@ -24,6 +28,7 @@ from typing import Any, Final
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Version
+from dynamokv.classes import NamedTuple
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event, Send
 from dynamokv.protocol.process_state import ProcessState
@@ -43,6 +48,14 @@ PAUSE_SECONDS: Final = 0.1
 _LATE: Final = "the shared member did not answer in time"
 
 _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
+
+
+class Lost(NamedTuple):
+    """A request that a member may have applied, and has not answered. Its budget is the time that
+    is left, and ``began_ms`` the wall-clock time at which it was made."""
+
+    request: Any
+    began_ms: int
 
 
 class _Call:
@@ -100,8 +113,15 @@ class WorkerNode:
         self._address = address
         self.linked = False
         self._last_id = 0
+        # The member may not have read the requests up to this id, and nobody waits for some.
+        self._unread_id = 0
         self._calls: dict[int, _Call] = {}
         self._next_deadline = inf
+
+    @property
+    def may_be_bypassed(self) -> bool:
+        """Whether a request may be sent to the member past this core now."""
+        return self.linked and not self._unread_id
 
     def start(self) -> list[Effect]:
         return [e.Connect(MEMBER, self._address)]
@@ -113,12 +133,13 @@ class WorkerNode:
         if kind is e.Request or kind is e.Manage:
             return self.request(*event)
         if kind is e.PeerUp:
-            return [Send(MEMBER, m.Identify(0)), self._ask_topology()]
+            return [Send(MEMBER, m.Identify(0)), self.ask_topology()]
         if kind is e.PeerDown:
             return self._on_member_lost()
         if type(event) is e.Undelivered:
             return self._on_undelivered(event.message)
         if type(event) is e.Forget:
+            self._unread_id = self._last_id
             self._calls = {id: it for id, it in self._calls.items() if it.ticket != event.ticket}
         return self._expire() if kind is e.Tick else []
 
@@ -132,11 +153,17 @@ class WorkerNode:
 
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """``step`` for a ``Request``, without the event object."""
-        deadline = self._now() + message.budget_ms / 1000
+        is_lost = type(message) is Lost
+        request, began_ms = message if is_lost else (message, self.state.clock.wall_ms())
+        deadline = self._now() + request.budget_ms / 1000
         self._last_id = id = self._last_id + 1
-        self._calls[id] = call = _Call(ticket, message, deadline, self.state.clock.wall_ms())
+        self._calls[id] = call = _Call(ticket, request, deadline, began_ms)
         self._next_deadline = min(self._next_deadline, deadline)
-        return self._send(id, call) if self.linked else []
+        if is_lost:
+            call.lost, call.is_uncertain = True, is_write(request)
+        elif type(request) is m.ManageRequest:
+            self._unread_id = id
+        return self._send(id, call) if self.linked and request.budget_ms else []
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
@@ -175,6 +202,8 @@ class WorkerNode:
         return [Send(MEMBER, type(request)(id, self.state.version, left_ms, *request[3:]))]
 
     def _on_answer(self, message: Any) -> list[Effect]:
+        if message.id > self._unread_id:
+            self._unread_id = 0
         call = self._calls.get(message.id)
         if call is None:
             self.state.counters["late_replies"] += 1
@@ -194,10 +223,10 @@ class WorkerNode:
         elif type(message) is m.Failed and message.code == m.FailedCode.REGROUP:
             # The caller groups the names again, for which it needs the new topology.
             call.regroup = message
-            return [self._ask_topology()]
+            return [self.ask_topology()]
         answered = self._reply(message.id, call, message)
         is_behind = getattr(message, "epoch", 0) > self.state.epoch
-        return [*answered, self._ask_topology()] if is_behind else answered
+        return [*answered, self.ask_topology()] if is_behind else answered
 
     def _on_shown(self, id: int, call: _Call, found: m.GetDone) -> list[Effect]:
         """Repeat the writes whose result the ring does not show."""
@@ -284,6 +313,8 @@ class WorkerNode:
         for id, call in [*self._calls.items()]:
             if call.deadline <= now:
                 code = code_without_answer(call.request)
+                if call.sent:
+                    self._unread_id = self._last_id
                 if not call.sent and not call.lost:
                     code = m.FailedCode.UNAVAILABLE
                 text = _LATE if self.linked else self._why_absent()
@@ -301,7 +332,8 @@ class WorkerNode:
             message = message._replace(code=code_if_applied(call.request, message.code))
         return [e.Reply(call.ticket, message._replace(id=call.ticket))]
 
-    def _ask_topology(self) -> Effect:
+    def ask_topology(self) -> Effect:
+        """The request for the member's topology."""
         return Send(MEMBER, m.TopologyRequest(0, self.state.settings.cluster))
 
 

@@ -43,3 +43,12 @@ class DirectRuntime(Runtime):
         """Continue a request on the loop. ``future`` gets its reply, and the ticket by which an
         interrupted caller drops it. A subclass that sends writes adds what the core must know."""
         future.ticket = self.calls.submit(unfinished.request, future)
+
+    def note_interrupt(self, futures: list[ThreadFuture]) -> None:
+        """A thread stops waiting for these calls of the loop, and ``forget`` will follow. Called on
+        that thread, before it can make its next call."""
+
+    def forget(self, futures: list[ThreadFuture]) -> None:
+        """Drop calls that their thread no longer waits for, on the loop."""
+        for future in futures:
+            self.calls.forget(future.ticket)

@@ -81,6 +81,7 @@ def is_beside(loop: asyncio.AbstractEventLoop) -> bool:
 
 
 def is_patched() -> bool:
+    """Whether threads are greenlets."""
     gevent: Any = sys.modules.get("gevent.monkey")
     eventlet: Any = sys.modules.get("eventlet.patcher")
     return bool(

@@ -12,7 +12,7 @@ from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.process_state import ProcessState, Settings
-from dynamokv.protocol.worker import MEMBER, WorkerNode
+from dynamokv.protocol.worker import MEMBER, Lost, WorkerNode
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.wire import messages as m
@@ -354,3 +354,34 @@ def test_a_member_that_has_just_begun_is_asked_again() -> None:
     assert sent(worker.after(0.2)).names == [A]
     worker.lose()
     assert worker.after(0.2) == []
+
+
+def test_a_lost_write_of_the_runtime_is_looked_for_before_it_is_repeated() -> None:
+    worker = Worker()
+    check = sent(worker.ask(Lost(put_request(), START_MS)))
+    assert type(check) is m.GetRequest
+    repeated = sent(worker.receive(found(check.id, b"")))
+    failed = m.Failed.because(repeated.id, FailedCode.OVERLOADED, "full")
+    assert reply(worker.receive(failed)).code == FailedCode.INDETERMINATE
+
+
+def test_a_lost_request_without_time_left_fails_and_is_not_sent() -> None:
+    worker = Worker()
+    assert worker.ask(Lost(get_request(A)._replace(budget_ms=0), START_MS)) == []
+    assert reply(worker.after(0)).code == FailedCode.READ_FAILED
+    assert worker.node.may_be_bypassed
+
+
+@pytest.mark.parametrize("how", ["forgotten", "expired", "a change"])
+def test_nothing_bypasses_a_request_that_is_not_waited_for(how: str) -> None:
+    worker = Worker()
+    limit = m.ManageRequest(0, 0, 1000, m.Management.LIMIT, ["", "", ""])
+    earlier = sent(worker.ask(get_request(B)._replace(budget_ms=60_000), ticket=6))
+    worker.ask(limit if how == "a change" else put_request())
+    if how != "a change":
+        assert worker.node.may_be_bypassed
+        worker.after(10) if how == "expired" else worker.step(e.Forget(7))
+    worker.receive(found(earlier.id, b""))
+    assert not worker.node.may_be_bypassed
+    worker.receive(found(sent(worker.ask(get_request(A), ticket=8)).id, b""))
+    assert worker.node.may_be_bypassed

@@ -499,7 +499,11 @@ def call_all_on(
     except BaseException as error:
         # If the session was closed meanwhile, there is nothing to forget.
         with contextlib.suppress(ClosedError):
-            loop.post(_forget_all, runtime, thread_futures)
+            if isinstance(runtime, DirectRuntime):
+                runtime.note_interrupt(thread_futures)
+                loop.post(runtime.forget, thread_futures)
+            else:
+                loop.post(_forget_all, runtime, thread_futures)
         if isinstance(error, ClosedError):
             is_sent = unfinished is not None and unfinished.is_sent
             started = [is_sent or it.ticket for it in thread_futures]

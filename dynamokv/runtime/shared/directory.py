@@ -38,6 +38,7 @@ from dynamokv.types import Durability
 SOCKET_BYTES_MAX: Final = 107
 SOCKET: Final = "MEMBER.sock"
 DATA_DIR_BYTES_MAX: Final = SOCKET_BYTES_MAX - len(f"/{SOCKET}")
+DIRECT_SOCKET: Final = "CALLS.sock"
 LOCK: Final = "MEMBER.lock"
 PRESENCE: Final = "WORKERS.lock"
 CLAIM: Final = "ADDRESS.lock"
@@ -66,6 +67,7 @@ class SharedDirectory:
     Attributes:
         config: the settings of the member, with the directory of its data.
         socket: the path of its local socket.
+        direct_socket: the path of the socket for direct calls, in the same folder.
         in_memory: the data is lost with the host.
         attaches: this process never runs the member.
 
@@ -97,6 +99,8 @@ class SharedDirectory:
             if is_fixed(config.address) and not self.in_memory:
                 self._claim = _locked(folder / CLAIM, fcntl.LOCK_SH)
         self.socket = self.find_socket()
+        name = DIRECT_SOCKET if self.socket.name == SOCKET else f"{self.socket.name}.calls"
+        self.direct_socket = self.socket.with_name(name)
         self._check_access()
         self._presence = self._join_others()
 

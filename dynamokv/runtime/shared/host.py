@@ -26,6 +26,7 @@ from dynamokv.logs import get_logger
 from dynamokv.protocol.worker import WorkerNode
 from dynamokv.runtime import forked
 from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.shared.direct_worker import DirectWorker
 from dynamokv.runtime.shared.directory import DATA_DIR_BYTES_MAX, SOCKET, SharedDirectory, Start
 from dynamokv.runtime.shared.server import Workers
 from dynamokv.runtime.shared.settings import differences, is_fixed
@@ -59,6 +60,7 @@ class Host:
 
     Attributes:
         member: the member, while this process runs it.
+        workers: its local server.
         failure: why this process could not run it, at its last attempt.
     """
 
@@ -66,7 +68,7 @@ class Host:
         self.member: Runtime | None = None
         self._directory = directory
         self._timeout = timeout
-        self._workers: Workers | None = None
+        self.workers: Workers | None = None
         self.failure: DynamoKVError | None = None
         self._progress = ""
         self._wake = asyncio.Event()
@@ -114,7 +116,7 @@ class Host:
         )
         try:
             directory.find_socket()
-            self._workers = Workers(member, directory.socket, directory.config)
+            self.workers = Workers(member, directory)
         except BaseException:
             await member.close()
             raise
@@ -198,9 +200,12 @@ class Host:
             log.info("a process with a fixed address takes over the shared member")
             self._ending = asyncio.create_task(self._end_and_give_back(wipe=False))
             await asyncio.shield(self._ending)
-        elif self._workers and not self._changing.locked() and not directory.has_socket():
-            directory.find_socket()  # a cleaner of /tmp has deleted it, and perhaps its folder
-            self._workers.bind_again()
+        elif self.workers and not self._changing.locked():
+            if not directory.has_socket():
+                directory.find_socket()  # a cleaner of /tmp has deleted it, and perhaps its folder
+                self.workers.bind_again()
+            if not self.workers.direct.is_visible():
+                self.workers.direct.bind_again()
 
     def _on_place_lost(self) -> None:
         """The ring has removed a member in memory. It joins again as a new one."""
@@ -229,15 +234,15 @@ class Host:
     async def abandon(self) -> None:
         """Close what is left after the event loop has ended."""
         if self.member is not None:
-            if self._workers is not None:
-                self._workers.close(0)
+            if self.workers is not None:
+                self.workers.close(0)
             await self.member.abandon()
-            self.member = self._workers = None
+            self.member = self.workers = None
         self._directory.leave()
 
     async def _end(self) -> None:
         """Close the member, if this process runs it."""
-        member, workers = self.member, self._workers
+        member, workers = self.member, self.workers
         if member is not None:
             if workers is not None:
                 await workers.hand_over()
@@ -247,10 +252,10 @@ class Host:
                 state = member.state
                 state.settings = state.settings._replace(durable=True)
             await member.close()
-            self.member = self._workers = None
+            self.member = self.workers = None
 
 
-class WorkerRuntime(Runtime):
+class WorkerRuntime(DirectWorker):
     """The runtime of a worker, and of the member if this process runs it.
 
     Attributes:
@@ -259,7 +264,6 @@ class WorkerRuntime(Runtime):
         limits: rate limits that this process has changed. The next member gets them, too.
     """
 
-    core: WorkerNode
     host: Host
     document: dict[str, Any]
     limits: dict[tuple[str, str], m.ManageRequest]
@@ -273,6 +277,9 @@ class WorkerRuntime(Runtime):
     @property
     def node_id(self) -> NodeId:
         return self.core.member
+
+    def local_server(self) -> Workers | None:
+        return self.host.workers
 
     async def refresh(self) -> None:
         """Fetch the member's status and metrics."""
@@ -401,7 +408,7 @@ def _worker(config: NodeConfig, directory: SharedDirectory, host: Host) -> Worke
     )
     transport = ZeroMQTransport(loop)
     forked.watch(transport)
-    runtime = WorkerRuntime(loop, core, transport, None, lambda _: b"")
+    runtime = WorkerRuntime(loop, core, transport, directory.direct_socket)
     runtime.host, runtime.document, runtime.limits = host, {}, {}
     host.follow()
     runtime.startup.progress = host.progress

@@ -2,6 +2,7 @@
 host.
 
 Workers connect to a local socket, which only this user may open, and exchange the usual frames.
+Their blocking calls come by a second socket (``direct_server``), or from this process itself.
 """
 
 from __future__ import annotations
@@ -9,15 +10,17 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import zmq
 
-from dynamokv.config import NodeConfig
 from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
 from dynamokv.runtime.rate_limits import apply_limits, changed
+from dynamokv.runtime.shared.direct_server import DirectServer
+from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shared.settings import described
 from dynamokv.storage.files import PRIVATE, pass_on
 from dynamokv.transport import parts
@@ -77,14 +80,15 @@ class Workers(Watched):
 
     Attributes:
         waiting: number of requests without a reply.
+        direct: the socket for direct calls.
     """
 
-    def __init__(self, runtime: Runtime, path: Path, config: NodeConfig) -> None:
+    def __init__(self, runtime: Runtime, directory: SharedDirectory) -> None:
         self.waiting = 0
-        self._config = config
-        self._settings = described(config)
+        self._config = directory.config
+        self._settings = described(directory.config)
         self._runtime = runtime
-        self._path = path
+        self._path = directory.socket
         self._reader = frames.FrameReader()
         assert runtime.state.topology is not None, "a member that serves has one"
         tag = frames.tag_of(runtime.state.topology.cluster_id)
@@ -93,10 +97,12 @@ class Workers(Watched):
         self._closing = False
         self._routes: set[bytes] = set()
         self._heard_at = 0.0
+        greeting = m.Identified(0, runtime.state.node_id, runtime.state.epoch)
         socket = runtime.transport.new_socket(zmq.ROUTER)
         socket.setsockopt(zmq.ZAP_DOMAIN, LOCAL_DOMAIN)
         try:
-            _bind(socket, path)
+            _bind(socket, self._path)
+            self.direct = DirectServer(runtime.loop, directory.direct_socket, greeting, self.serve)
         except StorageError:
             runtime.transport.sockets.discard(socket)
             socket.close(0)
@@ -130,6 +136,15 @@ class Workers(Watched):
         """Answer what could be answered at once."""
         self._flush()
 
+    def serve(self, request: Any, send: Callable[[Any], None]) -> None:
+        """Run a direct call, and pass its reply to ``send``."""
+        self._heard_at = self.loop.time()
+        if self._closing:
+            send(m.Refused(request.id, m.RefusedReason.NOT_READY, m.CLOSING))
+        else:
+            self.waiting += 1
+            self._runtime.calls.submit(request, Answer(partial(self._answer, send), request.id))
+
     def _serve(self, route: bytes, message: Any) -> None:
         runtime = self._runtime
         if type(message) is m.TopologyRequest:
@@ -148,7 +163,7 @@ class Workers(Watched):
             self._send(route, m.StatusReply(message.id, codec.encode(document)))
         else:
             self.waiting += 1
-            answer = Answer(lambda reply: self._answer(route, reply), message.id)
+            answer = Answer(partial(self._answer, partial(self._send, route)), message.id)
             if type(message) is m.ManageRequest and message.action == m.Management.LIMIT:
                 answer.set_result(self._limit(message.members))
             elif type(message) is m.ManageRequest:
@@ -163,9 +178,9 @@ class Workers(Watched):
         apply_limits(self._runtime, self._config)
         return m.StatusReply(0, codec.encode({}))
 
-    def _answer(self, route: bytes, reply: Any) -> None:
+    def _answer(self, send: Callable[[Any], None], reply: Any) -> None:
         self.waiting -= 1
-        self._send(route, reply)
+        send(reply)
 
     def _send(self, route: bytes, message: Any) -> None:
         if not self._outbox:
@@ -192,6 +207,7 @@ class Workers(Watched):
             parts.send(self.socket, frame)
 
     def close(self, linger_ms: int) -> None:
+        self.direct.close()
         self._runtime.transport.sockets.discard(self.socket)
         super().close(linger_ms)
         self._path.unlink(missing_ok=True)

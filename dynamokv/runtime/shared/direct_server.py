@@ -1,0 +1,156 @@
+"""The member's side of direct calls: it accepts the connections of workers (``stream``), and serves
+them on its event loop.
+
+Rules:
+    - A worker uses a connection only after the member's greeting. So no request waits in a
+      connection that the member has no descriptor for.
+    - A write is dropped if its connection has ended before the write is read. Its caller has given
+      up, and may have sent a later write of the same key by another connection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from dynamokv.errors import StorageError
+from dynamokv.logs import get_logger
+from dynamokv.runtime.shared.stream import REQUESTS, Stream, can_spare
+from dynamokv.storage.files import PRIVATE, owner_of, pass_on
+from dynamokv.transport.links import local_sockets
+from dynamokv.wire import messages as m
+from dynamokv.wire.schema import is_write
+
+log = get_logger("dynamokv.runtime")
+
+PAUSE_SECONDS: Final = 1.0
+"""Pause after a connection could not be accepted. It keeps waiting, and the loop would spin."""
+
+
+class DirectServer:
+    """The socket for direct calls, and its connections.
+
+    Args:
+        greeting: the first message on each connection.
+        serve: runs a request, and passes its reply to a function.
+
+    Raises:
+        StorageError: the socket cannot be created.
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        path: Path,
+        greeting: m.Identified,
+        serve: Callable[[Any, Callable[[Any], None]], None],
+    ) -> None:
+        self._loop = loop
+        self._path = path
+        self._greeting = greeting
+        self._serve = serve
+        self._streams: set[Stream] = set()
+        local_sockets.add(str(path))
+        self._listener = _listen(path)
+        self._watch(self._listener)
+
+    def is_visible(self) -> bool:
+        """Whether the socket's file exists."""
+        return owner_of(self._path) is not None
+
+    def bind_again(self) -> None:
+        """Create the socket's file again. Connected workers stay connected."""
+        listener = _listen(self._path)
+        self._stop_listening()
+        self._listener = listener
+        self._watch(listener)
+
+    def close(self) -> None:
+        self._stop_listening()
+        self._path.unlink(missing_ok=True)
+        for stream in [*self._streams]:
+            self._drop(stream)
+
+    def _watch(self, listener: socket.socket) -> None:
+        if listener.fileno() >= 0:  # it may have been closed during a pause
+            self._loop.add_reader(listener.fileno(), self._accept)
+
+    def _stop_listening(self) -> None:
+        if self._listener.fileno() >= 0 and not self._loop.is_closed():
+            self._loop.remove_reader(self._listener.fileno())
+        self._listener.close()
+
+    def _accept(self) -> None:
+        try:
+            connection, _ = self._listener.accept()
+        except BlockingIOError:
+            return
+        except OSError:
+            self._loop.remove_reader(self._listener.fileno())
+            self._loop.call_later(PAUSE_SECONDS, self._watch, self._listener)
+            return
+        if not can_spare(connection, len(self._streams)):
+            connection.close()
+            return
+        stream = Stream(connection)
+        self._streams.add(stream)
+        self._loop.add_reader(stream.descriptor, self._read, stream)
+        self._send(stream, self._greeting)
+
+    def _read(self, stream: Stream) -> None:
+        try:
+            request = stream.receive()
+            if request is None:
+                return
+            if type(request) not in REQUESTS:
+                raise ValueError(f"a {type(request).__name__} is not a direct call")
+            if is_write(request) and stream.receive() is not None:
+                raise ValueError("a second request came before the reply to the first")
+        except OSError:
+            self._drop(stream)
+        except ValueError as error:
+            log.warning("closed a connection of a worker after a malformed frame: %s", error)
+            self._drop(stream)
+        else:
+            self._serve(request, partial(self._send, stream))
+
+    def _send(self, stream: Stream, message: Any) -> None:
+        try:
+            if stream in self._streams and not stream.send(message):
+                self._loop.add_writer(stream.descriptor, self._send_rest, stream)
+        except OSError:
+            self._drop(stream)
+
+    def _send_rest(self, stream: Stream) -> None:
+        try:
+            if stream.send_rest():
+                self._loop.remove_writer(stream.descriptor)
+        except OSError:
+            self._drop(stream)
+
+    def _drop(self, stream: Stream) -> None:
+        self._streams.remove(stream)
+        if not self._loop.is_closed():
+            self._loop.remove_reader(stream.descriptor)
+            self._loop.remove_writer(stream.descriptor)
+        stream.close()
+
+
+def _listen(path: Path) -> socket.socket:
+    """A socket that only this user may open. It refuses connections until that is so."""
+    listener = socket.socket(socket.AF_UNIX)
+    try:
+        path.unlink(missing_ok=True)  # left by a process that was killed
+        listener.bind(str(path))
+        path.chmod(PRIVATE)
+        pass_on(path)
+        listener.listen()
+    except OSError as error:
+        listener.close()
+        raise StorageError(f"{path} cannot be used as a socket: {error.strerror}") from error
+    listener.setblocking(False)
+    return listener

@@ -1,0 +1,134 @@
+"""A worker's connections for direct calls (``stream``).
+
+Rules:
+    - The event loop opens connections, and a calling thread only takes one and puts it back. Each
+      is a single operation on a list, so a signal handler that calls again needs no lock.
+    - A connection whose call did not get its reply is closed, so that no other call gets it.
+    - A pool serves one link to one member. It is closed when that link ends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+from weakref import WeakSet
+
+from dynamokv.logs import get_logger
+from dynamokv.runtime.shared.stream import Stream, can_spare
+from dynamokv.transport.links import local_sockets
+
+log = get_logger("dynamokv.runtime")
+
+CONNECTIONS_MAX: Final = 16
+"""Each takes a descriptor here and in the member. Further concurrent calls go through the event
+loop, where they share requests."""
+
+PAUSE_SECONDS: Final = 1.0
+"""Pause after a connection could not be opened: the member is of an earlier release, or one of the
+two processes is short of descriptors."""
+
+CHECK_SECONDS: Final = 0.1
+"""A waiting thread notices within this time that the pool is closed, or the loop has stopped."""
+
+NOT_SENT: Final = object()
+"""The member has not got the request."""
+
+NO_REPLY: Final = object()
+"""The member may have got the request."""
+
+
+class Pool:
+    """The connections to the socket at ``path``. Any thread may use ``exchange``; the other methods
+    run on the loop."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, path: Path) -> None:
+        self._loop = loop
+        self._path = str(path)
+        self._idle: list[Stream] = []
+        self._streams: WeakSet[Stream] = WeakSet()
+        self._ungreeted: Stream | None = None
+        self._paused_until = 0.0
+        self._closed = False
+        local_sockets.add(self._path)
+
+    def exchange(self, request: Any, deadline: float) -> Any:
+        """Send a request, and wait for the member's reply until ``deadline``, in monotonic seconds.
+        Returns the reply, ``NOT_SENT`` or ``NO_REPLY``."""
+        try:
+            stream = self._idle.pop()
+        except IndexError:
+            return NOT_SENT
+        reply = NOT_SENT
+        try:
+            # The member ignores a request that arrives only in part.
+            if stream.send(request):
+                reply = NO_REPLY
+                reply = self._wait(stream, deadline)
+        except OSError as error:
+            if error.errno is None:  # raised by a signal handler, such as a ``TimeoutError``
+                raise
+        finally:
+            if reply is NOT_SENT or reply is NO_REPLY:
+                stream.close()
+            else:
+                self._idle.append(stream)
+                if self._closed:
+                    self._idle.clear()
+        return reply
+
+    def grow(self) -> None:
+        """Open one more connection, if none is idle and the limits allow it."""
+        if self._idle or self._ungreeted or self._closed or time.monotonic() < self._paused_until:
+            return
+        count = sum(stream.is_open for stream in self._streams)
+        if count >= CONNECTIONS_MAX:
+            return
+        self._paused_until = time.monotonic() + PAUSE_SECONDS  # unless it is greeted
+        with suppress(OSError):
+            connection = socket.socket(socket.AF_UNIX)
+            stream = Stream(connection)
+            if can_spare(connection, count):
+                connection.connect(self._path)
+                self._loop.add_reader(stream.descriptor, self._on_greeting, stream)
+                self._ungreeted = stream
+
+    def close(self) -> None:
+        """Close the idle connections. Calls that are under way close their own."""
+        self._closed = True
+        self._idle.clear()
+        self._stop_opening()
+
+    def _wait(self, stream: Stream, deadline: float) -> Any:
+        while True:
+            is_ready = stream.wait(max(0.0, min(deadline - time.monotonic(), CHECK_SECONDS)))
+            try:
+                reply = stream.receive()
+            except ValueError as error:
+                if error.__cause__ is not None:  # the decoder has caught a signal handler's error
+                    raise error.__cause__ from None
+                log.warning("dropped a malformed reply of the shared member: %s", error)
+                return NO_REPLY
+            if reply is not None:
+                return reply
+            if not is_ready and (
+                time.monotonic() >= deadline or self._closed or not self._loop.is_running()
+            ):
+                return NO_REPLY
+
+    def _on_greeting(self, stream: Stream) -> None:
+        with suppress(OSError, ValueError):
+            if stream.receive() is None:
+                return
+            self._paused_until = 0.0
+            self._streams.add(stream)
+            self._idle.append(stream)
+        self._stop_opening()
+
+    def _stop_opening(self) -> None:
+        stream, self._ungreeted = self._ungreeted, None
+        if stream is not None and not self._loop.is_closed():
+            self._loop.remove_reader(stream.descriptor)

@@ -1,0 +1,141 @@
+"""The connection of a direct call: a plain Unix socket between a worker and the shared member.
+
+The member sends ``Identified`` when it accepts a connection. From then on the worker sends one
+request, and the member its reply, in turn. Each is a frame with one message, preceded by its length
+(4 bytes, big-endian).
+
+Rules:
+    - The socket never blocks, so its system calls keep the GIL.
+    - A process keeps a connection only while it has descriptors to spare. Calls work without it.
+"""
+
+from __future__ import annotations
+
+import errno
+import resource
+import select
+import socket
+from struct import Struct
+from typing import Any, Final
+
+from dynamokv import gil, limits
+from dynamokv.wire import frame as frames
+from dynamokv.wire.schema import Trait, having
+
+REQUESTS: Final = having(Trait.MEASURED)
+"""The requests that may go directly: reads and writes of keys."""
+
+FIRST_READ_BYTES: Final = 8 * limits.KiB
+"""Most messages fit. The buffer of a read is cleared first, so a larger one would cost more."""
+
+BUFFER_BYTES: Final = 256 * limits.KiB
+"""The send buffer of a socket, and the most that one system call moves."""
+
+DESCRIPTOR_SHARE: Final = 1 / 8
+"""Share of a process's descriptor limit that its connections may take."""
+
+_LENGTH: Final = Struct(">I")
+_HEAD: Final = frames.head(frames.NO_TAG, frames.NO_SENDER)
+
+_NO_SIGPIPE: Final[int] = getattr(socket, "MSG_NOSIGNAL", 0)
+"""An application may have restored the default action of ``SIGPIPE``, which ends the process."""
+
+_send: Final = gil.c_function("send", "ssize_t", "int", "char_p", "size_t", "int")
+
+
+def can_spare(connection: socket.socket, count: int) -> bool:
+    """Whether a process that has ``count`` connections may keep this new one. A new descriptor has
+    the lowest free number, so a high number shows that many are in use."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if limit == resource.RLIM_INFINITY:
+        return True
+    return count < limit * DESCRIPTOR_SHARE and connection.fileno() < limit / 2
+
+
+class Stream:
+    """One end of a connection, for one thread at a time. It closes when it is dropped, because an
+    exception of a signal handler may take it from its caller at any moment.
+
+    Its methods raise ``OSError`` if the connection has ended.
+    """
+
+    def __init__(self, connection: socket.socket) -> None:
+        self._socket = connection
+        self.descriptor = connection.fileno()
+        self._read = frames.FrameReader().messages
+        self._received = bytearray()
+        self._unsent = memoryview(b"")
+        self._poll: select.poll | None = None
+        connection.setblocking(False)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, BUFFER_BYTES)
+
+    @property
+    def is_open(self) -> bool:
+        return self._socket.fileno() >= 0
+
+    def send(self, message: Any) -> bool:
+        """Send a message. Returns False if a part of it is left for ``send_rest``."""
+        frame = frames.encode_frame(_HEAD, [message])
+        data = _LENGTH.pack(len(frame)) + frame
+        count = self._write(data)
+        if count < len(data):
+            self._unsent = memoryview(data)[count:]
+        return count == len(data)
+
+    def send_rest(self) -> bool:
+        """Continue to send. Returns whether the message is complete."""
+        count = self._write(bytes(self._unsent[:BUFFER_BYTES]))
+        self._unsent = self._unsent[count:] or memoryview(b"")
+        return not self._unsent
+
+    def wait(self, seconds: float) -> bool:
+        """Block until there is something to ``receive``. Returns False after ``seconds``."""
+        if self._poll is None:
+            poll = select.poll()
+            poll.register(self.descriptor, select.POLLIN)
+            self._poll = poll
+        return bool(self._poll.poll(seconds * 1000))
+
+    def receive(self) -> Any:
+        """The next message, or None if it is not complete yet.
+
+        Raises:
+            ValueError: the other end has sent something else than one valid message.
+        """
+        received = self._received
+        try:
+            data = gil.read(self.descriptor, BUFFER_BYTES if received else FIRST_READ_BYTES)
+        except BlockingIOError:
+            return None
+        if not data:
+            raise ConnectionResetError(errno.ECONNRESET, "the other end has closed the connection")
+        received += data
+        if len(received) < _LENGTH.size:
+            return None
+        [length] = _LENGTH.unpack_from(received)
+        arrived = len(received) - _LENGTH.size
+        if not arrived <= length <= limits.FRAME_BYTES_MAX:
+            raise ValueError(f"a frame of {arrived} bytes claims a length of {length}")
+        if arrived < length:
+            return None
+        frame = bytes(memoryview(received)[_LENGTH.size :])
+        received.clear()
+        frames.read_head(frame)
+        [message] = self._read(frame)
+        return message
+
+    def close(self) -> None:
+        self._socket.close()
+
+    __del__ = close
+
+    def _write(self, data: bytes) -> int:
+        try:
+            if _send is None:
+                return self._socket.send(data, _NO_SIGPIPE)
+            count: int
+            while (count := _send(self.descriptor, data, len(data), _NO_SIGPIPE)) < 0:
+                gil.raise_unless_interrupted()
+        except BlockingIOError:
+            return 0
+        return count
