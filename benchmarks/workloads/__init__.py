@@ -8,6 +8,7 @@ WORKLOADS: Final = {
     "peers": "against Redis, memcached, PySyncObj and etcd",
     "sustained": "64 calls at once, over flushes and compactions, against Redis",
     "services": "a call in applications that also compute, against Redis and PostgreSQL",
+    "switching": "what threads that compute lose to a lowered switch interval",
     "many": "100,000 keys, three writers, 10,000 concurrent calls",
     "encrypted": "an encrypted ring against a plain ring",
     "limited": "a client at its rate limit, and the effect on another client",

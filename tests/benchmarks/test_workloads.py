@@ -110,6 +110,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("encrypted", ()),
         ("shared", ()),
         ("limited", (".wait",)),
+        ("switching", ()),
         ("many", (".failed",)),
         ("trees", (".cost",)),
         ("storage", (".working",)),
