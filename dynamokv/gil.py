@@ -6,8 +6,9 @@ functions without releasing it.
 
 Rules:
     - Only calls that cannot block belong here, because every thread of the application stands still
-      during them. A descriptor must be non-blocking, or a pipe that is known to have room. A write
-      to a file is never safe: it waits for a slow or stuck disk.
+      during them. A descriptor must be non-blocking, or a pipe that is known to have room. No call
+      on a file is safe. Even a write to the page cache may wait for the journal, and a read with
+      ``RWF_NOWAIT`` may start a read-ahead, so a stuck disk would freeze the application.
     - Each function behaves as its namesake in ``os``, and is that namesake where Python has no
       ``ctypes``, or no GIL.
 """

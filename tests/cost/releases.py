@@ -1,0 +1,76 @@
+"""``python -m tests.cost.releases FOLDER``: where the threads of a ring release the GIL during a
+blocking call, as ``{request: {function: releases}}``. It needs ``releases.c`` in ``LD_PRELOAD``.
+
+A ring of two runs in this process, with real sockets and files, so each call needs both members.
+Every thread is traced, and a release is charged to the function that was running.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import json
+import sys
+import threading
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from statistics import median_low
+from types import FrameType
+from typing import Any, Final
+
+import dynamokv
+from benchmarks.harness.calls import VALUE
+
+CALLS: Final = 51
+"""Timers add releases to some calls, so each figure is the median of this many."""
+
+NEVER_SECONDS: Final = 100.0
+"""As the switch interval: no thread is forced to release the GIL."""
+
+
+class Releases(threading.local):
+    """A profile function for all threads."""
+
+    by_function: Final[Counter[str]] = Counter()
+    _so_far: Final = ctypes.PyDLL(None).gil_releases
+    _seen: int | None = None
+
+    def __call__(self, frame: FrameType, event: str, _: Any) -> None:
+        seen, self._seen = self._seen, self._so_far()
+        running = frame.f_back if event == "call" else frame
+        if seen is not None and seen != self._seen and running is not None:
+            self.by_function[running.f_code.co_qualname] += self._seen - seen
+
+
+def releases_of(call: Callable[[], object]) -> dict[str, int]:
+    calls = []
+    for _ in range(CALLS):
+        Releases.by_function.clear()
+        call()
+        calls.append(Releases.by_function.copy())
+    medians = {name: median_low(one[name] for one in calls) for name in set().union(*calls)}
+    return {name: count for name, count in sorted(medians.items()) if count}
+
+
+def measure(folder: Path, durability: str, **options: Any) -> tuple[dict[str, int], ...]:
+    """The releases of a put, and of a get."""
+    options |= {"durability": durability, "n": 2, "partitions": 4, "switch_interval": None}
+    with (
+        dynamokv.join(data_dir=folder / "a", **options) as kv,
+        dynamokv.join(data_dir=folder / "b", seeds=[kv.address], **options),
+    ):
+        return releases_of(lambda: kv.put("key", VALUE)), releases_of(lambda: kv.get("key"))
+
+
+def main(folder: Path) -> None:
+    sys.setswitchinterval(NEVER_SECONDS)
+    threading.setprofile(releases := Releases())
+    sys.setprofile(releases)
+    put, get = measure(folder / "os", "os")
+    synced, encrypted = measure(folder / "fsync", "fsync", secret=dynamokv.new_secret())
+    found = {"get": get, "encrypted get": encrypted, "put": put, "synced put": synced}
+    sys.stdout.write(json.dumps(found, indent=2))
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))

@@ -1,0 +1,52 @@
+"""How often a call releases the GIL. Beside a thread that computes, each release may cost a switch
+interval, which is more than the rest of the call."""
+
+import json
+import os
+import platform
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from dynamokv import gil
+from tests.waiting import SECONDS
+
+GET = {
+    "ThreadFuture.wait": 1,  # the caller, for its reply
+    "EpollSelector.select": 3,  # its loop for the answer, and both loops for their next work
+}
+BOUNDS = {
+    "get": GET,
+    "encrypted get": GET,
+    # A write to the log may wait for the disk.
+    "put": GET | {"RealAppendFile.append": 2},
+    "synced put": {
+        "ThreadFuture.wait": 1,
+        "EpollSelector.select": 5,  # both loops wait for their commit threads as well
+        "_work": 2,  # each commit thread, for its next job
+        "RealAppendFile.append_synced": 2,
+    },
+}
+WITHOUT_WRITE_THROUGH = {"RealAppendFile.append": 2, "RealAppendFile.sync": 2}
+
+
+@pytest.mark.skipif(
+    not (gil.HAS_GIL and platform.libc_ver()[0] == "glibc" and shutil.which("cc")),
+    reason="the counter needs a GIL, glibc and a C compiler",
+)
+def test_a_call_releases_the_gil_only_to_wait(tmp_path):
+    counter, source = tmp_path / "releases.so", Path(__file__).with_name("releases.c")
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", counter, source, "-ldl"], check=True)
+    run = [sys.executable, "-m", "tests.cost.releases", tmp_path]
+    environment = os.environ | {"LD_PRELOAD": str(counter)}
+    found = json.loads(subprocess.check_output(run, env=environment, timeout=3 * SECONDS))
+    assert found.keys() == BOUNDS.keys()
+    for request, releases in found.items():
+        assert releases.get("ThreadFuture.wait") == 1, "the counter notices no release"
+        bounds = BOUNDS[request]
+        if request == "synced put" and "RealAppendFile.append_synced" not in releases:
+            bounds = bounds | WITHOUT_WRITE_THROUGH
+        assert {name: n for name, n in releases.items() if n > bounds.get(name, 0)} == {}, request

@@ -1,0 +1,72 @@
+"""The selector that keeps the GIL reports what Python's own does, and can be woken."""
+
+import os
+import selectors
+import socket
+import threading
+from contextlib import ExitStack
+
+import pytest
+
+from dynamokv.runtime import event_loop
+from tests.waiting import SECONDS
+
+pytestmark = pytest.mark.skipif(not event_loop.KEEPS_GIL, reason="asyncio's own loop is used")
+
+BOTH = selectors.EVENT_READ | selectors.EVENT_WRITE
+
+
+@pytest.mark.parametrize("events", [selectors.EVENT_READ, selectors.EVENT_WRITE, BOTH])
+@pytest.mark.parametrize("change", [socket.socket.fileno, socket.socket.close, "send"])
+def test_it_reports_the_events_that_pythons_selector_does(events, change):
+    near, far = socket.socketpair()
+    with near, far, event_loop.Selector() as ours, selectors.EpollSelector() as pythons:
+        for selector in (ours, pythons):
+            selector.register(near, events, "data")
+        far.send(b".") if change == "send" else change(far)
+        assert ours.select(0) == pythons.select(0)
+
+
+def test_no_descriptor_starves_when_more_are_ready_than_one_look_returns():
+    with event_loop.Selector() as selector, ExitStack() as stack:
+        for _ in range(event_loop.EVENTS_MAX):
+            for end in socket.socketpair():
+                selector.register(stack.enter_context(end), selectors.EVENT_WRITE)
+        reported = {key.fd for _ in range(2) for key, _ in selector.select(0)}
+        assert reported == set(selector.get_map())
+
+
+def test_a_wake_up_ends_one_select_only(monkeypatch):
+    waits = []
+    monkeypatch.setattr(selectors.EpollSelector, "select", lambda _, timeout: waits.append(timeout))
+    with event_loop.Selector() as selector:
+        for _ in range(2):
+            selector.wake()
+            assert selector.select(1) == []
+        selector.select(0)
+        assert not waits
+        selector.select(2)
+        assert waits == [2]
+
+
+def test_every_call_from_another_thread_wakes_the_loop():
+    loop, done = event_loop.new_event_loop(), threading.Semaphore(0)
+    thread = threading.Thread(target=loop.run_forever, daemon=True)
+    thread.start()
+    for _ in range(300):
+        loop.call_soon_threadsafe(done.release)
+        assert done.acquire(timeout=SECONDS)
+    loop.call_soon_threadsafe(loop.stop)
+    thread.join()
+    loop.close()
+
+
+def test_a_closed_selector_does_not_write_to_the_next_owner_of_its_descriptor():
+    selector = event_loop.Selector()
+    selector.close()
+    others = [os.eventfd(0, os.EFD_NONBLOCK) for _ in range(2)]
+    selector.wake()
+    for other in others:
+        with pytest.raises(BlockingIOError):
+            os.eventfd_read(other)
+        os.close(other)
