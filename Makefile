@@ -111,8 +111,8 @@ fuzz: $(READY_DEV) ## look for input that breaks a parser, for hours: SECONDS=60
 bench: $(READY_BENCH) ## measure, also beside other stores where they are installed
 	@$(PY) -m benchmarks
 
-programs: $(READY_DEV) ## the tests that run the benchmarks, the demo and the example services
-	$(PY) -m pytest $(PARALLEL) $(CORES) -m program tests/benchmarks tests/cli tests/examples
+programs: $(READY_DEV) ## the tests that run the benchmarks, the demo, the example services and an upgrade
+	$(PY) -m pytest $(PARALLEL) $(CORES) -m program tests/benchmarks tests/cli tests/examples tests/upgrade
 
 scale: $(READY_DEV) ## what a ring costs its members as it grows, in virtual time
 	@$(PY) -m benchmarks scale --write-docs

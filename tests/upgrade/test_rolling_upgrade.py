@@ -1,0 +1,110 @@
+"""A ring is upgraded one member at a time, while old and new members and clients use it."""
+
+import socket
+from collections import Counter
+from contextlib import ExitStack
+from itertools import count
+
+import pytest
+
+import dynamokv
+from dynamokv.protocol.atomic.survey import Surveys
+from tests.waiting import SECONDS, until
+
+pytestmark = pytest.mark.program
+
+FIRST_WRITES = 10
+"""Of each stage of the upgrade, that take one round trip."""
+
+
+class Workload:
+    """Calls whose results are known, each through another handle than the last."""
+
+    def __init__(self):
+        self.counts = Counter()
+        self.values = {}
+        self._numbers = count()
+
+    def create(self, handles):
+        """Each handle creates keys, and the next one finds them."""
+        for writer, reader in zip(handles, [*handles[1:], handles[0]], strict=True):
+            key = f"key {next(self._numbers)}"
+            self.values[key] = {"name": key, "list": [1, 2.5, None]}
+            writer.put(key, self.values[key], timeout=SECONDS)
+            assert reader.get(key, timeout=SECONDS) == self.values[key]
+            assert writer.atomic("names").add(key, "first", timeout=SECONDS)
+            assert not reader.atomic("names").add(key, "second", timeout=SECONDS)
+            self.increment(writer, key)
+            self.increment(reader, key)
+            self.increment(writer, "all")
+
+    def increment(self, handle, key):
+        self.counts[key] += 1
+        assert handle.atomic("counts").incr(key, timeout=SECONDS) == self.counts[key]
+
+    def check(self, handles):
+        """All that was ever written is there."""
+        for number, (key, value) in enumerate(self.values.items()):
+            handle = handles[number % len(handles)]
+            self.increment(handle, key)
+            assert handle.get(key, timeout=SECONDS) == value
+
+
+@pytest.fixture
+def without_claim(monkeypatch):
+    """The keys that members in this process have taken for new ones."""
+    keys, is_new = set(), Surveys.is_new
+
+    def watched(surveys, key, term):
+        if found := is_new(surveys, key, term):
+            keys.add(key)
+        return found
+
+    monkeypatch.setattr(Surveys, "is_new", watched)
+    return keys
+
+
+def free_addresses(number):
+    with ExitStack() as stack:
+        sockets = [
+            stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(number)
+        ]
+        return [f"127.0.0.1:{each.getsockname()[1]}" for each in sockets]
+
+
+def wait_until_all_are_up(members):
+    def sees_all(member):
+        seen = member.status()["members"].values()
+        return [each["state"] for each in seen] == ["up"] * len(members)
+
+    until(lambda: all(map(sees_all, members)), "all members see each other")
+
+
+def test_a_rolling_upgrade_keeps_all_values_and_counts(old_release, without_claim, tmp_path):
+    addresses, workload = free_addresses(3), Workload()
+
+    def start(release, number):
+        folder = str(tmp_path / str(number))
+        return release.join(addresses[number], seeds=addresses[: number or 1], data_dir=folder)
+
+    def has_enough_first_writes():
+        workload.create(members + clients)
+        return len(without_claim) >= FIRST_WRITES
+
+    with ExitStack() as stack:
+        members = [start(old_release, number) for number in range(3)]
+        clients = [old_release.connect(addresses), stack.enter_context(dynamokv.connect(addresses))]
+        wait_until_all_are_up(members)
+        workload.create(members + clients)
+        for number in range(3):
+            members.pop(number).close()
+            # The member misses these keys, and must not take them for new ones.
+            workload.create(members + clients)
+            members.insert(number, stack.enter_context(start(dynamokv, number)))
+            wait_until_all_are_up(members)
+            without_claim.clear()
+            until(has_enough_first_writes, "first writes take one round trip")
+            workload.check(members + clients)
+            for member in members:
+                counters = member.metrics()["counters"]
+                assert counters["frames_rejected"] == counters.get("unexpected_messages", 0) == 0
