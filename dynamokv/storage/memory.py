@@ -1,9 +1,9 @@
 """In-memory storage engine: a dict, and the reference that durable engines are compared with.
 
 Threads: ``get``, ``scan`` and ``stats`` may run during an ``apply``. They rely on two dict
-operations that the GIL makes atomic: reading or setting one key, and ``dict.copy``. Iterating the
-live dict is not atomic, and ``list(d.items())`` may not be: its allocations can start a garbage
-collection, which runs other code. So a scan works on copies.
+operations that are atomic with and without the GIL: reading or setting one key, and ``dict.copy``.
+Iterating the live dict is not atomic, and ``list(d.items())`` may not be: its allocations can start
+a garbage collection, which runs other code. So a scan works on copies.
 
 The keys are also grouped by their first bytes, which name a partition. A scan sorts only the groups
 of its range. Otherwise each page of a listing would cost as much as the whole store.

@@ -1,8 +1,8 @@
 """Memtable: the newest rows, in memory, until they are flushed to an SSTable.
 
 A dict, not a skip list, because a ring mostly reads single keys. Scans and flushes sort when they
-need the order. One thread writes and any thread reads, without a lock: each dict operation is
-atomic in the interpreter.
+need the order. One thread writes and any thread reads, without a lock: to read or set one key,
+and to copy a dict or a list, is atomic with and without the GIL. To iterate is not.
 
 Keys are also listed in groups, by their first bytes, which name the partition of a row. A scan
 sorts only the groups in its range. Otherwise each scan of one partition would take a pass over all
@@ -78,7 +78,8 @@ class Memtable:
         """Rows with start <= key < end in key order, as of this call. Includes deletion markers."""
         rows, prefixes = self.rows, self._prefixes
         if len(prefixes) != len(self._groups):
-            prefixes = self._prefixes = sorted(self._groups)
+            # Without the GIL, the writer may add a group while this iterates. A copy is atomic.
+            prefixes = self._prefixes = sorted(dict.copy(self._groups))
         first, last = bisect_left(prefixes, start[:PREFIX_BYTES]), bisect_left(prefixes, end)
         return [
             (key, rows[key])
