@@ -36,6 +36,10 @@ VERSIONS_SLICE = .venv-$@/bin/python -m pytest -q --benchmark-disable \
     tests/api/three/test_keys.py tests/api/sessions/test_interrupts.py tests/test_surface.py \
     tests/contrib/test_flask_side_by_side.py
 
+# What threads share without a lock, and what meets the compiled packages.
+NOGIL := tests/api/test_threads.py tests/runtime/test_thread.py tests/storage/test_conformance.py \
+    $(addprefix tests/wire/test_,codec.py golden.py) tests/api/three/test_keys.py
+
 # The caller's own Python settings stay out of the environment, and pip does not advertise. Without
 # the bytecode of the last run, each of the many processes of the tests compiles all that it imports.
 unexport PYTHONPATH PYTHONHOME VIRTUAL_ENV PYTHONDONTWRITEBYTECODE
@@ -43,7 +47,7 @@ export PIP_USER := 0
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 
 .DEFAULT_GOAL := help
-.PHONY: help demo examples test check lowest newest chaos nemesis sim mutants fuzz bench programs scale format clean
+.PHONY: help demo examples test check lowest newest nogil chaos nemesis sim mutants fuzz bench programs scale format clean
 .NOTPARALLEL:
 
 help: ## this list
@@ -82,6 +86,11 @@ lowest: .venv-lowest/.ready ## a slice of the tests, on the oldest Python and pa
 
 newest: .venv-newest/.ready ## the same slice, on the newest of both
 	$(VERSIONS_SLICE)
+
+nogil: $(READY_DEV) ## a slice of the tests, on free-threaded Python 3.14, if it is installed
+	@[ -x .venv-nogil/bin/python ] && [ .venv-nogil/.ready -nt pyproject.toml ] \
+	    || $(PY) -m tests.versions nogil .venv-nogil
+	@[ ! -f .venv-nogil/.ready ] || .venv-nogil/bin/python -m pytest -q --benchmark-disable $(NOGIL)
 
 chaos: $(READY_DEV) ## the long tests, in which members are killed for minutes
 	$(PY) -m pytest -q --benchmark-disable -m chaos tests
@@ -122,7 +131,8 @@ format: $(READY_DEV) ## apply ruff's fixes and formatting
 	$(PY) -m ruff format .
 
 clean: ## remove the environment, caches and build products
-	rm -rf $(VENV) $(SECOND) .venv-lowest .venv-newest build dist .coverage .coverage.* htmlcov .benchmarks .hypothesis
+	rm -rf $(VENV) $(SECOND) .venv-lowest .venv-newest .venv-nogil build dist
+	rm -rf .coverage .coverage.* htmlcov .benchmarks .hypothesis
 	rm -rf .import_linter_cache .mypy_cache .pytest_cache .ruff_cache
 	find . -name .git -prune -o \( -name __pycache__ -o -name '*.egg-info' \) -prune -exec rm -rf {} +
 

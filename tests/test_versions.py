@@ -7,7 +7,7 @@ import tomllib
 import pytest
 
 from tests.simulation.second_python import ROOT
-from tests.versions import requirements
+from tests.versions import main, requirements
 
 
 def test_every_package_has_a_lowest_version() -> None:
@@ -29,3 +29,10 @@ def test_versions_are_taken_from_their_bounds() -> None:
     project["dependencies"] = ["a", "b<2"]
     with pytest.raises(ValueError, match="without a lowest version: a, b<2"):
         requirements(project, "lowest")
+
+
+def test_without_free_threaded_python_no_environment_is_made(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert main(["nogil", str(tmp_path / "environment")]) == 0
+    assert "SKIPPED" in capsys.readouterr().out
+    assert not (tmp_path / "environment").exists()

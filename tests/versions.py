@@ -1,12 +1,14 @@
-"""``python -m tests.versions lowest|newest FOLDER``: an environment at one end of what
+"""``python -m tests.versions lowest|newest|nogil FOLDER``: an environment at one end of what
 ``pyproject.toml`` allows, for a slice of the tests.
 
 Users get whatever versions their other packages leave: a lower bound that was never tried is a
 guess. ``lowest`` is the oldest Python that is installed and supported, with the lowest version of
-each package; ``newest`` is the other end of both.
+each package; ``newest`` is the other end of both. ``nogil`` is free-threaded Python; where that
+is not installed, no environment is made.
 
 Rules:
-    - Wheels only, from wherever pip looks on this machine.
+    - Wheels only, from wherever pip looks on this machine. Only for ``nogil``, a package without
+      a wheel is compiled.
     - The library itself is not installed: tests find the checkout.
 """
 
@@ -23,6 +25,8 @@ from typing import Any, Final, Literal
 from tests.simulation.second_python import ROOT, candidates, others, python_in
 
 End = Literal["lowest", "newest"]
+
+FREE_THREADED: Final = "python3.14t"
 
 _LOWEST: Final = re.compile(r">=\s*([\w.]+)(\s*,\s*<\s*[\w.]+)?")
 
@@ -59,20 +63,40 @@ def _version(path: str) -> int:
     return int(subprocess.run([path, "-c", look], check=True, capture_output=True).stdout)
 
 
+def free_threaded() -> str | None:
+    """The free-threaded Python on the PATH, if it runs: a version manager's shim may not."""
+    path = shutil.which(FREE_THREADED)
+    runs = path and subprocess.run([path, "-V"], check=False, capture_output=True).returncode == 0
+    return path if runs else None
+
+
+def free_threaded_requirements(project: dict[str, Any]) -> list[str]:
+    """What the library and pytest need. Other test packages would turn the GIL back on."""
+    tools = project["optional-dependencies"]["test"]
+    return [*project["dependencies"], *(t for t in tools if t.startswith(("pytest", "hypothesis")))]
+
+
+def make(folder: Path, python: str, *packages: str) -> None:
+    """Make the environment, and say what is in it. ``packages`` are arguments of pip."""
+    subprocess.run([python, "-m", "venv", "--without-pip", folder], check=True)
+    pip = [sys.executable, "-m", "pip", "--python", str(python_in(folder))]
+    subprocess.run([*pip, "install", "-q", *packages], check=True)
+    found = subprocess.run([*pip, "freeze"], check=True, capture_output=True, text=True).stdout
+    sys.stdout.write(f"{folder.name}: Python 3.{_version(python)}, {', '.join(found.split())}\n")
+    (folder / ".ready").touch()
+
+
 def main(arguments: list[str]) -> int:
-    """Make the environment, and say what is in it."""
-    end: End = "lowest" if arguments[0] == "lowest" else "newest"
     folder = Path(arguments[1])
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     shutil.rmtree(folder, ignore_errors=True)
-    subprocess.run([interpreter(project, end), "-m", "venv", "--without-pip", folder], check=True)
-    pip = [sys.executable, "-m", "pip", "--python", str(python_in(folder))]
-    install = [*pip, "install", "-q", "--only-binary", ":all:", *requirements(project, end)]
-    subprocess.run(install, check=True)
-    found = subprocess.run([*pip, "freeze"], check=True, capture_output=True, text=True).stdout
-    python = f"Python 3.{_version(str(python_in(folder)))}"
-    sys.stdout.write(f"{folder.name}: {python}, {', '.join(found.split())}\n")
-    (folder / ".ready").touch()
+    if arguments[0] != "nogil":
+        end: End = "lowest" if arguments[0] == "lowest" else "newest"
+        make(folder, interpreter(project, end), "--only-binary=:all:", *requirements(project, end))
+    elif python := free_threaded():
+        make(folder, python, "--prefer-binary", *free_threaded_requirements(project))
+    else:
+        sys.stdout.write(f"SKIPPED, nothing was tested: {FREE_THREADED} is not on the PATH\n")
     return 0
 
 
