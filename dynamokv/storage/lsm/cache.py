@@ -43,10 +43,25 @@ LOCK_SECONDS_MAX: Final = 0.05
 interrupted."""
 
 
+MISSES_PER_ENTRY: Final = 7
+"""If the data is larger than the cache, most new entries are evicted before they are read again,
+and caching one costs a quarter of a read. An entry that is read often still gets in soon. A prime,
+so that regular patterns of reads do not always skip the same entries."""
+
+
 class _Generations(Generic[Key]):
     """The entries. All methods require the lock; look-ups do not."""
 
-    __slots__ = ("evicted", "evicted_bytes", "lock", "old", "old_bytes", "young", "young_bytes")
+    __slots__ = (
+        "evicted",
+        "evicted_bytes",
+        "has_evicted",
+        "lock",
+        "old",
+        "old_bytes",
+        "young",
+        "young_bytes",
+    )
 
     def __init__(self) -> None:
         self.lock = Lock()
@@ -56,6 +71,7 @@ class _Generations(Generic[Key]):
         self.young_bytes = 0
         self.old_bytes = 0
         self.evicted_bytes = 0
+        self.has_evicted = False
 
     def insert(self, key: Key, value: bytes, budget_bytes: int) -> None:
         """Insert into the young generation. The key must not be present."""
@@ -66,6 +82,7 @@ class _Generations(Generic[Key]):
         young_bytes = self.young_bytes + size
         if young_bytes > half:
             self.evicted, self.evicted_bytes = self.old, self.old_bytes
+            self.has_evicted = bool(self.evicted)
             self.old, self.old_bytes = self.young, self.young_bytes
             self.young, young_bytes = {}, size
         self.young[key] = value
@@ -143,6 +160,11 @@ class Cache(Generic[Key]):
         """Cache a value if ``if_still()`` holds under the lock. Entries larger than half of the
         budget are not cached. Nothing is cached while another thread changes the cache."""
         self._insert(self._held, key, value, if_still)
+
+    def offer(self, key: Key, value: bytes, if_still: Callable[[], bool] = lambda: True) -> None:
+        """``put`` after a miss. A full cache takes only one entry in ``MISSES_PER_ENTRY``."""
+        if not self._held.has_evicted or not self.misses % MISSES_PER_ENTRY:
+            self._insert(self._held, key, value, if_still)
 
     def _promote(self, generations: _Generations[Key], key: Key) -> bytes | None:
         value = generations.old.get(key)

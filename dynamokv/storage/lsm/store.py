@@ -306,7 +306,7 @@ class Store:
 
     def remember(self, view: View, key: bytes, value: bytes) -> None:
         """Add a row to the row cache, if the view in which it was found is still current."""
-        self.rows.put(key, value, lambda: self.view is view)
+        self.rows.offer(key, value, lambda: self.view is view)
 
     def _resize_caches(self, tree: Tree) -> None:
         """Resize the caches: indexes and filters of open tables count against their budget."""

@@ -200,3 +200,18 @@ def test_a_long_refresh_lets_other_threads_run(monkeypatch: pytest.MonkeyPatch) 
     cache.refresh({b"%d" % number: b"new" for number in range(3 * caches.KEYS_AT_ONCE)})
     assert is_locked == [False, False]
     assert cache.get(b"0") == b"new"
+
+
+def test_a_full_cache_skips_most_new_entries_but_takes_one_that_is_read_often() -> None:
+    cache: BlockCache = Cache(20 * charge(1, bytes(4096)))
+
+    def read(block: int) -> bool:
+        """Whether the block is cached afterwards."""
+        if cache.get(block) is None:
+            cache.offer(block, bytes(4096))
+        return block in cache._held.young
+
+    cached = [read(block) for block in range(1, 801)]
+    assert all(cached[:20])
+    assert sum(cached[100:]) == 700 // caches.MISSES_PER_ENTRY
+    assert any(read(1000) for _ in range(caches.MISSES_PER_ENTRY))

@@ -181,7 +181,7 @@ class Table:
         block = blocks.get(id)
         if block is None:
             block = self._file.read_block(index, number)
-            blocks.put(id, block)
+            blocks.offer(id, block)
         return block
 
     def _read_index(self) -> Index:
