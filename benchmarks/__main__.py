@@ -37,6 +37,7 @@ def main(given: Sequence[str]) -> int:
     options = _parse(given, None if what == "all" else workloads[0])
 
     document = report.begin(what, quick=options.size == "QUICK")
+    document["command"] = _command(given, options.output)
     print(*report.headline(document), "", sep="\n", flush=True)
     others = OtherProcesses()
     rows: list[Row] = []
@@ -60,6 +61,12 @@ def main(given: Sequence[str]) -> int:
     print(f"written to {', '.join(map(str, files))}")
     missed = [row.target for row in rows if row.target and row.verdict != "met"]
     return int(any(options.check or target.required for target in missed))
+
+
+def _command(given: Sequence[str], output: Path) -> str:
+    """The arguments that decide what is measured, to be shown with the figures."""
+    others = ("--write-docs", "--check", "--output")
+    return " ".join(word for word in given if not word.startswith(others) and Path(word) != output)
 
 
 def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namespace:

@@ -32,6 +32,7 @@ def begin(what: str, *, quick: bool) -> dict[str, Any]:
         "format": FORMAT,
         "began": datetime.now(UTC).isoformat(timespec="seconds"),
         "what": what,
+        "command": what,
         "quick": quick,
         "machine": machine.describe(),
         "versions": {
@@ -72,8 +73,9 @@ def source(document: Mapping[str, Any]) -> str:
     """The sentence below a table in the documentation: command, date, machine and versions."""
     versions = document["versions"]
     used = {name: versions[name] for name in ("dynamokv", "pyzmq")} | document.get("stores", {})
+    command = f"python -m benchmarks {document['command']}".strip()
     return (
-        f"`python -m benchmarks {document['what']}`, {document['began'][:10]}: {_host(document)}, "
+        f"`{command}`, {document['began'][:10]}: {_host(document)}, "
         f"{versions['python']}, {_listed(used)}. {noise(document['others_share']).capitalize()}."
     )
 

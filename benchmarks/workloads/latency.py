@@ -5,8 +5,8 @@ with redis.asyncio do the same for Redis. An open loop offers equal numbers of g
 latency counts from the time at which a call was due. The stores take turns at each rate, from the
 highest rate down, until each has held the limits without a failed call.
 
-Each turn of the ring is long enough for a flush. Redis waits until the ring's background work has
-ended. Without Redis, the report has only the ring's figures.
+From 2,000 calls per second on, each turn of the ring is long enough for a flush. Redis waits until
+the ring's background work has ended. Without Redis, the report has only the ring's figures.
 """
 
 from __future__ import annotations
@@ -14,10 +14,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from benchmarks.harness import background, page, stores
+from benchmarks.harness.calls import CALLERS, Call
 from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import cluster
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress
@@ -26,8 +28,11 @@ from benchmarks.harness.report import shown
 from benchmarks.workloads import peers
 from dynamokv.limits import KiB, MiB
 
-RATES: Final = (12_000, 8000, 6000, 4000, 2000, 1000)
+RATES: Final = (8000, 4000, 2000, 1000, 500)
 """Calls per second of all processes together."""
+
+FLUSHING_RATE_MIN: Final = 2000
+"""Below this rate, a turn would need over a minute to see a flush."""
 
 P99_MS_MAX: Final = {"get": 10.0, "put": 50.0}
 SIDES: Final = {"ours": "dynamokv", "theirs": "Redis"}
@@ -51,9 +56,7 @@ FIGURES: Final = {
         *((name, f"{label} of each member", "times") for name, label in background.JOBS.items()),
     )
 } | {f"latency.held.{side}": Figure(HELD, store, "ops/s") for side, store in SIDES.items()}
-TARGETS: Final = {
-    "latency.held.ours": Target("a mostly idle ring has no queues", at_least=min(RATES))
-}
+TARGETS: Final = {"latency.held.ours": Target("a mostly idle ring has no queues", at_least=1000)}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,24 +64,32 @@ class Counts:
     """
     highest, lowest: of the rates that are tried, in calls per second.
     calls: in a turn of the ring. Half of them are puts, and a memtable takes 26,000 rows.
-    seconds: the longest turn of the ring. Below 2,000 calls per second, it may see no flush.
+    seconds: a turn of the ring below 2,000 calls per second.
     redis_seconds: a turn of Redis.
     """
 
     keys: int = 100_000
     highest: int = max(RATES)
     lowest: int = min(RATES)
-    calls: int = 64_000
-    seconds: float = 32.0
+    calls: int = 56_000
+    seconds: float = 10.0
     redis_seconds: float = 3.0
     memtable_bytes: int = 32 * MiB
     members: int = 3
 
 
 FULL: Final = Counts()
-SHORT: Final = replace(FULL, highest=6000, lowest=4000, seconds=10.0, redis_seconds=1.5)
+SHORT: Final = replace(
+    FULL, keys=30_000, highest=2000, calls=10_000, seconds=4.0, redis_seconds=1.5
+)
 QUICK: Final = Counts(
-    keys=1100, highest=2000, calls=500, redis_seconds=0.2, memtable_bytes=64 * KiB, members=1
+    keys=1100,
+    highest=2000,
+    calls=500,
+    seconds=0.3,
+    redis_seconds=0.2,
+    memtable_bytes=64 * KiB,
+    members=1,
 )
 
 
@@ -88,6 +99,8 @@ async def measure(counts: Counts, results: Results) -> None:
         progress(f"writing {counts.keys:,} keys")
         await members[0].run(stores.fill, counts.keys)
         redis = await peers.redis_callers(ring, results, counts.keys, processes=len(members))
+        for caller in redis:
+            await caller.run(stores.throughput, "get", 4 * CALLERS)  # opens its connections
         held = dict.fromkeys(SIDES if redis else ["ours"], 0)
         for rate in (rate for rate in RATES if counts.lowest <= rate <= counts.highest):
             progress(f"{rate:,} calls per second")
@@ -95,7 +108,7 @@ async def measure(counts: Counts, results: Results) -> None:
             await background.wait_until_done(ring)
             if redis:
                 turns["theirs"] = await _offer(redis, rate, counts.redis_seconds, counts.keys)
-            seconds = min(counts.calls / rate, counts.seconds)
+            seconds = counts.calls / rate if rate >= FLUSHING_RATE_MIN else counts.seconds
             async with background.counted(ring) as done:
                 turns["ours"] = await _offer(members, rate, seconds, counts.keys)
             for name, count in done.items():
@@ -131,7 +144,15 @@ async def _offer(callers: Sequence[Child], rate: int, seconds: float, among: int
 
 
 async def _open_loop(store: stores.Store, rate: float, seconds: float, among: int) -> Outcomes:
-    load = Load({call: store.calls[call] for call in P99_MS_MAX}, among)
+    """Calls beyond ``CALLERS`` wait, and the wait counts. Otherwise redis.asyncio would open a
+    connection for each of them after a short pause, and never catch up."""
+    places = asyncio.Semaphore(CALLERS)
+
+    async def limited(call: Call, key: str) -> None:
+        async with places:
+            await call(key)
+
+    load = Load({call: partial(limited, store.calls[call]) for call in P99_MS_MAX}, among)
     return await load.offer(rate, seconds)
 
 

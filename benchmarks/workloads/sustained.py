@@ -21,7 +21,6 @@ from benchmarks.harness import background, page, stores
 from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress, rounds
-from benchmarks.harness.report import shown
 from benchmarks.workloads import peers
 from dynamokv.limits import KiB, MiB
 
@@ -67,7 +66,7 @@ class Counts:
     keys: int = 100_000
     puts: int = 200_000
     gets: int = 50_000
-    redis_calls: int = 15_000
+    redis_calls: int = 10_000
     memtable_bytes: int = 32 * MiB
     members: int = 3
 
@@ -123,12 +122,7 @@ def pages(rows: Rows, source: str) -> dict[Path, str]:
     if "sustained.put.ratio" not in rows:
         return {}
     lines = [(label, *peers.cells(rows, f"sustained.{call}")) for call, label in CALLS.items()]
-    ratios = (rows[f"sustained.{call}.ratio"].values for call in CALLS)
-    detailed = [
-        (*line, f"{shown(min(values))} to {shown(max(values))}")
-        for line, values in zip(lines, ratios, strict=True)
-    ]
-    table = page.table(("", "dynamokv", "Redis", "times as fast", "in single rounds"), detailed)
+    table = page.table(("", "dynamokv", "Redis", "times as fast"), lines)
     return {
         page.PERFORMANCE: page.replaced(page.PERFORMANCE, "sustained", table, source),
         page.README: page.with_rows(page.README, "headline", lines),

@@ -23,7 +23,7 @@ def words(svg):
     ("name", "line"),
     [
         ("peers", "| get, 64 at once, ops/s | 3.00 | 3.00 | 1.00 |"),
-        ("sustained", "64 at once | 3.00 | 3.00 | 1.00 | 2.00 to 9.00 |"),
+        ("sustained", "64 at once | 3.00 | 3.00 | 1.00 |"),
         ("services", "| idle instances | 3.00 ms (3.00) | 3.00 (3.00) |"),
         ("latency", "| 2,000 | dynamokv | 3.00 | 3.00 | 3.00 | 3.00 |"),
         ("storage", "| scan, rows/s | 3.00 | 3.00 | 3.00 |"),

@@ -14,7 +14,7 @@ import json
 import os
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from benchmarks.harness import servers
 from benchmarks.harness.calls import BATCH, CALLERS, LARGE, LARGE_KEY, VALUE, Call, names
@@ -22,9 +22,6 @@ from benchmarks.harness.child import Processes
 from benchmarks.harness.cluster import free_ports
 from benchmarks.harness.servers import HOST
 from benchmarks.harness.stores import Store
-
-CONNECTIONS: Final = 500
-"""Of one redis.asyncio client. With the default of 100, a short pause fails an open loop."""
 
 
 class PeerFailed(Exception):
@@ -52,7 +49,7 @@ async def redis_client(port: int) -> AsyncIterator[Store]:
                     pipeline.set(key, value)
                 pipeline.execute()
 
-        async with redis.asyncio.Redis(host=HOST, port=port, max_connections=CONNECTIONS) as pool:
+        async with redis.asyncio.Redis(host=HOST, port=port) as pool:
             yield Store(
                 {"get": pool.get, "put": lambda key: pool.set(key, VALUE)},
                 {
