@@ -18,8 +18,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.coordinator.batch import first_owner
-from dynamokv.protocol.coordinator.forward import ForwardOp
+from dynamokv.protocol.coordinator.forward import ForwardOp, route
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.membership import seeds
@@ -50,22 +49,21 @@ class Attempt(FastOperation):
 
     Attributes:
         message: the request as it is sent.
+        patience: seconds after which the answer is late, and the core has to know of the attempt.
     """
 
-    __slots__ = ("epoch", "message", "owners", "request")
+    __slots__ = ("epoch", "message", "owners", "patience", "request")
 
-    def __init__(
-        self, id: int, request: Any, owners: tuple[NodeId, ...], state: ProcessState
-    ) -> None:
+    def __init__(self, id: int, request: Any, state: ProcessState) -> None:
         self.id = id
         self.request = request
-        self.owners = owners
         self.epoch = state.epoch
         self.message = _new(type(request), (id, state.version, *request[2:]))
         self.began = now = state.clock.monotonic()
-        self.turn = self.deadline = now + request.budget_ms / 1000
-        if type(request) is m.GetRequest:
-            self.turn = now + limits.FORWARD_LATE_SECONDS
+        self.deadline = now + request.budget_ms / 1000
+        self.owners, late = route(state, request, state.locate(request.names[0])[1], id, now)
+        self.turn = now + late if late else self.deadline
+        self.patience = min(late or limits.FORWARD_LATE_SECONDS, request.budget_ms / 1000)
 
     def earn(self, state: ProcessState) -> None:
         """Add its share to the budgets for retries and hedged reads, once it is sent. A race with
@@ -74,12 +72,16 @@ class Attempt(FastOperation):
         if type(self.request) is m.GetRequest:
             state.load.hedging.budget.earn()
 
+    def succeed(self, state: ProcessState, reply: Any, now: float) -> None:
+        """Record how long the owner took, for the choice of later coordinators."""
+        state.load.answer_times.answered(self.owners[0], type(reply), now - self.began, now)
+
     def full(self, state: ProcessState, new_id: Callable[[], int]) -> ForwardOp:
         """Convert it into the full operation, which has asked the first owner."""
         operation = ForwardOp(self.id, self.origin, self.request, self.deadline)
         operation.epoch, operation.version = self.epoch, self.message.epoch
         operation.starts, operation.turn = 1, self.turn
-        operation.asked, operation.untried = [self.owners[0]], [*self.owners[1:]]
+        operation.asked, operation.untried = self.owners[:1], self.owners[1:]
         down = [owner for owner in operation.untried if owner not in state.up]
         operation.failures = [f"{owner.hex()[:8]} (down)" for owner in down]
         return operation
@@ -151,18 +153,13 @@ class ClientNode:
         """
         if type(request) not in _ATTEMPTED or len(request.names) != 1:
             return None
-        state, id, name = self._snapshot, next(self._attempt_ids), request.names[0]
-        owners = state.locate(name)[1]
-        if type(request) is m.GetRequest:
-            turn = id % len(owners)
-        else:
-            turn = owners.index(first_owner(state, name))
-        owner = owners[turn]
-        if owner not in state.up or state.load.credit.outstanding(owner)[0]:
+        state = self._snapshot
+        attempt = Attempt(next(self._attempt_ids), request, state)
+        owner = attempt.owners[0]
+        is_stopping = state.stopping.get(owner, 0) > attempt.began
+        if owner not in state.up or is_stopping or state.load.credit.outstanding(owner)[0]:
             return None
-        if state.stopping and state.stopping.get(owner, 0) > state.clock.monotonic():
-            return None
-        return Attempt(id, request, (*owners[turn:], *owners[:turn]), state)
+        return attempt
 
     def take_over(self, ticket: int, attempt: Attempt) -> None:
         """Continue a request whose first attempt was sent. Admission control cannot refuse it."""

@@ -79,7 +79,7 @@ class ClientRuntime(DirectRuntime):
         frame = reply = None
         try:
             attempt.earn(self.state)
-            frame = line.receive(min(limits.FORWARD_LATE_SECONDS, request.budget_ms / 1000))
+            frame = line.receive(attempt.patience)
             reply = self._success(attempt, line, frame)
         except Broken:
             pass  # the loop finds that as well
@@ -87,7 +87,9 @@ class ClientRuntime(DirectRuntime):
             line.close()
             raise
         if reply is not None:
-            line.pool.give_back(line, self.state.clock.monotonic())
+            now = self.state.clock.monotonic()
+            line.pool.give_back(line, now)
+            attempt.succeed(self.state, reply, now)
             return reply
         if self.closed:
             line.close()

@@ -10,20 +10,20 @@ from tests.cost.counting import Cost
 from tests.cost.requests import REQUESTS
 
 BOUNDS = {
-    "core: get": Cost(27, 1010),
-    "core: put": Cost(42, 1652),
+    "core: get": Cost(27, 1012),
+    "core: put": Cost(42, 1656),
     "core: fetch": Cost(9, 203),
     "core: replicate": Cost(10, 391),
     "core: get for a client": Cost(32, 1104),
-    "core: put for a client": Cost(47, 1734),
-    "client: get": Cost(37, 1416),
-    "client: put": Cost(39, 1325),
+    "core: put for a client": Cost(47, 1738),
+    "client: get": Cost(37, 1434),
+    "client: put": Cost(39, 1331),
     "store: write": Cost(31, 1004),
     "store: write in company": Cost(15, 580),
-    "member: get": Cost(67, 2181),
-    "member: put": Cost(110, 3674),
+    "member: get": Cost(67, 2183),
+    "member: put": Cost(110, 3678),
     "member: get in company": Cost(23, 731),
-    "member: put in company": Cost(36, 1226),
+    "member: put in company": Cost(36, 1227),
 }
 
 

@@ -435,6 +435,15 @@ def test_attempts_of_reads_rotate_over_the_owners():
     assert {client.attempt(get_request()).owners[0] for _ in MEMBERS} == {*MEMBERS}
 
 
+def test_attempts_avoid_an_owner_that_has_answered_attempts_late():
+    client, done = Asking().client, m.GetDone(0, 1, 2, [], [], [])
+    for seconds in [0.001] * 8 + [0.1]:
+        attempt = client.attempt(get_request())
+        attempt.succeed(client.state, done, attempt.began + seconds)
+    asked = {client.attempt(get_request()).owners[0] for _ in MEMBERS}
+    assert asked == {*MEMBERS} - {attempt.owners[0]}
+
+
 @pytest.mark.parametrize("why", ["down", "stopping", "asked by the core"])
 def test_there_is_no_attempt_at_an_owner_that_is(why):
     asking = Asking()

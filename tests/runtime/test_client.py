@@ -16,6 +16,7 @@ import pytest
 import dynamokv
 from dynamokv import limits
 from dynamokv.errors import ClosedDuringWrite, ClosedError, Indeterminate, RateLimited
+from dynamokv.protocol.overload.hedging import Hedging
 from dynamokv.transport import lines, zeromq
 from tests.api.sessions.test_interrupts import interrupt_at_call
 from tests.api.sessions.test_reentry import interrupted
@@ -61,6 +62,7 @@ def threads():
 def patient(monkeypatch):
     """A caller stays on its line for as long as the test takes."""
     monkeypatch.setattr(limits, "FORWARD_LATE_SECONDS", 2 * SECONDS)
+    monkeypatch.setattr(Hedging, "early", lambda _hedging, _outlier, delay: delay)
 
 
 def keep_one_line(monkeypatch, client):

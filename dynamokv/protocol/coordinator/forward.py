@@ -130,38 +130,18 @@ class ForwardOp:
                 FailedCode.UNAVAILABLE,
                 "the ring's topology changed too often during the request: retry the call",
             )
-        request: Any = self.request
-        kind, now = type(request), state.clock.monotonic()
-        if kind in _TO_FIRST_OWNER:
-            # A write without a context replaces what its coordinator holds. If the writes of a key
-            # rotated over the owners, a later write could reach an owner that lacks the earlier
-            # one.
-            turn = owners.index(first_owner(state, request.names[0]))
-            self.untried = [*owners[turn:], *owners[:turn]]
-            if state.load.answer_times.lags and kind is PutRequest:
-                self._put_laggards_last(state, request, now)
-        else:
-            self.untried = state.read_order(owners, self.id, now)
+        now = state.clock.monotonic()
+        self.untried, late = route(state, self.request, owners, self.id, now)
         self.asked = []
-        if kind in _HEDGED:
-            load, delay = state.load, limits.FORWARD_LATE_SECONDS
-            if self.untried[0] in load.answer_times.lags and kind is GetRequest:
-                delay = load.hedging.early(load.answer_times.gets.outlier, delay)
-            self.turn = now + delay
-            load.hedging.budget.earn()
+        if late:
+            self.turn = now + late
+            state.load.hedging.budget.earn()
         self.failures = []
         if not state.up.issuperset(owners):
             self.failures = [f"{one.hex()[:8]} (down)" for one in owners if one not in state.up]
         if state.node_id in owners and not state.writable:
             self.failures.append(f"{state.node_id.hex()[:8]} (its disk refuses writes)")
         return self._next(state, now)
-
-    def _put_laggards_last(self, state: ProcessState, request: PutRequest, now: float) -> None:
-        """The others keep their order, so that all senders choose the same coordinator."""
-        if request.level in _OVERLAPPING:
-            up = state.up.intersection(self.untried) - {state.node_id}
-            laggards = state.load.answer_times.laggards(up, now, PUT_LAG_SECONDS)
-            self.untried.sort(key=laggards.__contains__)
 
     def on_reply(self, state: ProcessState, peer: bytes, message: Message) -> list[Effect]:
         """Return the owner's answer, or try the next owner if this one did nothing.
@@ -285,6 +265,29 @@ class ForwardOp:
             code = code_if_applied(request, code)
         failed = refusal or Failed(0, code, 1, 0, self.failures, detail)
         return [answer(self.origin, failed._replace(id=self.origin.id, code=code))]
+
+
+def route(
+    state: ProcessState, request: Any, owners: tuple[NodeId, ...], id: int, now: float
+) -> tuple[list[NodeId], float]:
+    """The order in which a request tries the owners, and the seconds after which it is hedged; 0
+    for never. It changes nothing, and the calling threads of a client use it too."""
+    kind, answer_times = type(request), state.load.answer_times
+    if kind not in _TO_FIRST_OWNER:
+        order = state.read_order(owners, id, now)
+        late = limits.FORWARD_LATE_SECONDS if kind in _HEDGED else 0
+        if order[0] in answer_times.lags and kind is GetRequest:
+            late = state.load.hedging.early(answer_times.gets.outlier, late)
+        return order, late
+    # A write without a context replaces what its coordinator holds. If the writes of a key rotated
+    # over the owners, a later write could reach an owner that lacks the earlier one.
+    turn = owners.index(first_owner(state, request.names[0]))
+    order = [*owners[turn:], *owners[:turn]]
+    if answer_times.lags and kind is PutRequest and request.level in _OVERLAPPING:
+        # The others keep their order, so that all senders choose the same coordinator.
+        up = state.up.intersection(order) - {state.node_id}
+        order.sort(key=answer_times.laggards(up, now, PUT_LAG_SECONDS).__contains__)
+    return order, 0
 
 
 def _first_link(state: ProcessState, owners: tuple[NodeId, ...], deadline: float) -> float:

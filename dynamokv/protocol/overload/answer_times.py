@@ -15,6 +15,8 @@ Rules:
       peers, so that the fastest one does not get the load of all.
     - Writes go to all owners, so they keep the lags current. Without them, a lag expires, and the
       next read measures the peer again.
+    - The calling threads of a client record their answers too, without a lock. A race may lose a
+      measurement, but must not raise.
 """
 
 from __future__ import annotations
@@ -62,7 +64,7 @@ class RecentAnswers:
         self._listener = listener
 
     def recompute(self) -> None:
-        ordered = sorted(self.samples)
+        ordered = sorted(self.samples.copy())
         self.due = min(len(ordered), RECOMPUTE_SAMPLES)
         self.usual = ordered[len(ordered) // 4]
         self.outlier = 2 * self.usual + MARGIN_SECONDS
@@ -106,7 +108,7 @@ class AnswerTimes:
             self._average(peer, 0.0, now)
         recent.samples.append(seconds)
         recent.due -= 1
-        if not recent.due:
+        if recent.due <= 0:
             recent.recompute()
 
     def laggards(
