@@ -132,6 +132,10 @@ REFRESH_SECONDS_MIN: Final = 1.0
 """An unchanged session's lifetime is restarted at most this often (or every hundredth of a short
 lifetime). So the many requests of one page cost one write. A cookie's expiry is no more exact."""
 
+PROMPT_SECONDS: Final = 0.02
+"""A compare-and-set that is confirmed within this time shows that the id is live as well as a read
+after it would: that read's answer could be just as old when it arrives."""
+
 
 class Ending(StrEnum):
     """How an id ended."""
@@ -177,6 +181,7 @@ class SessionStore:
         self._records = kv.atomic(bucket)
         self._format_1 = kv.bucket(bucket, consistency="quorum")
         self._ttl = ttl
+        self._now = kv._scope.clock.monotonic  # virtual time in a simulated ring
 
     def read(self, id: str) -> Record:
         """The record of an id. An unknown id counts as ended."""
@@ -258,8 +263,8 @@ class SessionStore:
             return self._end(record, Ending.RENEWED if entries else Ending.CLEARED, entries)
         if not entries:
             return self._end(record, Ending.EMPTIED, {})
-        # A write may take long, and the id may end meanwhile. So the last call is always a read.
-        if self._write(record, entries) and self.read(record.id).ending:
+        # The id may end during a write, and its cookie must not be sent again then.
+        if not self._write(record, entries) and self.read(record.id).ending:
             return None
         return record.id
 
@@ -288,20 +293,20 @@ class SessionStore:
         return None
 
     def _write(self, record: Record, entries: Entries) -> bool:
-        """Store the entries of a live session, and restart its lifetime. Returns False if there
-        was no need to."""
+        """Store the entries of a live session, and restart its lifetime. Returns False if the id
+        may have ended by now, which only another read can tell."""
         refreshed = abs(record.age_seconds) < min(REFRESH_SECONDS_MIN, self._ttl / 100)
         if refreshed and entries == record.entries:
-            return False
+            return True
         if record.format_1 is not None:
             self._format_1.touch(record.id, self._ttl)
         if entries == record.entries:
             self._records.touch(record.id, self._ttl)
         elif record.format_1 is None:
-            self._replace(record, {"entries": entries}, self._ttl)
+            return self._replace(record, {"entries": entries}, self._ttl)
         else:
             self._replace(record, {"entries": entries, "format_1": record.format_1}, self._ttl)
-        return True
+        return False
 
     def _end(self, record: Record, ending: Ending, entries: Entries) -> str:
         """End an id. Returns that of a new session with ``entries``, or ``""`` without any."""
@@ -331,20 +336,28 @@ class SessionStore:
         """In format 1 it must outlive a copy that a slow request of an old instance writes back."""
         return self._ttl if id.startswith(ID_PREFIX) else 2 * self._ttl
 
-    def _replace(self, record: Record, fields: dict[str, Any], ttl: float) -> None:
+    def _replace(self, record: Record, fields: dict[str, Any], ttl: float) -> bool:
         """Compare and set. A write with an unknown outcome is retried once, idempotently, since the
-        browser would lose its session if the id had ended without a new cookie."""
+        browser would lose its session if the id had ended without a new cookie.
+
+        Returns:
+            Whether the first attempt was confirmed promptly.
+        """
         arguments = (record.id, {"format": FORMAT, **fields}, record.version)
         options: Any = {"ttl": ttl, "request": secrets.token_bytes(16)}
+        started = self._now()
         try:
             written = self._records.compare_and_set(*arguments, **options)
+            is_prompt = self._now() - started < PROMPT_SECONDS
         except errors.Indeterminate as unknown:
+            is_prompt = False
             try:
                 written = self._records.compare_and_set(*arguments, **options)
             except errors.DynamoKVError as error:
                 raise unknown from error
         if not written:
             raise _Conflict
+        return is_prompt
 
 
 class _Conflict(Exception):

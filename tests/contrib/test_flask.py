@@ -424,6 +424,29 @@ def test_a_repeated_write_does_not_undo_a_logout_in_between(browser, monkeypatch
     assert earlier.entries() == {}
 
 
+def test_a_slow_write_does_not_send_an_id_that_has_ended_meanwhile(ring, browser, monkeypatch):
+    browser.set(user="ada")
+    earlier, compare_and_set = browser.copy(), AtomicBucket.compare_and_set
+
+    def logout_before_the_answer(*arguments, **options):
+        monkeypatch.undo()
+        written = compare_and_set(*arguments, **options)
+        earlier.copy().request(clear)
+        ring.advance(flask_store.PROMPT_SECONDS)
+        return written
+
+    monkeypatch.setattr(AtomicBucket, "compare_and_set", logout_before_the_answer)
+    assert sets_no_cookie(browser.set(seen=1))
+
+
+def test_a_change_of_a_session_needs_no_second_read(browser, monkeypatch):
+    browser.set(visits=1)
+    read, reads = AtomicBucket.read, []
+    monkeypatch.setattr(AtomicBucket, "read", lambda *it: reads.append(it) or read(*it))
+    browser.set(visits=2)
+    assert len(reads) == 1
+
+
 def test_the_new_id_is_sent_with_the_error_page_if_a_step_after_the_save_fails(browser):
     browser.set(cart="tea")
 
