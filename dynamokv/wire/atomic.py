@@ -45,6 +45,7 @@ NO_TOKEN: Final = bytes(TOKEN_BYTES)
 
 _DATED: Final = b"\xda\x7e\xd0\x01"
 _DATE_BYTES: Final = 6
+_DATE: Final = slice(len(_DATED), len(_DATED) + _DATE_BYTES)
 UNIQUE_BYTES: Final = TOKEN_BYTES - len(_DATED) - _DATE_BYTES
 
 VALUE: Final = b"\0"
@@ -216,7 +217,8 @@ class Register(NamedTuple):
             applied = applied[_APPLIED.size :]
             crowded_ms = max(crowded_ms, _began_ms(first, made))
         applied += _APPLIED.pack(token, version, number)
-        return self._replace(applied=applied, crowded_ms=crowded_ms)
+        fields = (self.term, self.version, self.expires_ms, crowded_ms, applied, self.content)
+        return _new(Register, fields)
 
 
 def _began_ms(token: bytes, version: int) -> int:
@@ -254,7 +256,7 @@ def date_of(token: bytes) -> int | None:
     """The time in a ``dated_token``; None for the token of a named request, or of an old client."""
     if not token.startswith(_DATED):
         return None
-    return int.from_bytes(token[len(_DATED) : len(_DATED) + _DATE_BYTES])
+    return int.from_bytes(token[_DATE])
 
 
 def term_of(version: int, counter: int, actor: Actor | bytes) -> bytes:

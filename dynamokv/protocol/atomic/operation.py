@@ -178,11 +178,10 @@ def is_suspect(
         if request.action != Action.READ:
             late.saw_repetition(partition, request, state.clock.wall_ms())
         return False
-    return (
-        register is not None
-        and register.crowded_ms > 0
-        and may_be_forgotten(register, request, late.youngest_ms(partition), state.clock.wall_ms())
-    )
+    if register is None or not register.crowded_ms:
+        return False
+    until_ms = late.youngest_ms(partition)
+    return until_ms > 0 and may_be_forgotten(register, request, until_ms, state.clock.wall_ms())
 
 
 def _is_sole_writer(state: NodeState, key: bytes, register: Register, term: bytes) -> bool:
