@@ -76,10 +76,14 @@ def free_threaded_requirements(project: dict[str, Any]) -> list[str]:
     return [*project["dependencies"], *(t for t in tools if t.startswith(("pytest", "hypothesis")))]
 
 
-def make(folder: Path, python: str, *packages: str) -> None:
+def make(folder: Path, python: str, *packages: str, own_pip: bool = False) -> None:
     """Make the environment, and say what is in it. ``packages`` are arguments of pip."""
-    subprocess.run([python, "-m", "venv", "--without-pip", folder], check=True)
-    pip = [sys.executable, "-m", "pip", "--python", str(python_in(folder))]
+    if own_pip:
+        venv, pip = [], [str(python_in(folder)), "-m", "pip"]
+    else:
+        venv = ["--without-pip"]
+        pip = [sys.executable, "-m", "pip", "--python", str(python_in(folder))]
+    subprocess.run([python, "-m", "venv", *venv, folder], check=True)
     subprocess.run([*pip, "install", "-q", *packages], check=True)
     found = subprocess.run([*pip, "freeze"], check=True, capture_output=True, text=True).stdout
     sys.stdout.write(f"{folder.name}: Python 3.{_version(python)}, {', '.join(found.split())}\n")
@@ -94,7 +98,8 @@ def main(arguments: list[str]) -> int:
         end: End = "lowest" if arguments[0] == "lowest" else "newest"
         make(folder, interpreter(project, end), "--only-binary=:all:", *requirements(project, end))
     elif python := free_threaded():
-        make(folder, python, "--prefer-binary", *free_threaded_requirements(project))
+        # An older pip installs wheels that were built for Python with a GIL.
+        make(folder, python, "--prefer-binary", *free_threaded_requirements(project), own_pip=True)
     else:
         sys.stdout.write(f"SKIPPED, nothing was tested: {FREE_THREADED} is not on the PATH\n")
     return 0
