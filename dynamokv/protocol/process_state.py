@@ -73,6 +73,8 @@ class ProcessState(Ownership):
         stopping: members that have said that they stop, and until when they should have.
         seen_up: members that have been up before.
         greeted_by: members whose own connection to this process has worked.
+        read_turn: counts the reads of replicas, which rotate by it. Request ids would not do: if
+            gets and puts alternate, all gets have even ids.
         writable: no disk of this process refuses writes, as far as is known.
     """
 
@@ -93,6 +95,7 @@ class ProcessState(Ownership):
         self.stopping: dict[NodeId, float] = {}
         self.seen_up: set[NodeId] = set()
         self.greeted_by: set[NodeId] = set()
+        self.read_turn = 0
         self.writable = True
         self.counters: Counter[str] = Counter()
         self.load = LoadControl(
@@ -113,8 +116,7 @@ class ProcessState(Ownership):
 
     def read_order(self, peers: Sequence[NodeId], turn: int, now: float) -> list[NodeId]:
         """The order in which a read asks these peers: lagging ones last, and among equally fast
-        ones those of the own zone first. Equal peers rotate with ``turn``, such as a request id,
-        which needs no random source."""
+        ones those of the own zone first. Equal peers rotate with ``turn``."""
         answer_times, far = self.load.answer_times, self.far
         best = peers
         others: Sequence[NodeId] = ()

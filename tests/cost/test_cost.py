@@ -10,19 +10,19 @@ from tests.cost.counting import Cost
 from tests.cost.requests import REQUESTS
 
 BOUNDS = {
-    "core: get": Cost(27, 1012),
+    "core: get": Cost(27, 1020),
     "core: put": Cost(42, 1656),
     "core: fetch": Cost(9, 203),
     "core: replicate": Cost(10, 391),
-    "core: get for a client": Cost(32, 1104),
+    "core: get for a client": Cost(32, 1107),
     "core: put for a client": Cost(47, 1738),
     "client: get": Cost(37, 1434),
     "client: put": Cost(39, 1331),
     "store: write": Cost(31, 1004),
     "store: write in company": Cost(15, 580),
-    "member: get": Cost(67, 2183),
+    "member: get": Cost(67, 2191),
     "member: put": Cost(110, 3678),
-    "member: get in company": Cost(23, 731),
+    "member: get in company": Cost(23, 732),
     "member: put in company": Cost(36, 1227),
 }
 

@@ -18,7 +18,7 @@ from tests.simulation.mutants.patch import Edit
 
 SECONDS = 1.0
 
-ANOTHER_PEER = Edit(FastPath._get, "others[id % len(others)]", "others[0]")
+ANOTHER_PEER = Edit(FastPath._get, "others[turn % len(others)]", "others[0]")
 """A short path that asks somebody else than the full operation does."""
 
 

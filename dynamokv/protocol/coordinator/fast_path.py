@@ -252,11 +252,12 @@ class FastPath:
         load, now = state.load, state.clock.monotonic()
         credit, hedging = load.credit, load.hedging
         id, size = pending.last_id + 1, MESSAGE_BYTES + len(request.names[0])
+        turn = state.read_turn
         if load.answer_times.lags or state.far:
-            peer = state.read_order(others, id, now)[0]
+            peer = state.read_order(others, turn, now)[0]
             delay = load.hedge_delay((peer,))
         else:
-            peer, delay = others[id % len(others)], hedging.delay
+            peer, delay = others[turn % len(others)], hedging.delay
         if (
             state.slow
             or state.returned
@@ -272,6 +273,7 @@ class FastPath:
         effects = operation.start(state, key, owners, record, peer)
         question = (MESSAGE_BYTES + len(key), now, operation.deadline)
         credit.take(peer, id, question, fetches=True)
+        state.read_turn = turn + 1
         hedging.budget.earn()
         pending.enter(operation, size, reads=True)
         return effects

@@ -123,7 +123,7 @@ class GetOp:
         if quorum.verdict is Verdict.LOST:
             return self._end(*quorum.why_not(state))
         hedging, now = state.load.hedging, state.clock.monotonic()
-        self.spare = state.read_order(spare, self.id, now)
+        self.spare = state.read_order(spare, state.read_turn, now)
         quorum.prefer(self.spare)
         missing, late = quorum.missing((), self.spare), now - hedging.delay
         credit = state.load.credit
@@ -139,6 +139,7 @@ class GetOp:
             self.spare.sort(key=lambda owner: owner not in returned)
             effects += self._ask(state, sum(owner in returned for owner in self.spare))
         if self.waiting:
+            state.read_turn += 1
             hedging.budget.earn()
         return effects + self._settle(state)
 

@@ -123,6 +123,8 @@ class PendingRequests(Generic[State]):
         # Ids start at a random number, so that late replies to an earlier run of this process match
         # no request.
         self.last_id = state.load.queue_delay.life = int.from_bytes(state.rng.randbytes(6)) + 1
+        # So do the turns of reads, so that members do not rotate in step.
+        state.read_turn = self.last_id
 
     def new_id(self) -> int:
         """A request id that this process has not used."""

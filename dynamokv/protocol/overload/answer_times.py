@@ -8,9 +8,9 @@ Rules:
     - Like is compared with like. Reads and writes of replicas, and gets and puts of coordinators,
       each have their own usual time: the lower quartile of the recent answers of all peers.
       Failures are not measured, so a peer cannot seem fast by refusing.
-    - An answer that takes over twice the usual time, plus a margin, is an outlier. A peer's *lag*
-      is the moving average of what its outliers took beyond the usual time. Each timely answer
-      halves it, until it is dropped.
+    - An answer that takes clearly longer than usual is late. A peer's *lag* is the moving average
+      of what its late answers took beyond the usual time. Each timely answer halves it, until it is
+      dropped.
     - Peers without a lag are equal, and so are peers with similar lags. Reads rotate over equal
       peers, so that the fastest one does not get the load of all.
     - Writes go to all owners, so they keep the lags current. Without them, a lag expires, and the
@@ -40,6 +40,11 @@ MARGIN_SECONDS: Final = 0.0005
 """Smaller differences come from the scheduler. A peer that waits for the GIL loses a millisecond or
 more."""
 
+LATE_FACTOR: Final = 1.25
+OUTLIER_FACTOR: Final = 2
+"""An answer is late, or an outlier, after this multiple of the usual time, plus the margin. Asking
+another peer first costs nothing, so a small delay is reason enough. A hedge costs a second read."""
+
 LAG_LIFETIMES: Final = 200
 LAG_SECONDS_MAX: Final = 2.0
 """A lag expires after so many times its length, and after this time at the latest. So a caller
@@ -51,15 +56,16 @@ class RecentAnswers:
 
     Attributes:
         usual: their lower quartile, which holds even if most peers are slow.
-        outlier: seconds after which an answer is an outlier.
+        late: seconds after which an answer adds to its peer's lag.
+        outlier: seconds after which a lagging peer is not waited for.
         due: answers until the next computation.
     """
 
-    __slots__ = ("_listener", "due", "outlier", "samples", "usual")
+    __slots__ = ("_listener", "due", "late", "outlier", "samples", "usual")
 
     def __init__(self, listener: Callable[[list[float]], None] | None = None) -> None:
         self.samples: deque[float] = deque(maxlen=SAMPLES)
-        self.usual = self.outlier = inf
+        self.usual = self.late = self.outlier = inf
         self.due = FIRST_SAMPLES
         self._listener = listener
 
@@ -67,7 +73,8 @@ class RecentAnswers:
         ordered = sorted(self.samples.copy())
         self.due = min(len(ordered), RECOMPUTE_SAMPLES)
         self.usual = ordered[len(ordered) // 4]
-        self.outlier = 2 * self.usual + MARGIN_SECONDS
+        self.late = LATE_FACTOR * self.usual + MARGIN_SECONDS
+        self.outlier = OUTLIER_FACTOR * self.usual + MARGIN_SECONDS
         if self._listener is not None:
             self._listener(ordered)
 
@@ -102,7 +109,7 @@ class AnswerTimes:
         recent = self._by_answer.get(kind)
         if recent is None:
             return
-        if seconds > recent.outlier:
+        if seconds > recent.late:
             self._average(peer, seconds - recent.usual, now)
         elif peer in self.lags:
             self._average(peer, 0.0, now)

@@ -105,12 +105,28 @@ def test_reads_stay_spread_over_peers_with_small_differences(member):
     assert set(member.reads(100).values()) == {50}
 
 
+def test_reads_stay_spread_if_gets_and_puts_alternate(member):
+    counts = Counter()
+    for _ in range(20):
+        counts += member.reads(1)
+        member.writes(1)
+    assert set(counts.values()) == {10}
+
+
+def test_reads_avoid_a_peer_that_waits_one_switch_interval_on_a_slow_network(member):
+    busy, idle = member.peers
+    member.seconds = {busy: 0.0025, idle: 0.0015}
+    member.writes(8)
+    assert member.reads(20) == {idle: 20}
+
+
 def test_reads_stay_spread_over_peers_that_are_slow_alike(member):
+    member.reads(64)
     member.writes(32)
     member.seconds = dict(zip(member.peers, (BUSY, 1.5 * BUSY), strict=True))
     member.writes(4)
     assert len(member.load.answer_times.lags) == 2
-    assert set(member.reads(2).values()) == {1}
+    assert set(member.reads(20).values()) == {10}
 
 
 def test_reads_prefer_the_less_slow_of_two_slow_peers(member):

@@ -99,7 +99,7 @@ LOAD: Final = (
     Mutant(
         "a lagging peer is asked as often as any other",
         "a read prefers the owners that have lately answered soonest",
-        (Edit(AnswerTimes.answered, "seconds > recent.outlier", "False"),),
+        (Edit(AnswerTimes.answered, "seconds > recent.late", "False"),),
         trial=shown_by(test_answer_times.test_reads_rotate_evenly_over_the_owners_that_do_not_lag),
     ),
     Mutant(
