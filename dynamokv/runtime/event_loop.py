@@ -19,6 +19,7 @@ import os
 import select
 import selectors
 import sys
+from contextlib import suppress
 from struct import Struct
 from typing import Final
 
@@ -43,7 +44,10 @@ KEEPS_GIL = (
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """A loop for a real thread of this library."""
     # gevent may have patched ``select`` since the import, even if it has left threads alone.
-    return _Loop() if KEEPS_GIL and hasattr(select, "epoll") else asyncio.new_event_loop()
+    if KEEPS_GIL and hasattr(select, "epoll"):
+        with suppress(AttributeError):  # a later Python may rename the selector's private fields
+            return _Loop()
+    return asyncio.new_event_loop()
 
 
 if sys.platform == "linux" and KEEPS_GIL:
@@ -58,6 +62,9 @@ if sys.platform == "linux" and KEEPS_GIL:
     class Selector(selectors.EpollSelector):
         """An ``EpollSelector`` that keeps the GIL unless it has to wait, and that can be woken."""
 
+        _selector: select.epoll
+        _fd_to_key: dict[int, selectors.SelectorKey]
+
         def __init__(self) -> None:
             super().__init__()
             self._events = ctypes.create_string_buffer(EVENTS_MAX * _EVENT.size)
@@ -65,10 +72,10 @@ if sys.platform == "linux" and KEEPS_GIL:
             # writes to a descriptor that ``close`` has given up meanwhile.
             self._wakeup = ctypes.c_int(-1)
             try:
+                self._epoll, self._keys = self._selector, self._fd_to_key
                 self._wakeup.value = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
                 # Not by ``register``, which knows no edge-triggered events.
-                with select.epoll.fromfd(os.dup(self.fileno())) as epoll:
-                    epoll.register(self._wakeup.value, select.EPOLLIN | select.EPOLLET)
+                self._epoll.register(self._wakeup.value, select.EPOLLIN | select.EPOLLET)
             except BaseException:
                 self.close()
                 raise
@@ -78,15 +85,19 @@ if sys.platform == "linux" and KEEPS_GIL:
             _eventfd_write(self._wakeup, 1)
 
         def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-            count = _epoll_wait(self.fileno(), self._events, EVENTS_MAX, 0)
-            if count < 0 or (not count and (timeout is None or timeout > 0)):
-                return super().select(timeout)
-            ready, keys = [], self.get_map()
-            for found, descriptor in _EVENT.iter_unpack(self._events[: count * _EVENT.size]):
-                if descriptor != self._wakeup.value and (key := keys.get(descriptor)):
+            events: list[tuple[int, int]] = []
+            count = _epoll_wait(self._epoll.fileno(), self._events, EVENTS_MAX, 0)
+            if count > 0:
+                found = _EVENT.iter_unpack(self._events[: count * _EVENT.size])
+                events = [(descriptor, flags) for flags, descriptor in found]
+            elif timeout is None or timeout > 0:
+                events = self._epoll.poll(timeout, EVENTS_MAX)
+            ready = []
+            for descriptor, flags in events:
+                if key := self._keys.get(descriptor):
                     # An error or a hang-up counts as both, as in ``selectors``.
-                    reads = selectors.EVENT_READ if found & _NOT_WRITE else 0
-                    writes = selectors.EVENT_WRITE if found & _NOT_READ else 0
+                    reads = selectors.EVENT_READ if flags & _NOT_WRITE else 0
+                    writes = selectors.EVENT_WRITE if flags & _NOT_READ else 0
                     ready.append((key, (reads | writes) & key.events))
             return ready
 

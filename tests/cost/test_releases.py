@@ -16,7 +16,7 @@ from tests.waiting import SECONDS
 
 GET = {
     "ThreadFuture.wait": 1,  # the caller, for its reply
-    "EpollSelector.select": 3,  # its loop for the answer, and both loops for their next work
+    "Selector.select": 3,  # its loop for the answer, and both loops for their next work
 }
 BOUNDS = {
     "get": GET,
@@ -25,7 +25,7 @@ BOUNDS = {
     "put": GET | {"RealAppendFile.append": 2},
     "synced put": {
         "ThreadFuture.wait": 1,
-        "EpollSelector.select": 5,  # both loops wait for their commit threads as well
+        "Selector.select": 5,  # both loops wait for their commit threads as well
         "_work": 2,  # each commit thread, for its next job
         "RealAppendFile.append_synced": 2,
     },

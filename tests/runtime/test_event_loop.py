@@ -5,6 +5,7 @@ import selectors
 import socket
 import threading
 from contextlib import ExitStack
+from unittest.mock import Mock
 
 import pytest
 
@@ -36,21 +37,21 @@ def test_no_descriptor_starves_when_more_are_ready_than_one_look_returns():
         assert reported == set(selector.get_map())
 
 
-def test_a_wake_up_ends_one_select_only(monkeypatch):
-    waits = []
-    monkeypatch.setattr(selectors.EpollSelector, "select", lambda _, timeout: waits.append(timeout))
+def test_a_wake_up_ends_one_select_only():
     with event_loop.Selector() as selector:
+        selector._epoll = epoll = Mock(wraps=selector._epoll)
         for _ in range(2):
             selector.wake()
-            assert selector.select(1) == []
+            assert selector.select(SECONDS) == []
         selector.select(0)
-        assert not waits
-        selector.select(2)
-        assert waits == [2]
+        epoll.poll.assert_not_called()
+        selector.select(0.001)
+        epoll.poll.assert_called_once()
 
 
 def test_every_call_from_another_thread_wakes_the_loop():
     loop, done = event_loop.new_event_loop(), threading.Semaphore(0)
+    assert isinstance(loop._selector, event_loop.Selector)
     thread = threading.Thread(target=loop.run_forever, daemon=True)
     thread.start()
     for _ in range(300):
