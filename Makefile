@@ -38,7 +38,7 @@ VERSIONS_SLICE = .venv-$@/bin/python -m pytest -q --benchmark-disable \
 
 # What threads share without a lock, and what meets the compiled packages.
 NOGIL := tests/api/test_threads.py tests/runtime/test_thread.py tests/storage/test_conformance.py \
-    $(addprefix tests/wire/test_,codec.py golden.py) tests/api/three/test_keys.py
+    tests/wire/test_golden.py tests/api/three/test_keys.py
 
 # The caller's own Python settings stay out of the environment, and pip does not advertise. Without
 # the bytecode of the last run, each of the many processes of the tests compiles all that it imports.

@@ -64,12 +64,11 @@ class Memtable:
             # For a known key, only the difference of the values counts.
             if key in rows:
                 added -= len(rows[key] or b"")
-                rows[key] = value
             else:
                 added += ROW_OVERHEAD_BYTES + len(key)
-                # In this order, a scan in another thread finds the row of each listed key.
-                rows[key] = value
+                # Listed first, so that a scan in another thread finds each row that a get has seen.
                 self._groups[key[:PREFIX_BYTES]].append(key)
+            rows[key] = value
             if value is not None:
                 added += len(value)
         self.size_bytes += added
@@ -85,6 +84,7 @@ class Memtable:
             (key, rows[key])
             for prefix in prefixes[first:last]
             for key in self._keys_between(prefix, start, end)
+            if key in rows
         ]
 
     def _keys_between(self, prefix: bytes, start: bytes, end: bytes) -> list[bytes]:

@@ -57,3 +57,18 @@ def test_keys_and_bounds_may_be_shorter_than_a_prefix() -> None:
     for start, end in product(keys, keys):
         wanted = [(key, None) for key in sorted(keys) if start <= key < end]
         assert memtable.between(start, end) == wanted
+
+
+def test_a_scan_agrees_with_a_get_at_each_step_of_a_write() -> None:
+    """Without the GIL, another thread may read between any two steps."""
+    scans = []
+
+    class Watched(dict):
+        def __setitem__(self, key, value):
+            scans.append(memtable.between(b"", b"z"))
+            super().__setitem__(key, value)
+            scans.append(memtable.between(b"", b"z"))
+
+    memtable = Memtable(Watched())
+    memtable.apply([(b"key", b"value")])
+    assert scans == [[], [(b"key", b"value")]]
