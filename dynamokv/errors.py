@@ -52,6 +52,11 @@ class ConfigError(UsageError):
     """A setting is unknown, out of range or unsafe. The message names the setting."""
 
 
+class UpgradeRequired(UsageError):
+    """The call needs a feature that a member of the ring lacks, because it runs an earlier release
+    of dynamokv. Nothing was changed, and all other calls work."""
+
+
 class QuorumError(DynamoKVError):
     """Base class of the errors raised when fewer replicas answer than the consistency level needs.
 

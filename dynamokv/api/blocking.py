@@ -16,6 +16,7 @@ from dynamokv.api.sessions.session import Access
 
 if TYPE_CHECKING:
     from dynamokv.api.atomic.blocking import AtomicBucket
+    from dynamokv.api.feeds.watch import Watch
     from dynamokv.api.locks.blocking import Election, Lock
 
 T = TypeVar("T")
@@ -71,6 +72,40 @@ class BlockingStore(Handle):
             ReadFailed, Unavailable: too few replicas answered.
         """
         return self._run(calls.read(self._scope, key, default, consistency, timeout))
+
+    def wait(
+        self, key: Key, seen: Entry | None, default: Any = None, *, timeout: float | None = None
+    ) -> Entry | None:
+        """Wait until ``key`` differs from the entry ``seen``: until it is written, is deleted or
+        expires. If it differs already, return at once.
+
+        Args:
+            seen: an entry of this key, from ``read``, ``wait`` or ``watch``. With None, the present
+                entry is returned.
+            default: the entry's ``value`` if the key does not exist.
+            timeout: seconds to wait for a change; None waits without limit.
+
+        Returns:
+            The new ``Entry``, or None if the key has not changed within the timeout.
+
+        Raises:
+            ReadFailed: no majority of the key's replicas has answered for the store's timeout.
+            UpgradeRequired: a member of the ring runs a release without watches.
+        """
+        from dynamokv.api.feeds.watch import Watch
+        from dynamokv.api.feeds.watcher import KeyWatcher
+
+        with Watch(self, KeyWatcher, key, default, seen) as watch:
+            return watch.get(timeout)
+
+    def watch(self, key: Key, default: Any = None) -> Watch[Entry]:
+        """Return an iterator over the states of ``key``: its present ``Entry``, and then one for
+        each later write, delete or expiry. It may skip states, but never goes back, and always
+        reaches the latest one. ``default`` and the errors are those of ``wait``."""
+        from dynamokv.api.feeds.watch import Watch
+        from dynamokv.api.feeds.watcher import KeyWatcher
+
+        return Watch(self, KeyWatcher, key, default)
 
     def put(
         self,

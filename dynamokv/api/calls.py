@@ -212,8 +212,8 @@ def read_expiring(
 ) -> Call[tuple[Entry, int]]:
     """``read``, and the exact expiry time of the value in milliseconds since 1970; 0 for none."""
     level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
-    started = scope.clock.monotonic()
-    reply = yield m.GetRequest(0, 0, budget_ms, level, True, [scope.name(key)])
+    name, started = scope.name(key), scope.clock.monotonic()
+    reply = yield m.GetRequest(0, 0, budget_ms, level, True, [name])
     if type(reply) is not m.GetDone:
         raise error_of(reply)
     record, seal = reply.records[0], reply.seals[0]
@@ -224,7 +224,13 @@ def read_expiring(
         epoch=reply.epoch,
         duration=scope.clock.monotonic() - started,
     )
-    wall_ms = scope.clock.wall_ms()
+    return entry_of(scope, name, record, receipt, default, scope.clock.wall_ms())
+
+
+def entry_of(
+    scope: Scope, name: bytes, record: bytes, receipt: Receipt, default: Any, wall_ms: int
+) -> tuple[Entry, int]:
+    """The entry of a record at this time, and its expiry as for ``read_expiring``."""
     versions = records.newest_first(record) if record else []
     alive = [version for version in versions if version.alive(wall_ms)]
     shown = alive
@@ -239,6 +245,7 @@ def read_expiring(
         resolve=scope.show,
         default=default,
         hidden=not shown,
+        _name=name,
     )
     return entry, expires_ms
 
@@ -267,7 +274,11 @@ def is_shown(scope: Scope, record: bytes) -> bool:
     """Whether ``get`` would return a value for this record. Its values may be stripped."""
     if not record or records.lasting_value(record) is not None:
         return bool(record)
-    wall_ms = scope.clock.wall_ms()
+    return is_shown_at(scope, record, scope.clock.wall_ms())
+
+
+def is_shown_at(scope: Scope, record: bytes, wall_ms: int) -> bool:
+    """``is_shown`` at this time, for a record that is not absent."""
     if scope.resolver is latest:
         return records.latest_value(record, wall_ms) is not None
     return bool(records.live_values(record, wall_ms))
@@ -349,6 +360,11 @@ def _checked_context(context: object) -> bytes:
 
 
 # --- the ring -------------------------------------------------------------------------------------
+
+
+def nothing() -> Call[None]:
+    """A call without a request. Like any other, it opens a store that is not open yet."""
+    yield from ()
 
 
 def ask_status(scope: Scope) -> Call[dict[str, Any]]:

@@ -9,6 +9,7 @@ from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.atomic.calls import AtomicEntry
 from dynamokv.api.blocking import BlockingStore, Bucket
 from dynamokv.api.client import Client, DistributedKVStore, connect
+from dynamokv.api.feeds.watch import AsyncWatch, Watch
 from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
 from dynamokv.api.locks.blocking import Election, Lock
 from dynamokv.api.node import AsyncNode, Node, join, join_async
@@ -23,6 +24,7 @@ __all__ = [
     "AsyncLock",
     "AsyncNode",
     "AsyncStore",
+    "AsyncWatch",
     "AtomicBucket",
     "AtomicEntry",
     "BatchResult",
@@ -35,6 +37,7 @@ __all__ = [
     "Lock",
     "Node",
     "Receipt",
+    "Watch",
     "connect",
     "from_url",
     "join",

@@ -69,6 +69,9 @@ class Entry(ByFields):
     """Whether the resolver returns no value. ``latest`` returns none if the newest version was
     deleted or has expired, even if ``values`` has older siblings."""
 
+    _name: bytes = field(default=b"", repr=False, compare=False)
+    """The bucket and the key, so that ``wait`` can refuse the entry of another key."""
+
     @property
     def exists(self) -> bool:
         """Whether the key had a value when it was read: False if missing, deleted or expired."""

@@ -21,6 +21,8 @@ def error_of(failed: m.Failed) -> errors.DynamoKVError:
         return errors.RateLimited(float(failed.detail))
     if failed.code == m.FailedCode.USAGE:
         return errors.UsageError(failed.detail)
+    if failed.code == m.FailedCode.UNSUPPORTED:
+        return errors.UpgradeRequired(failed.detail)
     if failed.code in (m.FailedCode.INDETERMINATE, m.FailedCode.REPEAT):
         quorum = errors.Indeterminate
     elif failed.code == m.FailedCode.READ_FAILED:

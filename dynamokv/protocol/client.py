@@ -21,6 +21,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.forward import ForwardOp, route
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
+from dynamokv.protocol.feeds.relay import Relay
 from dynamokv.protocol.membership import seeds
 from dynamokv.protocol.membership.former_members import FormerMembers
 from dynamokv.protocol.process_state import ProcessState
@@ -93,6 +94,7 @@ class ClientNode:
     def __init__(self, state: ProcessState) -> None:
         self.state = state
         self.pending = PendingRequests(state)
+        self.relay = Relay(state, self.pending.new_id, self._members_for, self.why_not_ready)
         self.ready = False
         self._seeds = seeds.addresses(state)
         self._next_topology_request = 0.0
@@ -134,10 +136,12 @@ class ClientNode:
 
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
-        return min(self._next_topology_request, self.pending.next_deadline())
+        return min(self._next_topology_request, self.pending.next_deadline(), self.relay.due)
 
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """``step`` for a ``Request``, without the event object."""
+        if type(message) is m.Poll:
+            return self.relay.begin(ticket, message)
         now = self.state.clock.monotonic()
         deadline = now + message.budget_ms / 1000
         origin = _new(Origin, (e.LOCAL, ticket))
@@ -174,6 +178,8 @@ class ClientNode:
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
+        if self.relay.polls and (effects := self.relay.receive(peer, message)) is not None:
+            return effects
         if type(message) in CALL_ANSWERS:
             return self.pending.reply(message.id, peer, message)
         if type(message) is m.Refused:
@@ -244,7 +250,13 @@ class ClientNode:
     def _on_peer_down(self, event: e.PeerDown) -> list[Effect]:
         self.state.linked.discard(NodeId(event.peer))
         self.state.up.discard(NodeId(event.peer))
-        return self.pending.peer_down(event.peer)
+        return self.pending.peer_down(event.peer) + self.relay.on_peer_down(event.peer)
+
+    def _members_for(self, name: bytes) -> list[NodeId]:
+        """The members that can serve polls, the owners of this name first."""
+        state = self.state
+        members = dict.fromkeys((*state.locate(name)[1], *state.member_ids))
+        return [member for member in members if member in state.up]
 
     def _on_seed_resolved(self, event: e.SeedResolved) -> list[Effect]:
         """A seed stands for other addresses than before."""
@@ -258,13 +270,15 @@ class ClientNode:
     def _on_undelivered(self, event: e.Undelivered) -> list[Effect]:
         self.state.counters["undelivered"] += 1
         message: Any = event.message
+        if type(message) is m.Poll:
+            return self.relay.on_peer_down(event.peer)
         if type(message) in _CALLS:
             return self.pending.fail(message.id, event.peer, "unreachable", untouched=True)
         return []
 
     def _on_tick(self, _: e.Tick) -> list[Effect]:
         now = self.state.clock.monotonic()
-        effects = self.pending.expire(now)
+        effects = self.pending.expire(now) + self.relay.expire(now)
         if now < self._next_topology_request:
             return effects
         effects += self._former.tick(now)

@@ -100,6 +100,12 @@ class WriteFailed(NamedTuple):
     reason: str
 
 
+class Changed(NamedTuple):
+    """A batch that wrote these watched rows is durable."""
+
+    keys: list[bytes]
+
+
 class TopologyStored(NamedTuple):
     """The topology of this epoch is durable, and with it all writes that were accepted before; 0 if
     the disk refused it. ``founded``: this node has founded a ring with it."""
@@ -210,6 +216,7 @@ Event: TypeAlias = (
     | Undelivered
     | Written
     | WriteFailed
+    | Changed
     | TopologyStored
     | BallotStored
     | Voted
@@ -241,6 +248,7 @@ After: TypeAlias = (
     Send
     | Written
     | WriteFailed
+    | Changed
     | TopologyStored
     | BallotStored
     | Voted

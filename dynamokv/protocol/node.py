@@ -33,6 +33,7 @@ from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.touch import TouchOp
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.failure_detector.reachability import Reachability
+from dynamokv.protocol.feed_server import FeedServer
 from dynamokv.protocol.hinted_handoff.delivery import HintDelivery, serve_hint
 from dynamokv.protocol.membership import readiness, shutdown
 from dynamokv.protocol.membership.joining import on_seed_resolved
@@ -48,6 +49,7 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import rounds
+from dynamokv.wire.polls import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.probes import PROBES
 from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
@@ -101,6 +103,7 @@ class Node:
         anti_entropy.on_equal, anti_entropy.on_step = life.copies.on_equal, life.copies.on_step
         life.gossip.greet = collector.gossip.greet
         self.gate = RequestGate(state, lambda: life.replaced)
+        self.feeds = FeedServer(state, new_id, self._why_no_feeds)
         self._steady, self._next_upkeep = False, 0.0
         self._background_due: float | None = None
         self._handlers = self._event_handlers()
@@ -122,6 +125,7 @@ class Node:
             e.Undelivered: self._on_undelivered,
             e.Written: lambda event: pending.reply(event.id, state.node_id, m.Replicated(event.id)),
             e.WriteFailed: self._on_write_failed,
+            e.Changed: self._on_changed,
             e.TopologyStored: life.on_topology_stored,
             e.BallotStored: life.ballots.on_ballot_stored,
             e.Voted: lambda event: life.on_vote_answer(state.node_id, event.answer),
@@ -164,8 +168,10 @@ class Node:
             m.Refresh: self._on_refresh,
             m.Announce: lambda peer, message: life.adopt(message.topology, peer),
             m.KnownEpoch: life.gossip.on_known_epoch,
-            m.TopologyRequest: life.on_topology_request,
-            m.TopologyReply: lambda peer, message: life.adopt(message.topology, peer),
+            m.TopologyRequest: self._on_topology_request,
+            m.TopologyReply: self._on_topology_reply,
+            m.Features: self._on_features,
+            m.Poll: serve(lambda _, peer, poll: self.feeds.on_poll(Origin(peer, poll.id), poll)),
             m.JoinRequest: life.on_join_request,
             m.JoinAnswer: life.on_join_answer,
             m.Identify: partial(identify, state),
@@ -253,6 +259,8 @@ class Node:
             effects += take_due(state, self.gate.parked)
         if life.replaced and self.pending.operations:
             effects += self.pending.give_up_reads()
+        if self.feeds.active:
+            effects = self.feeds.flush(effects)
         if state.closing or not life.identified:
             effects += state.trees.while_clean(effects, stopping=state.closing)
         self.fast_path.clear_cache()
@@ -277,6 +285,7 @@ class Node:
                 self.collector.due,
                 self.life.due,
                 self.scans.due,
+                self.feeds.due,
             )
         return min(self._background_due, self.pending.next_deadline())
 
@@ -312,6 +321,8 @@ class Node:
             return self.atomic.begin(origin, request)
         if type(request) is m.Scan:
             return self.scans.begin(origin, request)
+        if type(request) is m.Poll:
+            return self.feeds.on_poll(origin, request)
         assert state.topology is not None
         if state.topology.n < request.level < Consistency.ALL:
             text = (
@@ -337,6 +348,31 @@ class Node:
         # The engine's error text must fit into the answer to a client.
         reason = event.reason[: limits.TEXT_BYTES_MAX // 2]
         return counted + self.pending.fail(event.id, self.state.node_id, reason, untouched=False)
+
+    # --- watches and channels ---------------------------------------------------------------------
+
+    def _why_no_feeds(self) -> str:
+        if self.state.closing:
+            return m.CLOSING
+        return self.life.replaced or ("" if self.state.topology else "no ring here yet")
+
+    def _on_changed(self, event: e.Changed) -> list[Effect]:
+        self.feeds.replicas.on_changed(event.keys)
+        return []
+
+    def _on_topology_request(self, peer: bytes, message: m.TopologyRequest) -> list[Effect]:
+        if message.id == ASKS_FEATURES:
+            return [Send(peer, m.Features(FEATURE_LEVEL))]
+        return self.life.on_topology_request(peer, message)
+
+    def _on_topology_reply(self, peer: bytes, message: m.TopologyReply) -> list[Effect]:
+        if message.id == ASKS_FEATURES:
+            self.feeds.features.on_answer(peer, 0)
+        return self.life.adopt(message.topology, peer)
+
+    def _on_features(self, peer: bytes, message: m.Features) -> list[Effect]:
+        self.feeds.features.on_answer(peer, message.level)
+        return []
 
     # --- messages ---------------------------------------------------------------------------------
 
@@ -379,6 +415,7 @@ class Node:
         self.state.load.queue_delay.forget(peer)
         self.anti_entropy.on_peer_down(peer)
         self.hint_delivery.on_peer_lost(peer)
+        self.feeds.on_peer_down(peer)
         self.collector.resync.on_peer_down(peer)
         return effects + self.pending.peer_down(peer)
 

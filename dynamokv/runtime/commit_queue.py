@@ -25,7 +25,7 @@ Rules:
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import chain
 from operator import itemgetter
@@ -43,7 +43,7 @@ from dynamokv.ports import (
     Staged,
     StorageEngine,
 )
-from dynamokv.protocol.effects import After, Write, WriteFailed
+from dynamokv.protocol.effects import After, Changed, Write, WriteFailed
 from dynamokv.types import Durability
 
 log = get_logger("dynamokv.storage")
@@ -77,6 +77,7 @@ class CommitQueue:
     Attributes:
         release: gets the effects that a finished batch releases.
         change_listener: gets the changes of each applied batch.
+        watched: the rows whose changes are released as ``Changed``.
         last_error: the error of the last batch; empty if it succeeded.
     """
 
@@ -87,6 +88,7 @@ class CommitQueue:
         self.synced_always = durability is Durability.FSYNC
         self.release: Callable[[list[After]], None] = lambda _: None
         self.change_listener: ChangeListener | None = None
+        self.watched: Collection[bytes] = ()
         self.commits = 0
         self.failures = 0
         self.last_error = ""
@@ -288,7 +290,11 @@ class CommitQueue:
                 self.change_listener.changed(changes)
                 for key in lost_track:
                     self.change_listener.lost_track(key)
-            return [effect.then for effect in batch if effect.then is not None]
+            released = [effect.then for effect in batch if effect.then is not None]
+            if self.watched:
+                keys = [key for effect in batch for key, _ in effect.rows if key in self.watched]
+                released += [Changed(keys)] if keys else []
+            return released
         self.failures += 1
         if error != self.last_error:
             # Log a full disk once, not for every refused write.

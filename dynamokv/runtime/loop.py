@@ -82,6 +82,7 @@ class Runtime:
             committer.release = self.executor.release
             committer.on_job_done = self.flush
             committer.change_listener = self.member.state.trees
+            committer.watched = self.member.state.watched
 
     @property
     def address(self) -> str:

@@ -15,6 +15,7 @@ Rules:
     - Renewals and releases of locks are never limited, and take no tokens. Otherwise a job that
       uses its whole allowance would lose its lock. If their batch is refused because of its other
       calls, the sender repeats each call alone.
+    - A watch or a subscription counts as one call when it begins. Waiting takes no tokens.
     - Without limits, requests go to the core directly and pay nothing.
 """
 
@@ -214,6 +215,8 @@ class RateLimits:
 
 def _limited_part(message: Any) -> Any:
     """The request without its calls that are exempt from limits; None if all are."""
+    if type(message) is m.Poll:
+        return message if message.names else None
     if type(message) is m.AtomicRequest:
         # A repeated request was allowed before, and may have been applied.
         return None if message.again or is_of_lease_holder(message) else message

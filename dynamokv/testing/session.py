@@ -41,6 +41,7 @@ from dynamokv.errors import (
 from dynamokv.protocol.membership.progress import changes
 from dynamokv.ring.record import named
 from dynamokv.runtime import management, status
+from dynamokv.runtime.calls.pending import Waiter
 from dynamokv.runtime.latency import Window
 from dynamokv.runtime.startup.readiness import LINKS_GRACE_SECONDS, all_linked
 from dynamokv.runtime.thread import ThreadFuture
@@ -154,6 +155,10 @@ class SimulatedScheduler(Scheduler):
         """Send a request, whose reply resumes the task."""
         self._process.calls.submit(request, task)
 
+    def poll(self, request: m.Poll, waiter: Waiter) -> None:
+        """Send a long poll, whose answer goes to the waiter."""
+        self._process.calls.poll(request, waiter)
+
     def call_application(self, action: Action, *, blocks: bool) -> None:
         """Run a callback as the next event of the simulation."""
         self._run.cluster.schedule.after(0, action)
@@ -189,8 +194,9 @@ class SimulatedScheduler(Scheduler):
         if seconds is not None:
             raise TimeoutError
         raise UsageError(
-            f"{self._process.name} has waited for a lock for {WAIT_SECONDS_MAX:.0f} s of virtual "
-            "time: release the lock or heal the ring first, or pass a timeout"
+            f"{self._process.name} has waited for a lock or a change for {WAIT_SECONDS_MAX:.0f} s "
+            "of virtual time: release the lock, write the key or heal the ring first, or pass a "
+            "timeout"
         )
 
 

@@ -55,6 +55,11 @@ def token_of(record: bytes, seal: bytes) -> bytes:
     return READ_TOKEN + seal + records.context_bytes(record)
 
 
+def context_in(token: bytes) -> Context:
+    """The context of a token from ``token_of``. Its checksum is not verified."""
+    return records.decode_context(token[_HEAD_BYTES:])
+
+
 def sealed_context(record: bytes, row_key: bytes, context_key: bytes) -> bytes:
     """The same for a new record of this key: computes the checksum."""
     body = records.context_bytes(record)

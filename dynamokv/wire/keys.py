@@ -144,6 +144,11 @@ def is_name(name: bytes) -> bool:
     return 1 <= len(name) - 1 - name[0] <= _KEY_MAX
 
 
+def is_any_name(name: bytes) -> bool:
+    """Whether this is the name of an ordinary or of an atomic key."""
+    return is_name(name) or is_atomic_name(name)
+
+
 def is_atomic_name(name: bytes) -> bool:
     """Whether these bytes are a valid name of an atomic key."""
     return name[:1] >= _ATOMIC_FROM and is_name(bytes((name[0] - _ATOMIC,)) + name[1:])

@@ -33,6 +33,10 @@ from dynamokv.wire.atomic import AtomicDone as AtomicDone
 from dynamokv.wire.atomic import AtomicMessage, BatchMessage
 from dynamokv.wire.atomic import AtomicRequest as AtomicRequest
 from dynamokv.wire.keys import partition_of
+from dynamokv.wire.polls import Features as Features
+from dynamokv.wire.polls import News as News
+from dynamokv.wire.polls import Poll as Poll
+from dynamokv.wire.polls import PollMessage
 from dynamokv.wire.probes import Probe, ProbeAck, ProbeFor, ProbeNack
 from dynamokv.wire.rounds import Agreed, Horizons, Round
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
@@ -217,6 +221,8 @@ class FailedCode(IntEnum):
     """Perhaps applied. Sent again, the request is recognised by its token."""
     RATE_LIMITED = 8
     """Not applied. ``detail`` is the time after which to try again, in seconds."""
+    UNSUPPORTED = 9
+    """Not applied: a member of the ring is of a release that does not know the request."""
 
     @property
     def if_uncertain(self) -> FailedCode:
@@ -491,6 +497,7 @@ CallRequest: TypeAlias = (
     | ManageRequest
     | AtomicRequest
     | AtomicBatch
+    | Poll
 )
 """The requests that applications make."""
 
@@ -549,6 +556,7 @@ Message: TypeAlias = (
     | Touch
     | AtomicMessage
     | BatchMessage
+    | PollMessage
 )
 
 

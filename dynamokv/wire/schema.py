@@ -144,6 +144,9 @@ VALUES = Kind(list, _values)
 ROWS = Kind(list, _rows)
 NAME = Kind(bytes, row_keys.is_name)
 NAMES = Kind(list, _names)
+TOPICS = Kind(list, lambda value: _blobs(value) and all(map(row_keys.is_any_name, value)))
+"""Names to subscribe to, ordinary or atomic. There may be none, and one may come twice."""
+
 NUMBERS = Kind(list, _numbers)
 TEXTS = Kind(list, _texts)
 NODE_IDS = Kind(list, _node_ids)
@@ -265,6 +268,13 @@ _TAGS: tuple[tuple[int, type[Any], tuple[Kind, ...]], ...] = (
     (68, atomic.ClaimAll, (NUMBER, NUMBER, DURATION, TERMS, ATOMIC_ROWS, NUMBERS)),
     (69, atomic.ProposeAll, (NUMBER, NUMBER, DURATION, TERMS, ATOMIC_ROWS, BLOBS)),
     (70, m.SlowDown, ()),
+    (71, m.Features, (NUMBER,)),
+    (
+        72,
+        m.Poll,
+        (*(NUMBER, NUMBER, DURATION, NUMBER, NUMBER, NUMBER, DURATION), NUMBERS, TOPICS, NUMBERS),
+    ),
+    (73, m.News, (NUMBER, DURATION, DURATION, NUMBERS, BLOBS, BLOBS, NUMBERS)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}
@@ -292,6 +302,8 @@ _PARALLEL: dict[type[Any], tuple[str, ...]] = {
     m.CopyReport: ("partitions", "marks"),
     rounds.Horizons: ("partitions", "horizons", "collected", "trees"),
     m.Scanned: ("keys", "records"),
+    m.Poll: ("handles", "names"),
+    m.News: ("handles", "records", "seals"),
 }
 """Lists of a message that must have the same length as its first one. Those in ``_MAY_BE_EMPTY``
 may also be empty."""
@@ -439,6 +451,8 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     m.Scan: _DATA_CALL | Trait.FOR_ANY_MEMBER | Trait.HEDGED,
     m.StatusRequest: _CALL | Trait.OPEN_TO_CLIENTS | Trait.FOR_ANY_MEMBER | Trait.HEDGED,
     m.ManageRequest: _CALL | Trait.FOR_ANY_MEMBER,
+    # It waits at its member, so it takes no credit, and its latency says nothing.
+    m.Poll: _DATA_CALL,
     # From a coordinator to the replicas.
     m.Fetch: _TO_REPLICA,
     m.Replicate: _TO_REPLICA | Trait.WRITE,
@@ -466,7 +480,10 @@ TRAITS: Final[dict[type[Any], Trait]] = {
 }
 
 CALL_ANSWERS: Final = frozenset(
-    {m.PutDone, m.GetDone, m.Scanned, m.AtomicDone, m.AtomicBatchDone, m.StatusReply, m.Failed}
+    {
+        *(m.PutDone, m.GetDone, m.Scanned, m.AtomicDone, m.AtomicBatchDone),
+        *(m.StatusReply, m.News, m.Failed),
+    }
 )
 """What a coordinator returns to the sender of a call."""
 

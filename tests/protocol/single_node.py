@@ -83,6 +83,7 @@ class Bench:
             forgot=forgot,
         )
         self.store.change_listener = self.state.trees
+        self.store.watched = self.state.watched
         self.node = Node(self.state, topology)
         self.last: list[Effect] = []
         self.probes: list[e.Send] = []

@@ -110,6 +110,9 @@ MESSAGES: tuple[Message, ...] = (
     atomic.ClaimAll(102, 103, 104, [TERM], ATOMIC_ROWS, [U64 - 1]),
     atomic.ProposeAll(105, 106, 107, [TERM], ATOMIC_ROWS, [b"record"]),
     m.SlowDown(),
+    m.Features(1),
+    m.Poll(110, 111, 112, 1, U64 - 1, 113, 114, [115, 116], [NAMES[0], *ATOMIC_NAMES], [117]),
+    m.News(118, 119, 120, [121, 122], [b"record", b""], [b"seal", b"seal"], [123]),
 )
 
 MODEST: tuple[Message, ...] = (

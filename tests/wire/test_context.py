@@ -13,6 +13,7 @@ from dynamokv.wire.context import (
     READ_TOKEN,
     SEAL_BYTES,
     WRITE_TOKEN,
+    context_in,
     open_token,
     own_dot,
     seal_of,
@@ -135,3 +136,8 @@ def test_a_sealed_context_is_still_a_context(kind: bytes) -> None:
         token = kind + seal_of(dot + entries, KEY, RING, kind) + dot + entries
         with pytest.raises(ValueError, match="version vector"):
             open_token(token, KEY, RING)
+
+
+def test_a_watcher_reads_the_context_of_a_token() -> None:
+    record = records.encode(STATE)
+    assert context_in(token_of(record, bytes(8))) == STATE.context

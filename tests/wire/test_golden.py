@@ -13,7 +13,7 @@ from typing import get_args
 import pytest
 
 from dynamokv.types import Consistency
-from dynamokv.wire import atomic, frame, rounds
+from dynamokv.wire import atomic, frame, polls, rounds
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.probes import State
@@ -119,6 +119,9 @@ TAGS = [
     (68, "ClaimAll", "id epoch budget_ms terms keys digests"),
     (69, "ProposeAll", "id epoch budget_ms terms keys records"),
     (70, "SlowDown", ""),
+    (71, "Features", "level"),
+    (72, "Poll", "id epoch budget_ms feed session number hold_ms handles names dropped"),
+    (73, "News", "id held_ms age_ms handles records seals behind"),
 ]
 
 
@@ -173,8 +176,10 @@ def test_every_message_has_one_tag() -> None:
                 "REGROUP": 6,
                 "REPEAT": 7,
                 "RATE_LIMITED": 8,
+                "UNSUPPORTED": 9,
             },
         ),
+        (polls.Feed, {"KEYS": 1, "REPLICAS": 2}),
         (m.Management, {"LEAVE": 1, "REMOVE": 2, "RECOVER": 3, "PLAN": 4, "LIMIT": 5}),
         (atomic.Action, {"READ": 0, "WRITE": 1, "INCREMENT": 2, "TOUCH": 3}),
         (m.PutError, {"CONTEXT": 1, "SIBLINGS": 2}),

@@ -427,7 +427,7 @@ def test_an_expiry_that_does_not_fit_into_a_record_is_refused() -> None:
 OTHER_ANSWERS = {
     *("Refused", "Refresh", "TopologyReply", "JoinAnswer", "Identified", "RecoverState", "Agreed"),
     *("Promise", "Accepted", "Outvoted", "Superseded", "ProbeAck", "ProbeNack", "WrongCluster"),
-    *("SameRoots", "Branches", "Differing", "Compared"),
+    *("SameRoots", "Branches", "Differing", "Compared", "Features"),
 }
 NOTICES = {"Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons"}
 

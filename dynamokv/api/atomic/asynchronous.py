@@ -12,6 +12,8 @@ from dynamokv.api.atomic.calls import AsyncRun, AtomicEntry
 from dynamokv.api.atomic.turns import run_steps_async
 from dynamokv.api.blocking import Bucket
 from dynamokv.api.calls import Items, Key, Scope
+from dynamokv.api.feeds.watch import AsyncWatch
+from dynamokv.api.feeds.watcher import AtomicWatcher
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
@@ -71,6 +73,25 @@ class AsyncAtomicBucket(Handle):
         """Return an ``AtomicEntry`` with the value of ``key``, its time to live, and the
         ``version`` to pass to ``compare_and_set``. Arguments and errors are those of ``get``."""
         return await self._run(calls.read(self._scope, key, default, timeout))
+
+    async def wait(
+        self,
+        key: Key,
+        seen: AtomicEntry[Any] | None,
+        default: Any = None,
+        *,
+        timeout: float | None = None,
+    ) -> AtomicEntry[Any] | None:
+        """Wait until ``key`` has another version than the entry ``seen``, and return its new entry,
+        or None if it has not changed within ``timeout`` seconds. Arguments and errors are those of
+        the store's ``wait``."""
+        async with AsyncWatch(self, AtomicWatcher, key, default, seen) as watch:
+            return await watch.get(timeout)
+
+    def watch(self, key: Key, default: Any = None) -> AsyncWatch[AtomicEntry[Any]]:
+        """Return an iterator over the states of ``key``: its present ``AtomicEntry``, and then one
+        for each later write, delete or expiry. It may skip states, but never goes back."""
+        return AsyncWatch(self, AtomicWatcher, key, default)
 
     async def put(
         self,

@@ -10,6 +10,8 @@ from dynamokv.api.atomic import batches, calls, updates
 from dynamokv.api.atomic.calls import AtomicEntry, Run
 from dynamokv.api.atomic.turns import run_steps
 from dynamokv.api.calls import Items, Key, Scope
+from dynamokv.api.feeds.watch import Watch
+from dynamokv.api.feeds.watcher import AtomicWatcher
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
@@ -62,6 +64,25 @@ class AtomicBucket(Handle):
         """Return an ``AtomicEntry`` with the value of ``key``, its time to live, and the
         ``version`` to pass to ``compare_and_set``. Arguments and errors are those of ``get``."""
         return self._run(calls.read(self._scope, key, default, timeout))
+
+    def wait(
+        self,
+        key: Key,
+        seen: AtomicEntry[Any] | None,
+        default: Any = None,
+        *,
+        timeout: float | None = None,
+    ) -> AtomicEntry[Any] | None:
+        """Wait until ``key`` has another version than the entry ``seen``, and return its new entry,
+        or None if it has not changed within ``timeout`` seconds. Arguments and errors are those of
+        the store's ``wait``."""
+        with Watch(self, AtomicWatcher, key, default, seen) as watch:
+            return watch.get(timeout)
+
+    def watch(self, key: Key, default: Any = None) -> Watch[AtomicEntry[Any]]:
+        """Return an iterator over the states of ``key``: its present ``AtomicEntry``, and then one
+        for each later write, delete or expiry. It may skip states, but never goes back."""
+        return Watch(self, AtomicWatcher, key, default)
 
     def put(
         self,

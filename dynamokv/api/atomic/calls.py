@@ -69,7 +69,11 @@ class AtomicEntry(Generic[T]):
 
 def read(scope: Scope, key: Key, default: Any, timeout: float | None) -> Call[AtomicEntry[Any]]:
     """The value with its version."""
-    done = yield from ask(scope, key, timeout, Action.READ)
+    return entry_of(scope, (yield from ask(scope, key, timeout, Action.READ)), default)
+
+
+def entry_of(scope: Scope, done: m.AtomicDone, default: Any) -> AtomicEntry[Any]:
+    """The entry that a read has found."""
     if not done.applied:
         return AtomicEntry(default, 0, None)
     ttl = (done.expires_ms - scope.clock.wall_ms()) / 1000 if done.expires_ms else None

@@ -1,4 +1,4 @@
-"""The scheduler of background work: it runs the leases of a process on that process's event loop.
+"""The scheduler of background work: it runs the leases and watches of a process on its event loop.
 
 ``LoopScheduler`` uses asyncio, and ``dynamokv.testing`` has one for virtual time. So locks have the
 same code in the blocking API, the asyncio API and a simulation, and need no thread of their own.
@@ -15,6 +15,7 @@ import abc
 import asyncio
 import contextlib
 import math
+import os
 import threading
 from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeAlias
@@ -23,6 +24,7 @@ from dynamokv.api.calls import Call
 from dynamokv.api.sessions.application_loop import ApplicationLoop, running_loop
 from dynamokv.logs import get_logger
 from dynamokv.ports import Rng
+from dynamokv.runtime.calls.pending import Waiter
 from dynamokv.runtime.greenlets import is_beside
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.thread import LoopThread, ThreadFuture
@@ -47,14 +49,15 @@ class Timer(Protocol):
 
 
 class Scheduler(abc.ABC):
-    """The event loop of one process, as leases see it. Only ``post``, ``serves`` and the waits
-    may be called from outside the loop.
+    """The event loop of one process, as leases and watches see it. Only ``post``, ``serves`` and
+    the waits may be called from outside the loop.
 
     Attributes:
         rng: the random source of the process.
         closed: whether the handle was closed.
         on_close: what to call when the handle closes, in order of registration.
         tasks: the running tasks.
+        parts: what a process has one of, such as its watched keys, by class.
     """
 
     def __init__(self, rng: Rng) -> None:
@@ -62,9 +65,16 @@ class Scheduler(abc.ABC):
         self.closed = False
         self.on_close: dict[Action, None] = {}
         self.tasks: set[Task] = set()
+        self.parts: dict[type[Any], Any] = {}
+        self._pid = os.getpid()
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this is a forked child's copy, which does not run."""
+        return self._pid != os.getpid()
 
     def close(self) -> None:
-        """End all leases."""
+        """End all leases and subscriptions."""
         self.closed = True
         for action in list(self.on_close):
             action()
@@ -80,6 +90,10 @@ class Scheduler(abc.ABC):
     @abc.abstractmethod
     def submit(self, request: m.Message, task: Task) -> None:
         """Send a request, whose reply resumes the task."""
+
+    @abc.abstractmethod
+    def poll(self, request: m.Poll, waiter: Waiter) -> None:
+        """Send a long poll, whose answer goes to the waiter."""
 
     @abc.abstractmethod
     def call_application(self, action: Action, *, blocks: bool) -> None:
@@ -186,6 +200,9 @@ class LoopScheduler(Scheduler):
 
     def submit(self, request: m.Message, task: Task) -> None:
         self.runtime.calls.submit(request, task)
+
+    def poll(self, request: m.Poll, waiter: Waiter) -> None:
+        self.runtime.calls.poll(request, waiter)
 
     def call_application(self, action: Action, *, blocks: bool) -> None:
         """Run a callback on the application's loop, or on a new thread for the blocking API."""

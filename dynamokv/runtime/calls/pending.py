@@ -82,6 +82,7 @@ class Calls:
         self._flush_soon = flush_soon
         self._admission = state.load.admission
         self._waiters: dict[int, tuple[Waiter, float, Window]] = {}
+        self._polls: dict[int, Waiter] = {}
         self._ticket = 0
         self._closed = self.is_rejoining = False
         self._queue_timer = Timer(loop, self._run_queue)
@@ -143,6 +144,17 @@ class Calls:
         self._waiters[ticket] = (waiter, perf_counter(), Window())
         return ticket
 
+    def poll(self, request: m.Poll, waiter: Waiter) -> None:
+        """Submit a long poll. It waits most of the time, so it does not count as a call in flight,
+        and has no latency."""
+        if self._closed:
+            self._refuse_new(waiter)
+            return
+        self._ticket = ticket = self._ticket + 1
+        self._polls[ticket] = waiter
+        self._executor.request(ticket, request)
+        self._flush_soon()
+
     def forget(self, ticket: int) -> None:
         """Drop a cancelled call, so that no other caller gets its reply."""
         if self._waiters.pop(ticket, None) is not None and not self.queue.remove(ticket):
@@ -159,7 +171,7 @@ class Calls:
     def close(self) -> None:
         """Fail all unanswered calls, and refuse new ones."""
         self._closed = True
-        for waiter, _, _ in self._waiters.values():
+        for waiter in [*(it for it, _, _ in self._waiters.values()), *self._polls.values()]:
             if not waiter.done():
                 waiter.set_exception(ClosedError(UNDER_WAY))
         self.drop()
@@ -169,6 +181,7 @@ class Calls:
         """Drop all calls without answers: their event loop has ended."""
         self._closed = True
         self._waiters.clear()
+        self._polls.clear()
         self.queue.clear()
 
     def _refuse_new(self, waiter: Waiter) -> int:
@@ -195,6 +208,8 @@ class Calls:
     def _answer(self, ticket: int, message: Message) -> None:
         found = self._waiters.pop(ticket, None)
         if found is None:
+            if ticket in self._polls:
+                self._polls.pop(ticket).set_result(message)
             return
         waiter, started, window = found
         window.add(perf_counter() - started)

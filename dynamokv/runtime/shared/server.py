@@ -31,6 +31,7 @@ from dynamokv.wire import codec
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import chunks
+from dynamokv.wire.polls import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.schema import Trait, having
 
 if TYPE_CHECKING:
@@ -147,7 +148,9 @@ class Workers(Watched):
 
     def _serve(self, route: bytes, message: Any) -> None:
         runtime = self._runtime
-        if type(message) is m.TopologyRequest:
+        if type(message) is m.TopologyRequest and message.id == ASKS_FEATURES:
+            self._send(route, m.Features(FEATURE_LEVEL))
+        elif type(message) is m.TopologyRequest:
             if runtime.state.topology is not None and not self._closing:
                 topology = cast("Node", runtime.core).life.gossip.topology_for(route)
                 self._send(route, m.TopologyReply(message.id, topology))
@@ -161,6 +164,8 @@ class Workers(Watched):
         elif type(message) is m.StatusRequest:
             document = {**codec.decode(runtime.describe()), "settings": self._settings}
             self._send(route, m.StatusReply(message.id, codec.encode(document)))
+        elif type(message) is m.Poll:
+            runtime.calls.poll(message, Answer(partial(self._send, route), message.id))
         else:
             self.waiting += 1
             answer = Answer(partial(self._answer, partial(self._send, route)), message.id)

@@ -41,7 +41,7 @@ from dynamokv.testing.simulation.network import Endpoint
 from dynamokv.testing.simulation.schedule import Action, Schedule
 from dynamokv.types import Durability
 from dynamokv.wire import codec
-from dynamokv.wire.messages import ManageRequest, Message
+from dynamokv.wire.messages import ManageRequest, Message, Poll
 
 BACKGROUND_JOBS_SECONDS: Final = 1.0
 """Time between two runs of the background jobs of an LSM store."""
@@ -128,6 +128,7 @@ class Process:
         if self.committer is not None:
             self.member_state = cast("NodeState", core.state)
             self.committer.change_listener = self.member_state.trees
+            self.committer.watched = self.member_state.watched
         self.endpoint = endpoint
         listener = _Listener(self)
         self.watched = _WatchedCore(self, core)
@@ -381,6 +382,8 @@ class SimulatedCalls(Calls):
             waiter = _Waiter(partial(self._hand_over, ticket))
             if type(request) is ManageRequest:
                 self.manage(request, waiter)
+            elif type(request) is Poll:
+                self.poll(request, waiter)
             else:
                 self.submit(request, waiter)
 

@@ -1,0 +1,1 @@
+"""Waiting for changes: the subscriptions of a process, and the watches that are built on them."""

@@ -1,0 +1,139 @@
+"""The keys that one process watches. All listeners of a key share one subscription.
+
+Everything here runs on the scheduler of the process.
+
+Rule: a new listener gets a state that is confirmed up to its arrival. So it gets a new
+subscription, which replaces the old one with its first record. Listeners that arrive meanwhile
+share the one after that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, Subscription, Subscriptions
+from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.errors import DynamoKVError
+from dynamokv.wire.polls import Feed
+
+
+class Listener(Protocol):
+    """What follows a key. The methods run on the scheduler, and must not block."""
+
+    def on_state(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+        """The record of the key, ``b""`` for none; it may equal the last one. From now on,
+        ``subscription.confirmed`` says how recent it is."""
+        ...
+
+    def on_silence(self, seconds: float, why: str) -> None:
+        """No majority of the key's owners has confirmed its state for this long."""
+        ...
+
+    def on_error(self, error: DynamoKVError) -> None:
+        """The listener was removed: the ring refused it, or the handle was closed."""
+        ...
+
+
+class WatchedKeys:
+    """The watched keys of one process."""
+
+    def __init__(self, scheduler: Scheduler, now: Callable[[], float]) -> None:
+        self.subscriptions = Subscriptions(scheduler, Feed.KEYS, now)
+        self._keys: dict[bytes, _Key] = {}
+
+    @classmethod
+    def of(cls, scheduler: Scheduler, now: Callable[[], float]) -> WatchedKeys:
+        """Those of the process that this scheduler runs."""
+        if cls not in scheduler.parts:
+            scheduler.parts[cls] = cls(scheduler, now)
+        keys: WatchedKeys = scheduler.parts[cls]
+        return keys
+
+    def __len__(self) -> int:
+        return len(self._keys)
+
+    def listen(self, name: bytes, listener: Listener, hold: float = HOLD_SECONDS) -> None:
+        """Report the present state of a key, and each later one. ``hold`` is as for
+        ``Subscriptions.add``."""
+        if name not in self._keys:
+            self._keys[name] = _Key(name, self.subscriptions, lambda: self._keys.pop(name, None))
+        self._keys[name].add(listener, hold)
+
+    def unlisten(self, name: bytes, listener: Listener) -> None:
+        """Report no more to a listener, unless it has been removed."""
+        if name in self._keys:
+            self._keys[name].remove(listener)
+
+
+class _Key:
+    """One key, as the ``Subscriber`` of its subscriptions."""
+
+    def __init__(
+        self, name: bytes, subscriptions: Subscriptions, on_unused: Callable[[], object]
+    ) -> None:
+        self._name = name
+        self._subscriptions = subscriptions
+        self._on_unused = on_unused
+        self._present: Subscription | None = None
+        self._next: Subscription | None = None
+        # Listeners with their hold times: of the present subscription, the next, and the one after.
+        self._served: dict[Listener, float] = {}
+        self._starting: dict[Listener, float] = {}
+        self._queued: dict[Listener, float] = {}
+
+    def add(self, listener: Listener, hold: float) -> None:
+        self._queued[listener] = hold
+        self._go_on()
+
+    def remove(self, listener: Listener) -> None:
+        for listeners in (self._served, self._starting, self._queued):
+            listeners.pop(listener, None)
+        self._go_on()
+
+    def on_record(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+        if subscription is self._next:
+            if self._present is not None:
+                self._present.cancel()
+            self._present, self._next = subscription, None
+            self._served, self._starting = self._served | self._starting, {}
+        for listener in list(self._served):
+            if listener in self._served:
+                listener.on_state(subscription, record, seal)
+        self._go_on()
+
+    def on_restart(self, subscription: Subscription) -> None:
+        """Nothing is lost: the new session reports the present state."""
+
+    def on_silence(self, subscription: Subscription) -> None:
+        listeners = self._served if subscription is self._present else self._starting | self._queued
+        for listener in list(listeners):
+            listener.on_silence(subscription.silence, self._subscriptions.why_silent)
+
+    def on_error(self, subscription: Subscription, error: DynamoKVError) -> None:
+        if subscription is self._present:
+            self._present, failed, self._served = None, self._served, {}
+        else:
+            self._next, failed, self._starting = None, self._starting, {}
+        for listener in failed:
+            listener.on_error(error)
+        self._go_on()
+
+    def _go_on(self) -> None:
+        """End the subscriptions without listeners, and begin one for those that are queued."""
+        if self._present is not None and not self._served:
+            self._present.cancel()
+            self._present = None
+        if self._next is not None and not self._starting:
+            self._next.cancel()
+            self._next = None
+        if self._next is None and self._queued:
+            queued, self._queued = self._queued, {}
+            try:
+                hold = min((self._served | queued).values())
+                self._next, self._starting = self._subscriptions.add(self._name, self, hold), queued
+            except DynamoKVError as error:
+                for listener in queued:
+                    listener.on_error(error)
+        if self._present is None and self._next is None:
+            self._on_unused()

@@ -1,0 +1,265 @@
+"""The watcher of one key: it waits on the scheduler for a state that differs from a seen one.
+
+Rules:
+    - The caller keeps what it has seen. So a call that is cancelled or interrupted loses nothing.
+    - A state from before the seen one is skipped.
+    - Expiry is no write, so a timer notices it.
+    - The copies of an atomic key may be undecided, so a change of them only starts an atomic read.
+    - "No change" is an answer only after the ring has confirmed a state. Silence is an error.
+    - Values are decoded by the caller: its serializer never runs on the scheduler.
+"""
+
+from __future__ import annotations
+
+import abc
+import contextlib
+from collections.abc import Callable
+from math import inf
+from typing import Any, Final
+
+from dynamokv.api import calls
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.calls import Call, Key, Scope
+from dynamokv.api.feeds.keys import WatchedKeys
+from dynamokv.api.feeds.subscriptions import Subscription
+from dynamokv.api.locks.lease import Future
+from dynamokv.api.receipts import Entry, Receipt
+from dynamokv.api.sessions.scheduler import Scheduler, Task
+from dynamokv.causality.vector_clock import Context, dominates
+from dynamokv.classes import NamedTuple
+from dynamokv.errors import (
+    ClosedError,
+    DynamoKVError,
+    Overloaded,
+    QuorumError,
+    ReadFailed,
+    UsageError,
+)
+from dynamokv.wire import record as records
+from dynamokv.wire.atomic import Action
+from dynamokv.wire.context import context_in, token_of
+
+SECOND_LOOK_SECONDS: Final = 0.1
+"""Pause before a doubtful state is looked at again: a failed atomic read, an expiry that the
+member's clock has not reached, or a missing key whose first write may be under way."""
+
+NO_MAJORITY: Final = "no majority of the key's owners has confirmed the watch for {:.1f} s"
+
+
+class Mark(NamedTuple):
+    """What tells the states of a key apart.
+
+    Attributes:
+        values: the number of its values; 0 if it does not exist.
+        version: of an atomic key.
+        context: of an ordinary key.
+    """
+
+    values: int
+    version: int = 0
+    context: Context = {}  # noqa: RUF012
+
+
+class State(NamedTuple):
+    """A state of a key. ``entry`` decodes it, with a default. It changes by itself at
+    ``expires_ms`` of the wall clock; 0 for never."""
+
+    mark: Mark
+    entry: Callable[[Any], Any]
+    expires_ms: int
+
+
+class Watcher(abc.ABC):
+    """Follows one key from its first ``look`` to ``stop`` or an error. Any thread may call these
+    two methods; all others run on the scheduler."""
+
+    def __init__(self, scheduler: Scheduler, scope: Scope, key: Key) -> None:
+        self.scheduler = scheduler
+        self._scope = scope
+        self._key = key
+        self._name = scope.name(key)
+        self._now = scope.clock.monotonic
+        self._keys: WatchedKeys | None = None
+        self._latest: tuple[bytes, bytes] | None = None
+        self._looks: list[_Look] = []
+
+    @staticmethod
+    @abc.abstractmethod
+    def mark_of(entry: Any, name: bytes) -> Mark:
+        """The mark of an entry of this key. Raises ``UsageError`` for anything else."""
+
+    @abc.abstractmethod
+    def _state(self, record: bytes, seal: bytes) -> Call[State]:
+        """The present state, given the latest record."""
+
+    def look(self, seen: Mark | None, timeout: float | None, future: Future) -> Callable[[], None]:
+        """Give the future the next ``State``, None after the timeout, or an error. Returns what
+        gives up the look."""
+        look = _Look(future)
+        look.task = Task(self.scheduler, self._look(look, seen, timeout))
+        self.scheduler.post(look.task.start)
+        return lambda: self._post(lambda: look.end(None))
+
+    def stop(self) -> None:
+        """Stop following the key. Callers that wait get a ``ClosedError``."""
+        self._post(lambda: self.on_error(ClosedError("this watch was closed")))
+
+    def on_state(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+        """``keys.Listener``."""
+        self._latest = record, seal
+        for look in self._looks:
+            look.wake()
+
+    def on_silence(self, seconds: float, why: str) -> None:
+        """``keys.Listener``."""
+        if seconds >= self._scope.budget_ms / 1000:
+            self.on_error(ReadFailed(1, 0, [why] if why else [], NO_MAJORITY.format(seconds)))
+
+    def on_error(self, error: DynamoKVError) -> None:
+        """``keys.Listener``. Callers that wait get the error. The next look begins to follow the
+        key again, because the ring may have recovered by then."""
+        if self._keys is not None:
+            self._keys.unlisten(self._name, self)
+        self._keys = self._latest = None
+        for look in self._looks:
+            look.end(error)
+
+    def _post(self, action: Callable[[], None]) -> None:
+        with contextlib.suppress(ClosedError):
+            self.scheduler.post(action)
+
+    def _look(self, look: _Look, seen: Mark | None, timeout: float | None) -> Call[None]:
+        deadline = inf if timeout is None else self._now() + timeout
+        self._looks.append(look)
+        if self._keys is None:
+            self._keys = WatchedKeys.of(self.scheduler, self._now)
+            self._keys.listen(self._name, self)
+        try:
+            look.end((yield from self._next_state(look, seen, deadline)))
+        except DynamoKVError as error:
+            self.on_error(error)
+        self._looks.remove(look)
+
+    def _next_state(self, look: _Look, seen: Mark | None, deadline: float) -> Call[State | None]:
+        was_absent = False
+        while not look.is_over:
+            look.has_news, pause = False, inf
+            if self._latest is not None:
+                state = yield from self._state(*self._latest)
+                if seen is not None and _may_be_early(state.mark, seen) and not was_absent:
+                    was_absent, pause = True, SECOND_LOOK_SECONDS
+                elif seen is None or _follows(state.mark, seen):
+                    return state
+                elif self._now() >= deadline:
+                    return None
+                else:
+                    pause = min(deadline - self._now(), self._until(state.expires_ms))
+            if not look.has_news:
+                yield pause
+        return None
+
+    def _until(self, expires_ms: int) -> float:
+        """Seconds until an expiry; a short pause if it is overdue."""
+        if not expires_ms:
+            return inf
+        left = (expires_ms - self._scope.clock.wall_ms()) / 1000
+        return left if left > 0 else min(1.0, max(SECOND_LOOK_SECONDS / 10, -left))
+
+
+class _Look:
+    """One call that waits."""
+
+    task: Task
+
+    def __init__(self, future: Future) -> None:
+        self.has_news = self.is_over = False
+        self._future = future
+
+    def wake(self) -> None:
+        self.has_news = True
+        self.task.wake()
+
+    def end(self, result: State | DynamoKVError | None) -> None:
+        if not self.is_over:
+            self.is_over = True
+            if not self._future.done():
+                self._future.set_result(result)
+            self.wake()
+
+
+def _follows(mark: Mark, seen: Mark) -> bool:
+    """Whether a state differs from the seen one, and is not from before it."""
+    if mark == seen or not (mark.values or seen.values):
+        return False
+    return mark.context == seen.context or not (
+        mark.context and dominates(seen.context, mark.context)
+    )
+
+
+def _may_be_early(mark: Mark, seen: Mark) -> bool:
+    """Whether the owners have no record of a key that was seen. Either its tombstone has been
+    collected, or a read saw its first write before a majority had it."""
+    return bool(seen.values and seen.context and not mark.context)
+
+
+class KeyWatcher(Watcher):
+    """The watcher of an ordinary key."""
+
+    @staticmethod
+    def mark_of(entry: Any, name: bytes) -> Mark:
+        """``Watcher.mark_of``."""
+        if not isinstance(entry, Entry) or entry._name != name:
+            raise UsageError(_not_an_entry(entry, Entry))
+        return Mark(len(entry.values) if entry.exists else 0, 0, context_in(entry.context))
+
+    def _state(self, record: bytes, seal: bytes) -> Call[State]:
+        scope, wall_ms = self._scope, self._scope.clock.wall_ms()
+        alive = [it for it in records.newest_first(record) if it.alive(wall_ms)] if record else []
+        values = len(alive) if alive and calls.is_shown_at(scope, record, wall_ms) else 0
+        receipt = Receipt(context=token_of(record, seal), needed=0, replicas=())
+        yield from ()
+        return State(
+            Mark(values, 0, records.context_of(record)),
+            lambda default: calls.entry_of(scope, self._name, record, receipt, default, wall_ms)[0],
+            min((it.expires_ms for it in alive if it.expires_ms), default=0),
+        )
+
+
+class AtomicWatcher(Watcher):
+    """The watcher of an atomic key."""
+
+    _read: tuple[object, State] | None = None
+    """The last state, and the report after which it was read."""
+
+    @staticmethod
+    def mark_of(entry: Any, name: bytes) -> Mark:
+        """``Watcher.mark_of``."""
+        if not isinstance(entry, atomic_calls.AtomicEntry):
+            raise UsageError(_not_an_entry(entry, atomic_calls.AtomicEntry))
+        return Mark(int(entry.exists), entry.version)
+
+    def _state(self, record: bytes, seal: bytes) -> Call[State]:
+        scope, report = self._scope, self._latest
+        if self._read is not None and self._read[0] is report:
+            state = self._read[1]
+            if not state.expires_ms or scope.clock.wall_ms() < state.expires_ms:
+                return state
+        until = self._now() + scope.budget_ms / 1000
+        while True:
+            try:
+                done = yield from atomic_calls.ask(scope, self._key, None, Action.READ)
+                break
+            except (QuorumError, Overloaded):
+                if self._now() >= until or self._keys is None:
+                    raise
+            yield SECOND_LOOK_SECONDS
+        mark = Mark(1, done.version) if done.applied else Mark(0)
+        expires_ms = done.expires_ms if done.applied else 0
+        state = State(mark, lambda default: atomic_calls.entry_of(scope, done, default), expires_ms)
+        self._read = report, state
+        return state
+
+
+def _not_an_entry(seen: object, kind: type) -> str:
+    what = "an entry of another key" if isinstance(seen, kind) else type(seen).__name__
+    return f"seen must be None, or the result of read(), wait() or watch() for this key, not {what}"

@@ -1,0 +1,127 @@
+"""All feeds of a member: it passes each poll to the sessions of its feed, and lets them work after
+each event.
+
+Rules:
+    - A member without sessions does nothing here.
+    - A member that is an owner itself polls its own copies by the same messages. They do not leave
+      the process, and a step handles only a few of them, so that it stays short.
+    - While any member is of an earlier release, applications can subscribe to nothing.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from math import inf
+from typing import Any, Final
+
+from dynamokv.protocol.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.feeds.features import PeerFeatures, unsupported
+from dynamokv.protocol.feeds.sessions import Sessions
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.watch.keys import WatchedKeys
+from dynamokv.protocol.watch.replicas import WatchedReplicas
+from dynamokv.types import NodeId
+from dynamokv.wire import messages as m
+from dynamokv.wire.polls import Feed, Poll
+
+OWN_MESSAGES_PER_STEP: Final = 4
+"""Enough for a poll of the member's own copies, its answer, and the poll after that."""
+
+
+class FeedServer:
+    """The feeds of one member.
+
+    Args:
+        why_not: returns why this member serves no applications; empty if it does.
+
+    Attributes:
+        active: whether ``flush`` may have something to do.
+        due: when it certainly has, in the clock's monotonic seconds.
+    """
+
+    def __init__(
+        self, state: NodeState, new_id: Callable[[], int], why_not: Callable[[], str]
+    ) -> None:
+        self.active = False
+        self.due = inf
+        self.features = PeerFeatures(state)
+        self.replicas = WatchedReplicas(state)
+        self.keys = WatchedKeys(state, new_id, self.features)
+        self._state = state
+        self._why_not = why_not
+        self._for_members: dict[int, Sessions[Any]] = {Feed.REPLICAS: self.replicas}
+        self._for_applications: dict[int, Sessions[Any]] = {Feed.KEYS: self.keys}
+        self._feeds = self._for_members | self._for_applications
+        self._own_messages: deque[Any] = deque()
+
+    def on_poll(self, origin: Origin, poll: Poll) -> list[Effect]:
+        """A poll of this process, of one of its workers or clients, or of a member."""
+        state = self._state
+        is_member = state.is_member(origin.peer)
+        sessions = (self._for_members if is_member else self._for_applications).get(poll.feed)
+        if sessions is None or self._why_not():
+            text = self._why_not() or "this member does not serve that feed to the sender"
+            return [answer(origin, m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text))]
+        self.active = True
+        effects = sessions.on_poll(origin, poll)
+        if is_member and poll.epoch < state.version and origin.peer != state.node_id:
+            effects.append(Send(origin.peer, m.KnownEpoch(state.epoch)))
+        return effects
+
+    def on_peer_down(self, peer: bytes) -> None:
+        """The connection to a member broke."""
+        self.features.forget(peer)
+        for sessions in self._feeds.values():
+            sessions.on_peer_down(peer)
+
+    def flush(self, effects: list[Effect]) -> list[Effect]:
+        """Add to the effects of an event what follows from it for the sessions."""
+        now = self._state.clock.monotonic()
+        effects = self._for_others(effects + self._check_ring(now))
+        left = OWN_MESSAGES_PER_STEP
+        while True:
+            for sessions in self._feeds.values():
+                effects += self._for_others(sessions.flush(now))
+            if not self._own_messages or not left:
+                break
+            left -= 1
+            effects += self._for_others(self._deliver(self._own_messages.popleft()))
+        deadlines = [sessions.next_deadline for sessions in self._feeds.values()]
+        self.due = now if self._own_messages else min(deadlines)
+        self.active = self.due < inf
+        return effects
+
+    def _check_ring(self, now: float) -> list[Effect]:
+        """End the sessions that cannot be served, or else ask for the releases of new members."""
+        state = self._state
+        if why_not := self._why_not():
+            failed = m.Failed.because(0, m.FailedCode.UNAVAILABLE, why_not)
+            return [it for sessions in self._feeds.values() for it in sessions.end_all(failed)]
+        if not any(sessions.sessions for sessions in self._for_applications.values()):
+            return []
+        for member, level in self.features.levels.items():
+            if not level and state.is_member(member):
+                failed = unsupported(f"the member at {state.address_of(NodeId(member))}")
+                feeds = self._for_applications.values()
+                return [it for sessions in feeds for it in sessions.end_all(failed)]
+        return self.features.ask(
+            sorted(state.up.difference(self.features.levels, [state.node_id])), now
+        )
+
+    def _for_others(self, effects: list[Effect]) -> list[Effect]:
+        """The effects without the messages to this member itself, which are queued."""
+        kept: list[Effect] = []
+        for effect in effects:
+            if type(effect) is Send and effect.peer == self._state.node_id:
+                self._own_messages.append(effect.message)
+            else:
+                kept.append(effect)
+        return kept
+
+    def _deliver(self, message: Any) -> list[Effect]:
+        state = self._state
+        if type(message) is Poll:
+            return self.on_poll(Origin(state.node_id, message.id), message)
+        answered = state.calls.get(message.id)
+        return [] if answered is None else answered(state.node_id, message)

@@ -1,0 +1,59 @@
+"""Which state of a key a watch shows, given the copies that its owners have reported.
+
+A record is *agreed* if a majority has it or a later one, and a majority has it or an earlier one.
+Of three owners, that is the median.
+
+- The first majority makes it stay. Every later quorum includes an owner that has it, so neither a
+  ``get`` nor another member's watch shows an earlier state afterwards.
+- The second majority makes it complete. A write that was acknowledged at ``QUORUM`` before those
+  owners reported is on one of them, so the record includes it.
+
+Copies are compared, and never merged with what the watch has shown before. Otherwise a key whose
+tombstone was collected while the watch was cut off would keep its old value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from math import inf
+from typing import TypeAlias
+
+from dynamokv.types import NodeId
+from dynamokv.wire import record as records
+
+Groups: TypeAlias = tuple[tuple[NodeId, ...], ...]
+"""The owners of a key. While its partition moves, the next owners are a second group."""
+
+
+def includes(record: bytes, other: bytes) -> bool:
+    """Whether ``record`` is the same state as ``other``, or a later one."""
+    if record == other or not other:
+        return True
+    return bool(record) and records.join_records(record, other) == record
+
+
+def is_majority(owners: Collection[NodeId], groups: Groups) -> bool:
+    """Whether these are more than half of each group."""
+    return all(2 * sum(owner in owners for owner in group) > len(group) for group in groups)
+
+
+def agreed(copies: Mapping[NodeId, bytes], groups: Groups) -> bytes | None:
+    """The agreed record among the copies of these owners; None if there is none."""
+    for record in dict.fromkeys(copies.values()):
+        later = [owner for owner, copy in copies.items() if includes(copy, record)]
+        if is_majority(later, groups) and is_majority(not_ahead(copies, record), groups):
+            return record
+    return None
+
+
+def not_ahead(copies: Mapping[NodeId, bytes], record: bytes) -> list[NodeId]:
+    """The owners whose copies have nothing that this record lacks."""
+    return [owner for owner, copy in copies.items() if includes(record, copy)]
+
+
+def majority_time(times: Mapping[NodeId, float], groups: Groups) -> float:
+    """The latest time that a majority of each group has reached."""
+    return min(
+        sorted([times.get(owner, -inf) for owner in group])[(len(group) - 1) // 2]
+        for group in groups
+    )

@@ -1,0 +1,296 @@
+"""The coordinator's side of watches: a member watches keys at their owners, for its own
+application, its workers and its clients. All of them share its sessions at the owners.
+
+A key is *confirmed* up to a time if its state includes every write that was acknowledged at
+``QUORUM`` before then. Each answer of an owner confirms all its unchanged keys at once.
+
+Rules:
+    - A new subscriber gets a state that is confirmed up to its arrival, even if the key is watched
+      already. So it sees the writes that it has made, or has heard of.
+    - An owner confirms nothing past the moment at which it was asked for a key that it has not
+      reported yet.
+    - If an owner stays ahead of the majority, its record is sent to the others, as in read repair.
+      The write may have been acknowledged together with an owner that is now gone.
+    - Keys without a majority are named in each answer, and do not hold back the others.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from functools import reduce
+from itertools import chain
+from math import inf
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.protocol.coordinator.read_repair import repair
+from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.feeds.features import PeerFeatures
+from dynamokv.protocol.feeds.owner_polls import OwnerPolls
+from dynamokv.protocol.feeds.sessions import Contents, Session, Sessions, is_full
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.watch.agreement import (
+    Groups,
+    agreed,
+    is_majority,
+    majority_time,
+    not_ahead,
+)
+from dynamokv.types import NodeId
+from dynamokv.wire import record as records
+from dynamokv.wire.context import seal_of
+from dynamokv.wire.keys import partition_of
+from dynamokv.wire.polls import Feed, News, Poll
+
+WATCHED_BYTES_MAX: Final = 256 * limits.MiB
+"""A member keeps the state of each key that it watches. Above this sum it takes no more keys."""
+
+REPAIR_SECONDS: Final = (0.05, 5.0)
+"""How long the copies of a key may differ before they are repaired: at first, and at most. An
+ordinary write reaches all owners much sooner."""
+
+
+class Watch:
+    """One key that this member watches.
+
+    Attributes:
+        copies: what each owner has reported last.
+        reported: a time at or before each of these reports.
+        record: the state that is shown; None before the owners have agreed on one.
+        witnesses: the owners whose copies are not ahead of it.
+        subscribers: the handles under which each session gets its states.
+        newcomers: the subscriptions that wait for their first state, and since when.
+    """
+
+    def __init__(self, handle: int, name: bytes, key: bytes) -> None:
+        self.handle = handle
+        self.name = name
+        self.key = key
+        self.groups: Groups = ()
+        self.copies: dict[NodeId, bytes] = {}
+        self.reported: dict[NodeId, float] = {}
+        self.record: bytes | None = None
+        self.witnesses: list[NodeId] = []
+        self.subscribers: dict[Session[Watch], set[int]] = {}
+        self.newcomers: dict[tuple[Session[Watch], int], float] = {}
+
+    @property
+    def owners(self) -> Iterable[NodeId]:
+        """The owners of all its groups, each once."""
+        return dict.fromkeys(chain(*self.groups))
+
+
+class WatchedKeys(Sessions[Watch]):
+    """The sessions of ``Feed.KEYS``."""
+
+    def __init__(self, state: NodeState, new_id: Callable[[], int], features: PeerFeatures) -> None:
+        super().__init__(state)
+        self.polls = OwnerPolls(state, Feed.REPLICAS, new_id, features, self)
+        self._new_id = new_id
+        self._version = state.version
+        self._bytes = 0
+        self._by_name: dict[bytes, Watch] = {}
+        self._by_handle: dict[int, Watch] = {}
+        self._by_groups: dict[Groups, dict[Watch, None]] = {}
+        # Up to when each owner has reported all changes of its keys.
+        self._confirmed: dict[NodeId, float] = {}
+        # When each owner was asked for the keys that it has not reported yet, oldest first.
+        self._asked: defaultdict[NodeId, dict[int, float]] = defaultdict(dict)
+        # The keys that the owners' times do not speak for: when to repair each, and the next pause.
+        self._unsettled: dict[Watch, tuple[float, float]] = {}
+        self._starting: dict[Watch, None] = {}
+        self._repair_due = inf
+
+    @property
+    def next_deadline(self) -> float:
+        return min(self.due, self.polls.due, self._repair_due)
+
+    def on_peer_down(self, peer: bytes) -> None:
+        self.polls.on_peer_down(peer)
+
+    def flush(self, now: float) -> list[Effect]:
+        if self._version != self.state.version:
+            self._follow_topology()
+        effects = super().flush(now) + self.polls.flush(now, self.hold)
+        return effects + self._repair(now) if now >= self._repair_due else effects
+
+    # --- subscribers ------------------------------------------------------------------------------
+
+    def lacks_room(self, poll: Poll) -> str:
+        if self._bytes <= WATCHED_BYTES_MAX:
+            return super().lacks_room(poll)
+        return (
+            f"the watched keys of the member have reached its limit of "
+            f"{WATCHED_BYTES_MAX // limits.MiB} MiB: watch fewer or smaller values"
+        )
+
+    def subscribe(self, session: Session[Watch], handle: int, name: bytes) -> Watch:
+        watch, now = self._by_name.get(name), self.state.clock.monotonic()
+        if watch is None:
+            watch = Watch(self._new_id(), name, self.state.locate(name)[0])
+            self._by_name[name] = self._by_handle[watch.handle] = watch
+            self._place(watch)
+        watch.newcomers[session, handle] = now
+        self._starting[watch] = None
+        self._ask(watch, now)
+        return watch
+
+    def unsubscribe(self, session: Session[Watch], handle: int, subject: Watch) -> None:
+        watch = subject
+        if watch.newcomers.pop((session, handle), None) is None:
+            watch.subscribers[session].remove(handle)
+            if not watch.subscribers[session]:
+                del watch.subscribers[session]
+        if not watch.newcomers:
+            self._starting.pop(watch, None)
+            if not watch.subscribers:
+                self._end(watch)
+
+    def contents(self, session: Session[Watch], now: float) -> Contents:
+        assert self.state.topology is not None
+        secret, size = self.state.topology.context_key, 0
+        handles, found, seals = list[int](), list[bytes](), list[bytes]()
+        for handle in list(session.changed):
+            if is_full(size):
+                break
+            del session.changed[handle]
+            watch = session.subjects[handle]
+            record = watch.record or records.ABSENT
+            handles.append(handle)
+            found.append(record)
+            seals.append(seal_of(records.context_bytes(record), watch.key, secret))
+            size += len(record)
+        confirmed, behind = self._confirmation(session, now)
+        return Contents(confirmed, handles, found, seals, [*behind, *session.changed])
+
+    def _confirmation(self, session: Session[Watch], now: float) -> tuple[float, list[int]]:
+        """Up to when the keys of a session are confirmed, and the handles of those that are not."""
+        times = {groups: majority_time(self._confirmed, groups) for groups in self._by_groups}
+        oldest = now - 2 * session.hold
+        confirmed = min((time for time in times.values() if time >= oldest), default=oldest)
+        stalled = [self._by_groups[groups] for groups, time in times.items() if time < confirmed]
+        behind = [
+            handle
+            for watch in dict.fromkeys(chain(self._unsettled, *stalled))
+            if session in watch.subscribers and self._time_of(watch) < confirmed
+            for handle in sorted(watch.subscribers[session])
+        ]
+        waiting = (newcomer for watch in self._starting for newcomer in watch.newcomers)
+        return confirmed, behind + [handle for its, handle in waiting if its is session]
+
+    # --- owners -----------------------------------------------------------------------------------
+
+    def on_news(self, owner: NodeId, news: News, confirmed: float) -> None:
+        """``owner_polls.Listener``."""
+        asked, reported = self._asked[owner], []
+        for handle, record in zip(news.handles, news.records, strict=True):
+            watch = self._by_handle.get(handle)
+            if watch is not None:
+                if record:
+                    records.check(record)
+                # Equal copies share their memory.
+                watch.copies[owner] = next(
+                    (it for it in watch.copies.values() if it == record), record
+                )
+                watch.reported[owner] = confirmed
+                asked.pop(handle, None)
+                reported.append(watch)
+        if not news.behind:
+            self._confirmed[owner] = min(confirmed, next(iter(asked.values()), inf))
+        for watch in reported:
+            self._judge(watch)
+
+    def on_session_lost(self, owner: NodeId) -> None:
+        """``owner_polls.Listener``."""
+        handles = self.polls.handles_at(owner)
+        self._confirmed.pop(owner, None)
+        self._asked[owner] = dict.fromkeys(handles, -inf)
+        for watch in map(self._by_handle.__getitem__, handles):
+            watch.copies.pop(owner, None)
+            self._judge(watch)
+
+    def _judge(self, watch: Watch) -> None:
+        """Find the state of a key after its copies have changed, and tell its subscribers."""
+        record = agreed(watch.copies, watch.groups)
+        if record is not None and record != watch.record:
+            self._bytes += len(record) - len(watch.record or b"")
+            watch.record = record
+            for session, handles in watch.subscribers.items():
+                for handle in sorted(handles):
+                    self.mark(session, handle)
+        watch.witnesses = [] if watch.record is None else not_ahead(watch.copies, watch.record)
+        if len(watch.witnesses) == len(watch.copies) and is_majority(watch.copies, watch.groups):
+            self._unsettled.pop(watch, None)
+        else:
+            self._unsettle(watch)
+        if watch.newcomers and record is not None:
+            self._welcome(watch)
+
+    def _welcome(self, watch: Watch) -> None:
+        confirmed = self._time_of(watch)
+        for (session, handle), since in list(watch.newcomers.items()):
+            if since <= confirmed:
+                del watch.newcomers[session, handle]
+                watch.subscribers.setdefault(session, set()).add(handle)
+                self.mark(session, handle)
+        if not watch.newcomers:
+            del self._starting[watch]
+
+    def _time_of(self, watch: Watch) -> float:
+        """Up to when a key is confirmed."""
+        times = {
+            owner: max(watch.reported[owner], self._confirmed.get(owner, -inf))
+            for owner in watch.witnesses
+        }
+        return majority_time(times, watch.groups)
+
+    def _unsettle(self, watch: Watch) -> None:
+        if watch not in self._unsettled:
+            due = self.state.clock.monotonic() + REPAIR_SECONDS[0]
+            self._unsettled[watch] = due, REPAIR_SECONDS[0]
+            self._repair_due = min(self._repair_due, due)
+
+    def _repair(self, now: float) -> list[Effect]:
+        effects: list[Effect] = []
+        for watch, (due, pause) in self._unsettled.items():
+            if due <= now:
+                pause = min(2 * pause, REPAIR_SECONDS[1])
+                self._unsettled[watch] = now + pause, pause
+                joined = reduce(records.join_records, filter(None, watch.copies.values()), b"")
+                answers = {owner: [copy] for owner, copy in watch.copies.items()}
+                effects += repair(self.state, [watch.key], [joined], answers)
+        soonest = min((due for due, _ in self._unsettled.values()), default=inf)
+        self._repair_due = max(soonest, now + REPAIR_SECONDS[0])
+        return effects
+
+    def _place(self, watch: Watch) -> None:
+        """Find the owners of a key. None of them has reported it yet."""
+        watch.groups = self.state.groups(partition_of(watch.key))
+        watch.copies, watch.witnesses = {}, []
+        self._by_groups.setdefault(watch.groups, {})[watch] = None
+        self._unsettle(watch)
+
+    def _ask(self, watch: Watch, since: float) -> None:
+        for owner in watch.owners:
+            self.polls.add(owner, watch.handle, watch.name)
+            self._asked[owner].setdefault(watch.handle, since)
+
+    def _end(self, watch: Watch) -> None:
+        del self._by_name[watch.name], self._by_handle[watch.handle]
+        del self._by_groups[watch.groups][watch]
+        if not self._by_groups[watch.groups]:
+            del self._by_groups[watch.groups]
+        self._unsettled.pop(watch, None)
+        self._bytes -= len(watch.record or b"")
+        for owner in watch.owners:
+            self.polls.drop(owner, watch.handle)
+            self._asked[owner].pop(watch.handle, None)
+
+    def _follow_topology(self) -> None:
+        self._version = self.state.version
+        for known in (self.polls, self._by_groups, self._confirmed, self._asked):
+            known.clear()
+        for watch in self._by_name.values():
+            self._place(watch)
+            self._ask(watch, -inf)
