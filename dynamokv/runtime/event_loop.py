@@ -88,7 +88,7 @@ if sys.platform == "linux" and KEEPS_GIL:
             events: list[tuple[int, int]] = []
             count = _epoll_wait(self._epoll.fileno(), self._events, EVENTS_MAX, 0)
             if count > 0:
-                found = _EVENT.iter_unpack(self._events[: count * _EVENT.size])
+                found = _EVENT.iter_unpack(self._events.raw[: count * _EVENT.size])
                 events = [(descriptor, flags) for flags, descriptor in found]
             elif timeout is None or timeout > 0:
                 events = self._epoll.poll(timeout, EVENTS_MAX)
