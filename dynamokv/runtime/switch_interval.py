@@ -19,8 +19,8 @@ import sys
 from _thread import RLock
 
 _lock = RLock()
-_wanted: dict[object, int] = {}
-"""The setting of each open handle."""
+_wanted: dict[int, int] = {}
+"""The setting of each open handle, by its ``id``, so that a dropped handle can be collected."""
 
 _of_application = 0
 _last_set: int | None = None
@@ -30,14 +30,14 @@ def lower(handle: object, seconds: float | None) -> None:
     """Keep the interval at ``seconds`` or below until ``restore``. None leaves it alone."""
     if seconds is not None:
         with _lock:
-            _wanted[handle] = round(seconds * 1e6)
+            _wanted[id(handle)] = round(seconds * 1e6)
             _apply()
 
 
 def restore(handle: object) -> None:
     """Undo ``lower``, if it was called for this handle."""
     with _lock:
-        if _wanted.pop(handle, None) is not None:
+        if _wanted.pop(id(handle), None) is not None:
             _apply()
 
 
