@@ -304,6 +304,9 @@ class ClientConfig(ByFields):
     """Custom serializer for values: an object with ``dumps`` and ``loads``. Default: CBOR. Every
     member and client of a ring must use the same serializer."""
 
+    zone: str | None = None
+    """The zone in which the client runs. Its reads prefer the members of that zone."""
+
     def __post_init__(self) -> None:
         sources = _parse_fields(self, _CLIENT_PARSERS)
         if not self.nodes:
@@ -426,6 +429,7 @@ _SHARED_PARSERS: Final[dict[str, Parser]] = {
     "secret": secrets,
     "secret_file": optional(path),
     "authorized_keys": optional(path),
+    "zone": optional(name),
 }
 _CLIENT_PARSERS: Final[dict[str, Parser]] = {**_SHARED_PARSERS, "nodes": addresses_to_ask}
 _NODE_PARSERS: Final[dict[str, Parser]] = {
@@ -434,7 +438,6 @@ _NODE_PARSERS: Final[dict[str, Parser]] = {
     "advertise": optional(reachable),
     "seeds": addresses,
     "data_dir": optional(path),
-    "zone": optional(name),
     "weight": within(integer, 1, 100),
     "insecure": flag,
     "shared": sharing,

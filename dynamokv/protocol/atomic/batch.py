@@ -159,8 +159,8 @@ class AtomicBatchOp(AtomicSteps):
             sender = NodeId(self.origin.peer)
             self.quorum.add(sender)
             others.remove(sender)
-        turn = self.id % len(others) if others else 0
-        claims = [Send(owner, message) for owner in others[turn:] + others[:turn]]
+        others = state.read_order(others, self.id, state.clock.monotonic())
+        claims = [Send(owner, message) for owner in others]
         needed = max(0, self.quorum.missing((), others))
         self.spare = claims[needed:]
         self.turn = state.clock.monotonic() + state.load.hedging.delay

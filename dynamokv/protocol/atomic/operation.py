@@ -303,8 +303,7 @@ class AtomicOp(AtomicSteps):
             return self._end(*self.quorum.why_not(state))
         digests = [records.digest(record)]
         message = Claim(*self._head(state), self.term, [self.key], digests)
-        turn = self.id % len(others) if others else 0
-        others = others[turn:] + others[:turn]
+        others = state.read_order(others, self.id, state.clock.monotonic())
         missing = self.quorum.missing((state.node_id,), others)
         if state.terms.stored.get(partition_of(self.key)) != self.term:
             # An owner can read the partition only if it has promised the term.

@@ -233,3 +233,8 @@ def test_options_arrive(tmp_path: Path) -> None:
         status = node.status()
         assert (status["n"], status["partitions"]) == (2, 16)
         assert node.config.zone == "z"
+
+
+def test_a_client_tells_its_zone_to_the_choice_of_owners(members):
+    with dynamokv.connect([members[0].address], zone="north") as client:
+        assert client._session.running().state.settings.zone == "north"
