@@ -16,6 +16,7 @@ from dynamokv.api.sessions.session import Access
 
 if TYPE_CHECKING:
     from dynamokv.api.atomic.blocking import AtomicBucket
+    from dynamokv.api.feeds.messages import Subscription
     from dynamokv.api.feeds.watch import Watch
     from dynamokv.api.locks.blocking import Election, Lock
 
@@ -106,6 +107,35 @@ class BlockingStore(Handle):
         from dynamokv.api.feeds.watcher import KeyWatcher
 
         return Watch(self, KeyWatcher, key, default)
+
+    def publish(self, channel: Key, value: Any, *, timeout: float | None = None) -> None:
+        """Send ``value`` to all present subscribers of ``channel``, in any process of the ring.
+        Nothing is stored, and each subscriber gets the message at most once.
+
+        Args:
+            channel: a name, as for a key. Each bucket has channels of its own.
+            value: anything that ``put`` accepts.
+            timeout: seconds to wait for an owner of the channel; None uses the store's timeout.
+
+        Raises:
+            Unavailable: no majority of the channel's owners is reachable. Nothing was sent.
+            Indeterminate: no owner has answered, and subscribers may have got the message.
+            UpgradeRequired: a member of the ring runs a release without channels.
+        """
+        self._run(calls.publish(self._scope, channel, value, timeout))
+
+    def subscribe(self, *channels: Key) -> Subscription:
+        """Return a subscription to these channels, for use as a context manager. Inside the block,
+        iterate over it or call its ``get``: each message that is published from then on arrives,
+        or a later ``Message`` has ``missed`` set.
+
+        Raises:
+            Unavailable: the owners of a channel have not answered for the store's timeout.
+            UpgradeRequired: a member of the ring runs a release without channels.
+        """
+        from dynamokv.api.feeds.messages import Subscription
+
+        return Subscription(self, channels)
 
     def put(
         self,

@@ -362,6 +362,14 @@ def _checked_context(context: object) -> bytes:
 # --- the ring -------------------------------------------------------------------------------------
 
 
+def publish(scope: Scope, channel: Key, value: Any, timeout: float | None) -> Call[None]:
+    """Pass a value to the subscribers of a channel. The core numbers the message."""
+    names, encoded = [scope.name(channel)], encode_value(value, scope.serializer)
+    reply = yield m.Publish(0, 0, scope.budget_of(timeout), names, encoded, 0, 0, 0)
+    if type(reply) is not m.Published:
+        raise error_of(reply)
+
+
 def nothing() -> Call[None]:
     """A call without a request. Like any other, it opens a store that is not open yet."""
     yield from ()

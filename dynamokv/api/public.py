@@ -9,6 +9,7 @@ from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.atomic.calls import AtomicEntry
 from dynamokv.api.blocking import BlockingStore, Bucket
 from dynamokv.api.client import Client, DistributedKVStore, connect
+from dynamokv.api.feeds.messages import AsyncSubscription, Message, Subscription
 from dynamokv.api.feeds.watch import AsyncWatch, Watch
 from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
 from dynamokv.api.locks.blocking import Election, Lock
@@ -24,6 +25,7 @@ __all__ = [
     "AsyncLock",
     "AsyncNode",
     "AsyncStore",
+    "AsyncSubscription",
     "AsyncWatch",
     "AtomicBucket",
     "AtomicEntry",
@@ -35,8 +37,10 @@ __all__ = [
     "Election",
     "Entry",
     "Lock",
+    "Message",
     "Node",
     "Receipt",
+    "Subscription",
     "Watch",
     "connect",
     "from_url",

@@ -13,14 +13,17 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from copy import copy
+from functools import partial
 from itertools import count
 from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.channels.publisher import Publisher
 from dynamokv.protocol.coordinator.forward import ForwardOp, route
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
+from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.feeds.relay import Relay
 from dynamokv.protocol.membership import seeds
 from dynamokv.protocol.membership.former_members import FormerMembers
@@ -94,7 +97,8 @@ class ClientNode:
     def __init__(self, state: ProcessState) -> None:
         self.state = state
         self.pending = PendingRequests(state)
-        self.relay = Relay(state, self.pending.new_id, self._members_for, self.why_not_ready)
+        relay = Relay(state, self.pending.new_id, self._members_for, self.why_not_ready)
+        self.feeds = FeedClient(state, relay, partial(Publisher, state, self.pending.new_id))
         self.ready = False
         self._seeds = seeds.addresses(state)
         self._next_topology_request = 0.0
@@ -106,8 +110,10 @@ class ClientNode:
         self._attempt_ids = count(self.pending.last_id + _ATTEMPT_IDS)
         self._handlers: dict[type[Any], Callable[[Any], list[Effect]]] = {
             e.Manage: lambda event: self.request(*event),
-            e.Forget: lambda event: self.pending.forget(event.ticket),
-            e.PeerUp: self._on_peer_up,
+            e.Forget: lambda event: (
+                self.pending.forget(event.ticket) + self.feeds.forget(event.ticket)
+            ),
+            e.PeerUp: lambda event: self._on_peer_up(event) + self.feeds.flush(),
             e.PeerDown: self._on_peer_down,
             e.Undelivered: self._on_undelivered,
             e.SeedResolved: self._on_seed_resolved,
@@ -136,12 +142,12 @@ class ClientNode:
 
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
-        return min(self._next_topology_request, self.pending.next_deadline(), self.relay.due)
+        return min(self._next_topology_request, self.pending.next_deadline(), self.feeds.due)
 
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """``step`` for a ``Request``, without the event object."""
-        if type(message) is m.Poll:
-            return self.relay.begin(ticket, message)
+        if type(message) in FEED_REQUESTS:
+            return self.feeds.begin(ticket, message)
         now = self.state.clock.monotonic()
         deadline = now + message.budget_ms / 1000
         origin = _new(Origin, (e.LOCAL, ticket))
@@ -178,7 +184,7 @@ class ClientNode:
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
-        if self.relay.polls and (effects := self.relay.receive(peer, message)) is not None:
+        if self.feeds.active and (effects := self.feeds.receive(peer, message)) is not None:
             return effects
         if type(message) in CALL_ANSWERS:
             return self.pending.reply(message.id, peer, message)
@@ -191,7 +197,7 @@ class ClientNode:
                 effects.append(Send(peer, m.TopologyRequest(0, self.state.settings.cluster)))
             return effects
         if isinstance(message, (m.TopologyReply, m.Announce)):
-            return self._adopt(message.topology)
+            return self._adopt(message.topology) + self.feeds.flush()
         if type(message) is m.JoinAnswer:
             if message.reason != m.JoinReason.MISMATCH:
                 return []
@@ -250,7 +256,7 @@ class ClientNode:
     def _on_peer_down(self, event: e.PeerDown) -> list[Effect]:
         self.state.linked.discard(NodeId(event.peer))
         self.state.up.discard(NodeId(event.peer))
-        return self.pending.peer_down(event.peer) + self.relay.on_peer_down(event.peer)
+        return self.pending.peer_down(event.peer) + self.feeds.on_peer_down(event.peer)
 
     def _members_for(self, name: bytes) -> list[NodeId]:
         """The members that can serve polls, the owners of this name first."""
@@ -270,15 +276,15 @@ class ClientNode:
     def _on_undelivered(self, event: e.Undelivered) -> list[Effect]:
         self.state.counters["undelivered"] += 1
         message: Any = event.message
-        if type(message) is m.Poll:
-            return self.relay.on_peer_down(event.peer)
+        if type(message) in FEED_REQUESTS:
+            return self.feeds.on_undelivered(event.peer, message)
         if type(message) in _CALLS:
             return self.pending.fail(message.id, event.peer, "unreachable", untouched=True)
         return []
 
     def _on_tick(self, _: e.Tick) -> list[Effect]:
         now = self.state.clock.monotonic()
-        effects = self.pending.expire(now) + self.relay.expire(now)
+        effects = self.pending.expire(now) + self.feeds.flush()
         if now < self._next_topology_request:
             return effects
         effects += self._former.tick(now)

@@ -5,7 +5,8 @@ Rules:
     - A member without sessions does nothing here.
     - A member that is an owner itself polls its own copies by the same messages. They do not leave
       the process, and a step handles only a few of them, so that it stays short.
-    - While any member is of an earlier release, applications can subscribe to nothing.
+    - While any member is of an earlier release, applications can subscribe to nothing, and
+      publish nothing.
 """
 
 from __future__ import annotations
@@ -15,6 +16,9 @@ from collections.abc import Callable
 from math import inf
 from typing import Any, Final
 
+from dynamokv.protocol.channels.owner import OwnedChannels
+from dynamokv.protocol.channels.publisher import MemberPublisher
+from dynamokv.protocol.channels.subscribers import SubscribedChannels
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.feeds.features import PeerFeatures, unsupported
 from dynamokv.protocol.feeds.sessions import Sessions
@@ -48,10 +52,21 @@ class FeedServer:
         self.features = PeerFeatures(state)
         self.replicas = WatchedReplicas(state)
         self.keys = WatchedKeys(state, new_id, self.features)
+        self.channels = SubscribedChannels(state, new_id, self.features)
+        owned = OwnedChannels(state)
+        self.publisher = MemberPublisher(
+            state, new_id, self.features, self._outdated, owned.fan_out
+        )
         self._state = state
         self._why_not = why_not
-        self._for_members: dict[int, Sessions[Any]] = {Feed.REPLICAS: self.replicas}
-        self._for_applications: dict[int, Sessions[Any]] = {Feed.KEYS: self.keys}
+        self._for_members: dict[int, Sessions[Any]] = {
+            Feed.REPLICAS: self.replicas,
+            Feed.OWNED_CHANNELS: owned,
+        }
+        self._for_applications: dict[int, Sessions[Any]] = {
+            Feed.KEYS: self.keys,
+            Feed.CHANNELS: self.channels,
+        }
         self._feeds = self._for_members | self._for_applications
         self._own_messages: deque[Any] = deque()
 
@@ -69,16 +84,22 @@ class FeedServer:
             effects.append(Send(origin.peer, m.KnownEpoch(state.epoch)))
         return effects
 
+    def on_publish(self, origin: Origin, publish: m.Publish) -> list[Effect]:
+        """A message of this process or of one of its workers, or one for it as an owner."""
+        self.active = True
+        return self.publisher.begin(origin, publish)
+
     def on_peer_down(self, peer: bytes) -> None:
         """The connection to a member broke."""
         self.features.forget(peer)
+        self.publisher.on_peer_down(peer)
         for sessions in self._feeds.values():
             sessions.on_peer_down(peer)
 
     def flush(self, effects: list[Effect]) -> list[Effect]:
         """Add to the effects of an event what follows from it for the sessions."""
         now = self._state.clock.monotonic()
-        effects = self._for_others(effects + self._check_ring(now))
+        effects = self._for_others(effects + self._check_ring(now) + self.publisher.flush(now))
         left = OWN_MESSAGES_PER_STEP
         while True:
             for sessions in self._feeds.values():
@@ -88,7 +109,7 @@ class FeedServer:
             left -= 1
             effects += self._for_others(self._deliver(self._own_messages.popleft()))
         deadlines = [sessions.next_deadline for sessions in self._feeds.values()]
-        self.due = now if self._own_messages else min(deadlines)
+        self.due = now if self._own_messages else min(*deadlines, self.publisher.due)
         self.active = self.due < inf
         return effects
 
@@ -100,14 +121,19 @@ class FeedServer:
             return [it for sessions in self._feeds.values() for it in sessions.end_all(failed)]
         if not any(sessions.sessions for sessions in self._for_applications.values()):
             return []
-        for member, level in self.features.levels.items():
-            if not level and state.is_member(member):
-                failed = unsupported(f"the member at {state.address_of(NodeId(member))}")
-                feeds = self._for_applications.values()
-                return [it for sessions in feeds for it in sessions.end_all(failed)]
+        if outdated := self._outdated():
+            feeds = self._for_applications.values()
+            return [it for sessions in feeds for it in sessions.end_all(outdated)]
         return self.features.ask(
             sorted(state.up.difference(self.features.levels, [state.node_id])), now
         )
+
+    def _outdated(self) -> m.Failed | None:
+        """The failure of every request, if a member is known to be of an earlier release."""
+        for member, level in self.features.levels.items():
+            if not level and self._state.is_member(member):
+                return unsupported(f"the member at {self._state.address_of(NodeId(member))}")
+        return None
 
     def _for_others(self, effects: list[Effect]) -> list[Effect]:
         """The effects without the messages to this member itself, which are queued."""

@@ -119,6 +119,7 @@ class Node:
                 *pending.forget(event.ticket),
                 *life.manager.forget(event.ticket),
                 *self.scans.forget(event.ticket),
+                *self.feeds.publisher.forget(event.ticket),
             ],
             e.PeerUp: self._on_peer_up,
             e.PeerDown: self._on_peer_down,
@@ -172,6 +173,7 @@ class Node:
             m.TopologyReply: self._on_topology_reply,
             m.Features: self._on_features,
             m.Poll: serve(lambda _, peer, poll: self.feeds.on_poll(Origin(peer, poll.id), poll)),
+            m.Publish: serve(lambda _, peer, it: self.feeds.on_publish(Origin(peer, it.id), it)),
             m.JoinRequest: life.on_join_request,
             m.JoinAnswer: life.on_join_answer,
             m.Identify: partial(identify, state),
@@ -323,6 +325,8 @@ class Node:
             return self.scans.begin(origin, request)
         if type(request) is m.Poll:
             return self.feeds.on_poll(origin, request)
+        if type(request) is m.Publish:
+            return self.feeds.on_publish(origin, request)
         assert state.topology is not None
         if state.topology.n < request.level < Consistency.ALL:
             text = (
@@ -389,11 +393,15 @@ class Node:
         answered = self.state.calls.get(message.id)
         if answered is not None:
             return answered(peer, message)
+        if message.id in self.feeds.publisher.calls:
+            return self.feeds.publisher.receive(peer, message)
         if type(message) is m.Refused:
             return self.pending.fail(message.id, peer, message.detail, untouched=True)
         return self.pending.reply(message.id, peer, message)
 
     def _on_refresh(self, peer: bytes, message: m.Refresh) -> list[Effect]:
+        if message.id in self.feeds.publisher.calls:
+            return self.feeds.publisher.receive(peer, message)
         self.hint_delivery.on_refresh(message.id, peer)
         self.scans.on_refresh(message.id, peer)
         effects = self.pending.refresh(message.id, peer, message.epoch)

@@ -62,6 +62,7 @@ class NodeState(ProcessState):
         lacks_writes: it was taken because the store lacks a write, and that is not reported yet.
         closing: a clean shutdown is in progress, and nothing new is accepted.
         calls: handlers of answers, by message id; requests have their own table.
+        subscriptions: to channels, of the processes that this member serves.
         watched: the rows whose changes the runtime reports, each with those who watch it.
         topology_listeners: called after each change of the topology.
         lags_ms: the age of recent writes when they came from their coordinators.
@@ -97,6 +98,7 @@ class NodeState(ProcessState):
         self.leases = LeaseTimers(clock)
         self.late_attempts = LateAttempts()
         self.calls: dict[int, Answered] = {}
+        self.subscriptions = 0
         self.watched: dict[bytes, dict[Any, None]] = {}
         self.topology_listeners: list[TopologyListener] = []
         self.lags_ms: deque[int] = deque(maxlen=LAG_SAMPLES)

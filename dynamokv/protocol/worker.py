@@ -30,7 +30,9 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Version
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.channels.publisher import WorkerPublisher
 from dynamokv.protocol.effects import Effect, Event, Send
+from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.feeds.relay import Relay
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record_codec import decode
@@ -118,7 +120,13 @@ class WorkerNode:
         self._unread_id = 0
         self._calls: dict[int, _Call] = {}
         self._next_deadline = inf
-        self._relay = Relay(state, self._new_id, lambda _: [MEMBER] * self.linked, why_absent)
+        self._feeds = FeedClient(
+            state,
+            Relay(state, self._new_id, lambda _: [MEMBER] * self.linked, why_absent),
+            lambda features: WorkerPublisher(
+                state, self._new_id, features, lambda: MEMBER * self.linked, why_absent
+            ),
+        )
 
     @property
     def may_be_bypassed(self) -> bool:
@@ -143,7 +151,8 @@ class WorkerNode:
         if type(event) is e.Forget:
             self._unread_id = self._last_id
             self._calls = {id: it for id, it in self._calls.items() if it.ticket != event.ticket}
-        return self._expire() + self._relay.expire(self._now()) if kind is e.Tick else []
+            return self._feeds.forget(event.ticket)
+        return self._expire() + self._feeds.flush() if kind is e.Tick else []
 
     def why_not_ready(self) -> str:
         """What this worker waits for, for error texts."""
@@ -151,12 +160,12 @@ class WorkerNode:
 
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
-        return min(self._next_deadline, self._relay.due)
+        return min(self._next_deadline, self._feeds.due)
 
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """``step`` for a ``Request``, without the event object."""
-        if type(message) is m.Poll:
-            return self._relay.begin(ticket, message)
+        if type(message) in FEED_REQUESTS:
+            return self._feeds.begin(ticket, message)
         is_lost = type(message) is Lost
         request, began_ms = message if is_lost else (message, self.state.clock.wall_ms())
         deadline = self._now() + request.budget_ms / 1000
@@ -171,7 +180,7 @@ class WorkerNode:
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
-        if self._relay.polls and (effects := self._relay.receive(peer, message)) is not None:
+        if self._feeds.active and (effects := self._feeds.receive(peer, message)) is not None:
             return effects
         if type(message) in CALL_ANSWERS:
             return self._on_answer(message)
@@ -184,7 +193,7 @@ class WorkerNode:
             if message.id in self._calls:
                 self._calls[message.id].sent = False
             self._on_lost()
-            return self._relay.on_peer_down(MEMBER)
+            return self._feeds.on_peer_down(MEMBER)
         return []
 
     def _new_id(self) -> int:
@@ -291,7 +300,7 @@ class WorkerNode:
             self.ready = True
             effects.append(e.Ready())
         self.linked = True
-        return effects + self._send_waiting()
+        return effects + self._send_waiting() + self._feeds.flush()
 
     def _send_waiting(self) -> list[Effect]:
         effects: list[Effect] = []
@@ -309,11 +318,11 @@ class WorkerNode:
             call.sent = call.checks = False
             call.regroup = None
         self._on_lost()
-        return self._relay.on_peer_down(MEMBER)
+        return self._feeds.on_peer_down(MEMBER)
 
     def _on_undelivered(self, message: Any) -> list[Effect]:
-        if type(message) is m.Poll:
-            return self._relay.on_peer_down(MEMBER)
+        if type(message) in FEED_REQUESTS:
+            return self._feeds.on_undelivered(MEMBER, message)
         call = self._calls.get(getattr(message, "id", 0))
         if call is not None:
             call.sent = call.checks = False

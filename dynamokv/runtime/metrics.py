@@ -37,6 +37,7 @@ WATCHED = (
     "promises_recalled",
     "puts_made_again",
     "atomic_outbid",
+    "messages_published", "messages_delivered", "messages_dropped",
     "sibling_cap_refused", "refused_to_clients", "frames_rejected",
 )  # fmt: skip
 """Counters that operators watch. They are reported as 0 from the start, so that alerts on them find
@@ -91,6 +92,7 @@ def metrics_of(
         **state.load.figures(),
         "hinted_keys": sum(account.keys for account in state.hints.by_target.values()),
         "hinted_bytes": state.hints.size,
+        "subscriptions": state.subscriptions,
         "counters": counters,
         "trees": tree_status(state),
         "horizons": horizons(state),

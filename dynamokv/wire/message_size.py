@@ -53,6 +53,7 @@ def _getter(cls: type[Any], names: tuple[str, str]) -> tuple[itemgetter[Any], bo
 _OTHERS: Final[dict[type[Any], Callable[[Any], int]]] = {
     m.Poll: lambda it: sum(map(len, it.names)) + LONG_BYTES * len(it.dropped),
     m.News: lambda it: sum(map(len, it.records)) + LONG_BYTES * len(it.behind),
+    m.Publish: lambda it: len(it.names[0]) + len(it.value),
     m.StatusReply: lambda it: len(it.document),
     m.AtomicRequest: lambda it: len(it.names[0]) + len(it.content),
     m.AtomicDone: lambda it: len(it.content),

@@ -32,6 +32,9 @@ from dynamokv.wire.atomic import AtomicBatchDone as AtomicBatchDone
 from dynamokv.wire.atomic import AtomicDone as AtomicDone
 from dynamokv.wire.atomic import AtomicMessage, BatchMessage
 from dynamokv.wire.atomic import AtomicRequest as AtomicRequest
+from dynamokv.wire.channels import ChannelMessage
+from dynamokv.wire.channels import Publish as Publish
+from dynamokv.wire.channels import Published as Published
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.polls import Features as Features
 from dynamokv.wire.polls import News as News
@@ -498,6 +501,7 @@ CallRequest: TypeAlias = (
     | AtomicRequest
     | AtomicBatch
     | Poll
+    | Publish
 )
 """The requests that applications make."""
 
@@ -557,6 +561,7 @@ Message: TypeAlias = (
     | AtomicMessage
     | BatchMessage
     | PollMessage
+    | ChannelMessage
 )
 
 

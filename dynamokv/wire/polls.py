@@ -39,6 +39,12 @@ class Feed(IntEnum):
     REPLICAS = 2
     """The member's own copies of keys. It serves the members that watch keys for applications."""
 
+    CHANNELS = 3
+    """Channels, with the messages of all their owners. Any member serves applications with it."""
+
+    OWNED_CHANNELS = 4
+    """Channels, with the messages that the member fans out itself. It serves other members."""
+
 
 class Poll(NamedTuple):
     """Change the subscriptions of a session, and wait for its news. Answered by ``News``, or by

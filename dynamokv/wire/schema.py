@@ -144,6 +144,8 @@ VALUES = Kind(list, _values)
 ROWS = Kind(list, _rows)
 NAME = Kind(bytes, row_keys.is_name)
 NAMES = Kind(list, _names)
+ONE_NAME = Kind(list, lambda value: _is_one(value, row_keys.is_name))
+VALUE = Kind(bytes, _at_most(limits.VALUE_BYTES_MAX))
 TOPICS = Kind(list, lambda value: _blobs(value) and all(map(row_keys.is_any_name, value)))
 """Names to subscribe to, ordinary or atomic. There may be none, and one may come twice."""
 
@@ -275,6 +277,8 @@ _TAGS: tuple[tuple[int, type[Any], tuple[Kind, ...]], ...] = (
         (*(NUMBER, NUMBER, DURATION, NUMBER, NUMBER, NUMBER, DURATION), NUMBERS, TOPICS, NUMBERS),
     ),
     (73, m.News, (NUMBER, DURATION, DURATION, NUMBERS, BLOBS, BLOBS, NUMBERS)),
+    (74, m.Publish, (NUMBER, NUMBER, DURATION, ONE_NAME, VALUE, NUMBER, NUMBER, NUMBER)),
+    (75, m.Published, (NUMBER,)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}
@@ -399,7 +403,8 @@ class Trait(Flag):
     CALL = auto()
     """An application makes it. A client forwards it, and a shared member serves it for workers."""
     WRITE = auto()
-    """It can change a key. For atomic keys that depends on the action: see ``is_write``."""
+    """It can change a key, or reach subscribers. For atomic keys that depends on the action: see
+    ``is_write``."""
     ATOMIC = auto()
     """A call for atomic keys. Its token makes it safe to send again."""
     OPEN_TO_CLIENTS = auto()
@@ -453,6 +458,8 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     m.ManageRequest: _CALL | Trait.FOR_ANY_MEMBER,
     # It waits at its member, so it takes no credit, and its latency says nothing.
     m.Poll: _DATA_CALL,
+    # It is answered at once, and must stay with the first owner, so it takes no credit either.
+    m.Publish: _DATA_CALL | Trait.WRITE | Trait.BY_NAMES | Trait.HANDED_OVER,
     # From a coordinator to the replicas.
     m.Fetch: _TO_REPLICA,
     m.Replicate: _TO_REPLICA | Trait.WRITE,
@@ -482,7 +489,7 @@ TRAITS: Final[dict[type[Any], Trait]] = {
 CALL_ANSWERS: Final = frozenset(
     {
         *(m.PutDone, m.GetDone, m.Scanned, m.AtomicDone, m.AtomicBatchDone),
-        *(m.StatusReply, m.News, m.Failed),
+        *(m.StatusReply, m.News, m.Published, m.Failed),
     }
 )
 """What a coordinator returns to the sender of a call."""

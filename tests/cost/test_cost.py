@@ -16,13 +16,13 @@ BOUNDS = {
     "core: replicate": Cost(10, 391),
     "core: get for a client": Cost(32, 1107),
     "core: put for a client": Cost(47, 1738),
-    "client: get": Cost(37, 1446),
-    "client: put": Cost(39, 1343),
+    "client: get": Cost(37, 1445),
+    "client: put": Cost(39, 1342),
     "store: write": Cost(31, 1007),
     "store: write in company": Cost(15, 580),
     "member: get": Cost(67, 2191),
     "member: put": Cost(110, 3683),
-    "member: get in company": Cost(23, 732),
+    "member: get in company": Cost(23, 733),
     "member: put in company": Cost(36, 1228),
 }
 

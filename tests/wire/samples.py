@@ -113,6 +113,8 @@ MESSAGES: tuple[Message, ...] = (
     m.Features(1),
     m.Poll(110, 111, 112, 1, U64 - 1, 113, 114, [115, 116], [NAMES[0], *ATOMIC_NAMES], [117]),
     m.News(118, 119, 120, [121, 122], [b"record", b""], [b"seal", b"seal"], [123]),
+    m.Publish(124, 125, 126, [NAMES[0]], b"value", U64 - 1, 128, 127),
+    m.Published(129),
 )
 
 MODEST: tuple[Message, ...] = (

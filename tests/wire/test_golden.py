@@ -122,6 +122,8 @@ TAGS = [
     (71, "Features", "level"),
     (72, "Poll", "id epoch budget_ms feed session number hold_ms handles names dropped"),
     (73, "News", "id held_ms age_ms handles records seals behind"),
+    (74, "Publish", "id epoch budget_ms names value publisher number previous"),
+    (75, "Published", "id"),
 ]
 
 
@@ -179,7 +181,7 @@ def test_every_message_has_one_tag() -> None:
                 "UNSUPPORTED": 9,
             },
         ),
-        (polls.Feed, {"KEYS": 1, "REPLICAS": 2}),
+        (polls.Feed, {"KEYS": 1, "REPLICAS": 2, "CHANNELS": 3, "OWNED_CHANNELS": 4}),
         (m.Management, {"LEAVE": 1, "REMOVE": 2, "RECOVER": 3, "PLAN": 4, "LIMIT": 5}),
         (atomic.Action, {"READ": 0, "WRITE": 1, "INCREMENT": 2, "TOUCH": 3}),
         (m.PutError, {"CONTEXT": 1, "SIBLINGS": 2}),

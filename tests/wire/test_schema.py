@@ -474,7 +474,7 @@ def test_every_call_begins_with_the_fields_that_forwarding_replaces():
 
 def test_every_call_that_writes_is_handed_over_and_rate_limited():
     writes = having(Trait.CALL | Trait.WRITE)
-    assert writes == {m.PutRequest, m.Touch, m.AtomicRequest, m.AtomicBatch}
+    assert writes == {m.PutRequest, m.Touch, m.AtomicRequest, m.AtomicBatch, m.Publish}
     assert writes <= having(Trait.HANDED_OVER | Trait.RATE_LIMITED)
 
 

@@ -47,6 +47,9 @@ SHARE_LEFT: Final = 1 / 2
 """A call that has this share of its time left is always started: the estimated duration may be
 outdated."""
 
+_IN_ORDER: Final = (m.PutRequest, m.Publish)
+"""Calls that keep their order for each name."""
+
 
 class Waiting(NamedTuple):
     """A queued call. ``until``: when its caller's ``timeout`` ends, in the clock's monotonic
@@ -125,7 +128,7 @@ class CallQueue:
             self._counted_from = now
         lane[ticket] = call
         self.bytes += call.weight
-        if type(request) is m.PutRequest:
+        if type(request) in _IN_ORDER:
             for name in request.names:
                 _, count = self._written.get(name, (lane, 0))
                 self._written[name] = (lane, count + 1)
@@ -193,7 +196,7 @@ class CallQueue:
         self._begin(ticket, request)
 
     def _lane_for(self, call: Waiting) -> OrderedDict[int, Waiting]:
-        if self._written and type(call.request) is m.PutRequest:
+        if self._written and type(call.request) in _IN_ORDER:
             for name in call.request.names:
                 if name in self._written:
                     return self._written[name][0]
@@ -201,7 +204,7 @@ class CallQueue:
 
     def _left(self, call: Waiting) -> None:
         self.bytes -= call.weight
-        if type(call.request) is m.PutRequest:
+        if type(call.request) in _IN_ORDER:
             for name in call.request.names:
                 lane, count = self._written.pop(name)
                 if count > 1:

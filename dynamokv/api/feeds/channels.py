@@ -1,0 +1,84 @@
+"""The channels that one process is subscribed to. All listeners of a channel share a subscription,
+as those of a key do, so each message reaches the process once.
+
+Everything here runs on the scheduler of the process.
+
+Rules:
+    - A message whose number is not above its publisher's last one is a repetition, or has been
+      overtaken. It is dropped.
+    - Listeners get a ``GAP`` wherever messages may be missing: where the member says so, where the
+      chain of a publisher's numbers is broken, and where a new session begins.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Final
+
+from dynamokv.api.feeds.keys import Listener, _Key
+from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, Subscription, Subscriptions
+from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.wire.channels import GAP, SUBSCRIBED, decode_message, is_message
+from dynamokv.wire.polls import Feed
+
+PUBLISHERS_MAX: Final = 10_000
+"""Publishers of a channel whose last numbers are remembered. A message is repeated only within the
+timeout of its call, so only those that have published lately matter."""
+
+
+class Channels:
+    """The subscribed channels of one process. A listener's ``on_state`` gets each record of
+    ``wire.channels``."""
+
+    def __init__(self, scheduler: Scheduler, now: Callable[[], float]) -> None:
+        self._subscriptions = Subscriptions(scheduler, Feed.CHANNELS, now)
+        self._channels: dict[bytes, _Channel] = {}
+
+    @classmethod
+    def of(cls, scheduler: Scheduler, now: Callable[[], float]) -> Channels:
+        """Those of the process that this scheduler runs."""
+        if cls not in scheduler.parts:
+            scheduler.parts[cls] = cls(scheduler, now)
+        channels: Channels = scheduler.parts[cls]
+        return channels
+
+    def listen(self, name: bytes, listener: Listener) -> None:
+        """Report ``SUBSCRIBED`` when the subscription stands, and then each message."""
+        if name not in self._channels:
+            channel = _Channel(name, self._subscriptions, lambda: self._channels.pop(name, None))
+            self._channels[name] = channel
+        self._channels[name].add(listener, HOLD_SECONDS)
+
+    def unlisten(self, name: bytes, listener: Listener) -> None:
+        """Report no more to a listener, unless it has been removed."""
+        if name in self._channels:
+            self._channels[name].remove(listener)
+
+
+class _Channel(_Key):
+    """One channel, as the ``Subscriber`` of its subscriptions."""
+
+    def __init__(
+        self, name: bytes, subscriptions: Subscriptions, on_unused: Callable[[], object]
+    ) -> None:
+        super().__init__(name, subscriptions, on_unused)
+        self._last: OrderedDict[int, int] = OrderedDict()
+
+    def on_record(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+        if not is_message(record):
+            super().on_record(subscription, SUBSCRIBED if record == SUBSCRIBED else GAP, seal)
+            return
+        publisher, number, previous, _ = decode_message(record)
+        last = self._last.pop(publisher, None)
+        self._last[publisher] = max(number, last or 0)
+        if len(self._last) > PUBLISHERS_MAX:
+            self._last.popitem(last=False)
+        if last is not None and (previous > last or number < last):
+            super().on_record(subscription, GAP, seal)
+        if last is None or number > last:
+            super().on_record(subscription, record, seal)
+
+    def on_restart(self, subscription: Subscription) -> None:
+        if subscription is self._present:
+            super().on_record(subscription, GAP, b"")

@@ -1,0 +1,235 @@
+"""Subscriptions of the blocking and the asyncio API. They differ only in how they wait."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Self, TypeAlias
+
+from dynamokv.api.calls import Key, nothing
+from dynamokv.api.feeds.inbox import CLOSED, Inbox
+from dynamokv.api.feeds.watch import Store, seconds_to_wait
+from dynamokv.api.handles import Handle
+from dynamokv.api.locks.lease import Future
+from dynamokv.api.sessions.scheduler import Action
+from dynamokv.api.values import decode_value
+from dynamokv.errors import ClosedError, DynamoKVError
+from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.threads import check_may_wait
+from dynamokv.wire.channels import decode_message
+
+_Begin: TypeAlias = Callable[[Future], Action]
+"""Begins something that ends with the result of a future. Returns what gives it up."""
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """A published value, as a subscriber receives it.
+
+    Attributes:
+        value: what was published.
+        channel: its channel, as it was passed to ``subscribe`` or ``add``.
+        missed: True if messages before this one may have been lost.
+    """
+
+    value: Any
+    channel: Key
+    missed: bool = False
+
+
+class BaseSubscription(Handle):
+    """What both kinds of subscription share."""
+
+    _inbox: Inbox | None = None
+
+    def __init__(self, store: Store, channels: Iterable[Key]) -> None:
+        self._store = store
+        self._unstarted = self._named(channels)
+        self._closed = False
+
+    @property
+    def channels(self) -> list[Key]:
+        """The channels that this object is subscribed to."""
+        return list((self._unstarted | (self._inbox.channels if self._inbox else {})).values())
+
+    def remove(self, *channels: Key) -> None:
+        """Unsubscribe from these channels, and discard their messages that were not taken yet. It
+        does not wait, so it needs no ``await``. Unknown channels are ignored."""
+        names = self._named(channels)
+        self._unstarted = {it: key for it, key in self._unstarted.items() if it not in names}
+        if self._inbox is not None and not self._closed:
+            self._running().remove(names)
+
+    def close(self) -> None:
+        """End the subscription, and with it any loop over it. Any thread may call this. It also
+        ends when it is garbage collected, or when its store is closed."""
+        self._closed = True
+        self.__del__()
+
+    def __del__(self) -> None:
+        if self._inbox is not None and not self._inbox.scheduler.is_inherited:
+            self._inbox.close()
+
+    def _named(self, channels: Iterable[Key]) -> dict[bytes, Key]:
+        return {self._store._scope.name(channel): channel for channel in channels}
+
+    def _running(self) -> Inbox:
+        """The inbox in the present process."""
+        self._check_open()
+        scheduler, inbox = self._store._session.scheduler(), self._inbox
+        if inbox is None or inbox.scheduler is not scheduler:
+            inherited = inbox.channels if inbox else {}
+            inbox = self._inbox = Inbox(scheduler, self._store._scope, inherited)
+        return inbox
+
+    def _check_open(self) -> None:
+        if self._closed:
+            self.close()  # another thread may have closed it while it was being started
+            raise ClosedError(CLOSED)
+
+    def _deadline(self, timeout: float | None) -> Callable[[], float | None]:
+        """What returns the seconds that are left of a timeout."""
+        seconds, now = seconds_to_wait(timeout), self._store._scope.clock.monotonic
+        began = now()
+        return lambda: None if seconds is None else max(0.0, began + seconds - now())
+
+    def _message(self, channel: Key, record: bytes, missed: bool) -> Message:
+        try:
+            value = decode_value(decode_message(record)[3], self._store._scope.serializer)
+        except DynamoKVError:
+            self._running().note_dropped(self._store._scope.name(channel))
+            raise
+        return Message(value, channel, missed)
+
+
+def _checked(result: bool | DynamoKVError) -> bool:
+    if isinstance(result, DynamoKVError):
+        raise copy.copy(result)  # several callers may get the same error
+    return result
+
+
+class Subscription(BaseSubscription):
+    """The messages of some channels, as returned by ``kv.subscribe(channel)``. Iterate over it, or
+    call ``get``. After an error, the subscription continues with the next call."""
+
+    def __init__(self, store: Store, channels: Iterable[Key]) -> None:
+        super().__init__(store, ())
+        self.add(*channels)
+
+    def add(self, *channels: Key) -> None:
+        """Subscribe to more channels. Returns when their subscriptions stand. The errors are those
+        of ``get``; after one, none of the new channels is subscribed to."""
+        named, inbox = self._named(channels), self._running()
+        self._wait(inbox, partial(inbox.add, named))
+
+    def get(self, timeout: float | None = None) -> Message | None:
+        """Wait for the next message, and return it.
+
+        Args:
+            timeout: seconds to wait; None waits without limit.
+
+        Returns:
+            The ``Message``, or None if none has come within the timeout.
+
+        Raises:
+            Unavailable: the owners of a channel have not answered for the store's timeout.
+            UpgradeRequired: a member of the ring runs a release without channels.
+            Overloaded: a rate limit, or the limit of subscriptions, was reached.
+            SerializationError: the next message cannot be decoded. It is skipped.
+            HandleError: the subscription or its store is closed.
+        """
+        left, inbox = self._deadline(timeout), self._running()
+        while (taken := inbox.take()) is None:
+            if not self._wait(inbox, partial(inbox.wait, left())):
+                return None
+        return self._message(*taken)
+
+    def _wait(self, inbox: Inbox, begin: _Begin) -> bool:
+        check_may_wait()
+        future = ThreadFuture()
+        give_up = begin(future)
+        try:
+            self._check_open()
+            return _checked(inbox.scheduler.wait(future, None))
+        except BaseException:
+            give_up()
+            raise
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Message:
+        try:
+            message = self.get()
+        except ClosedError:
+            if self._closed:
+                raise StopIteration from None
+            raise
+        assert message is not None, "only a timeout gives none"
+        return message
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+
+class AsyncSubscription(BaseSubscription):
+    """The messages of some channels, as returned by ``kv.subscribe(channel)`` in the asyncio API.
+    It stands once ``async with`` has been entered, or ``add`` has returned. Otherwise it is like
+    ``Subscription``. A call that is cancelled loses no message."""
+
+    async def add(self, *channels: Key) -> None:
+        """Subscribe to more channels, as ``Subscription.add`` does."""
+        named = self._named(channels)
+        await self._store._run(nothing())
+        inbox = self._running()
+        await self._wait(inbox, partial(inbox.add, self._unstarted | named))
+        self._unstarted = {}
+
+    async def get(self, timeout: float | None = None) -> Message | None:
+        """Wait for the next message, and return it, or None if none has come within ``timeout``
+        seconds. The errors are those of ``Subscription.get``."""
+        left = self._deadline(timeout)
+        if self._unstarted:
+            await self.add()
+        await self._store._run(nothing())
+        inbox = self._running()
+        while (taken := inbox.take()) is None:
+            if not await self._wait(inbox, partial(inbox.wait, left())):
+                return None
+        return self._message(*taken)
+
+    async def _wait(self, inbox: Inbox, begin: _Begin) -> bool:
+        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        give_up = begin(future)
+        try:
+            self._check_open()
+            return _checked(await inbox.scheduler.wait_async(future, None))
+        except BaseException:
+            give_up()
+            raise
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Message:
+        try:
+            message = await self.get()
+        except ClosedError:
+            if self._closed:
+                raise StopAsyncIteration from None
+            raise
+        assert message is not None, "only a timeout gives none"
+        return message
+
+    async def __aenter__(self) -> Self:
+        await self.add()
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        self.close()

@@ -1,0 +1,53 @@
+"""The owner's side of channels: it fans each message out to the members that have subscribed.
+
+Rule: an owner takes messages only while it reaches a majority of the channel's owners. So the
+subscribers on the larger side of a cut miss nothing that was acknowledged on the smaller side, once
+the cut is noticed.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.protocol.channels.queues import QueuedSessions
+from dynamokv.protocol.feeds.sessions import Contents, Session
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.watch.agreement import is_majority
+from dynamokv.wire.channels import SUBSCRIBED, Publish, Published, encode_message
+from dynamokv.wire.keys import partition_of
+from dynamokv.wire.messages import Failed, FailedCode
+
+NO_MAJORITY: Final = "no majority of the channel's owners can be reached"
+
+
+class OwnedChannels(QueuedSessions[bytes]):
+    """The sessions of ``Feed.OWNED_CHANNELS``. The subject of a subscription is its name."""
+
+    def __init__(self, state: NodeState) -> None:
+        super().__init__(state)
+        self._subscribers: dict[bytes, dict[tuple[Session[bytes], int], None]] = {}
+
+    def fan_out(self, publish: Publish) -> Published | Failed:
+        """Queue a message for all subscribers of its channel."""
+        state, name = self.state, publish.names[0]
+        if not is_majority(state.up, state.groups(partition_of(state.locate(name)[0]))):
+            return Failed.because(0, FailedCode.UNAVAILABLE, NO_MAJORITY)
+        state.counters["messages_published"] += 1
+        record = encode_message(publish)
+        for session, handle in self._subscribers.get(name, ()):
+            self.put(session, handle, record)
+        return Published(0)
+
+    def subscribe(self, session: Session[bytes], handle: int, name: bytes) -> bytes:
+        self._subscribers.setdefault(name, {})[session, handle] = None
+        self.put(session, handle, SUBSCRIBED)
+        return name
+
+    def unsubscribe(self, session: Session[bytes], handle: int, subject: bytes) -> None:
+        subscribers = self._subscribers[subject]
+        del subscribers[session, handle]
+        if not subscribers:
+            del self._subscribers[subject]
+
+    def contents(self, session: Session[bytes], now: float) -> Contents:
+        return Contents(now, *self.take(session), [], [])

@@ -1,0 +1,253 @@
+"""``publish`` and ``subscribe`` on a simulated ring: members and clients, blocking and asyncio."""
+
+import asyncio
+import gc
+import itertools
+
+import pytest
+
+import dynamokv
+from dynamokv import Message
+from dynamokv.api.feeds import inbox
+from dynamokv.protocol.channels.publisher import owners_in_order
+from dynamokv.testing import Ring
+from dynamokv.wire import codec
+from dynamokv.wire.channels import Publish
+
+
+@pytest.fixture
+def ring():
+    with Ring(3) as ring:
+        yield ring
+
+
+@pytest.fixture(params=["member", "client"])
+def kv(request, ring):
+    return ring[1] if request.param == "member" else ring.client()
+
+
+def state_of(node):
+    return node._session.process.state
+
+
+def owners_of(ring, channel):
+    """The members that own a channel, the first owner first."""
+    by_id = {state_of(node).node_id: node for node in ring}
+    return [by_id[it] for it in owners_in_order(state_of(ring[0]), ring[0]._scope.name(channel))]
+
+
+def drain(messages):
+    return list(iter(lambda: messages.get(timeout=1), None))
+
+
+def subscriptions(ring):
+    return sum(node.metrics()["subscriptions"] for node in ring)
+
+
+def test_subscribers_get_what_is_published_later_in_order_and_unmarked(ring, kv):
+    publishers = [*ring, ring.client()]
+    assert kv.publish("news", "too early") is None
+    with kv.subscribe("news") as messages, ring[2].subscribe("news") as others:
+        for number in range(20):
+            publishers[number % 4].publish("news", {"number": number})
+        kv.publish("other", "elsewhere")
+        expected = [Message({"number": number}, "news", missed=False) for number in range(20)]
+        assert drain(messages) == drain(others) == expected
+        began = ring.seconds
+        assert messages.get(timeout=20) is None
+        assert ring.seconds - began == pytest.approx(20, abs=0.1)
+    assert list(messages) == []
+
+
+def test_tasks_publish_in_the_order_of_their_calls(ring, kv):
+    async def run():
+        store = kv.asynchronous
+        async with store.subscribe("news") as messages:
+            values = [b"x" * 300_000 if number % 100 == 99 else number for number in range(300)]
+            await asyncio.gather(*(store.publish("news", value) for value in values))
+            assert [await anext(messages) for _ in values] == [Message(it, "news") for it in values]
+            assert await messages.get(timeout=0) is None
+        assert [message async for message in messages] == []
+
+    asyncio.run(run())
+
+
+def test_a_second_subscriber_of_a_process_gets_no_earlier_message(ring, kv):
+    with kv.subscribe("news") as first:
+        for number in range(10):
+            ring[number % 3].publish("news", number)
+            with kv.subscribe("news") as second:
+                ring[0].publish("news", "both")
+                assert drain(second) == [Message("both", "news")]
+            assert drain(first) == [Message(number, "news"), Message("both", "news")]
+
+
+def test_channels_are_added_and_removed(ring, kv):
+    with kv.subscribe() as messages:
+        messages.add("a", b"b")
+        for channel in "abc":
+            ring[0].publish(channel, 1)
+        assert drain(messages) == [Message(1, "a"), Message(1, b"b")]
+        ring[0].publish("a", "discarded")
+        ring.advance(1)
+        messages.remove("a", "unknown")
+        messages.add("c", "b")
+        for channel in "abc":
+            ring[0].publish(channel, 2)
+        assert drain(messages) == [Message(2, b"b"), Message(2, "c")]
+        assert messages.channels == [b"b", "c"]
+
+
+def test_each_bucket_has_its_own_channels_and_nothing_is_stored(ring):
+    with ring[0].bucket("b").subscribe("news") as messages:
+        ring[1].publish("news", "default bucket")
+        ring[1].bucket("b").put("news", "a key")
+        ring[1].bucket("b").publish("news", None)
+        assert drain(messages) == [Message(None, "news")]
+    assert list(ring[0].keys()) == []
+
+
+@pytest.mark.parametrize("fault", ["crash", "pause"])
+def test_messages_go_on_when_the_owner_that_fans_out_fails_and_returns(ring, fault):
+    publisher, messages = ring.client(), ring.client().subscribe("news")
+    first = owners_of(ring, "news")[0]
+    publisher.publish("news", 0)
+    assert drain(messages) == [Message(0, "news")]
+    getattr(ring, fault)(first)
+    publisher.publish("news", 1)
+    ring.advance(10)
+    publisher.publish("news", 2)
+    assert drain(messages)[0].missed
+    publisher.publish("news", 3)
+    assert drain(messages) == [Message(3, "news", missed=False)]
+    (ring.restart if fault == "crash" else ring.resume)(first)
+    ring.advance(5)
+    publisher.publish("news", 4)
+    publisher.publish("news", 5)
+    assert drain(messages) == [Message(4, "news", missed=True), Message(5, "news", missed=False)]
+
+
+def test_no_loss_is_unmarked_while_members_join(ring):
+    names, publisher = [f"channel {number}" for number in range(8)], ring.client()
+    subscribed = {name: ring[1].subscribe(name) for name in names}
+    for number in range(3):
+        for name in names:
+            publisher.publish(name, number)
+        ring.add()
+    ring.advance(2)
+    for name, messages in subscribed.items():
+        publisher.publish(name, 3)
+        got = drain(messages)
+        assert (got[0], got[-1].value) == (Message(0, name), 3)
+        for one, following in itertools.pairwise(got):
+            assert following.value == one.value + 1 or following.missed
+
+
+def test_without_a_majority_both_calls_raise_and_go_on_after_healing(ring):
+    messages = ring[1].subscribe("news")
+    ring.partition([1])
+    began = ring.seconds
+    with pytest.raises(dynamokv.Unavailable, match="'news' have not confirmed"):
+        next(messages)
+    assert ring.seconds - began < 10
+    for call in (
+        lambda: messages.get(timeout=0),
+        lambda: messages.add("other"),
+        lambda: ring[1].subscribe("news"),
+        lambda: ring[1].publish("news", "refused"),
+    ):
+        with pytest.raises(dynamokv.Unavailable):
+            call()
+    ring[0].publish("news", "lost")
+    ring.heal()
+    ring.advance(2)
+    ring[2].publish("news", "healed")
+    assert drain(messages) == [Message("healed", "news", missed=True)]
+    assert messages.channels == ["news"]
+
+
+def test_a_slow_subscriber_loses_its_oldest_messages_and_slows_no_one(ring, monkeypatch):
+    monkeypatch.setattr(inbox, "MESSAGES_MAX", 2)
+    slow, quick = ring[1].subscribe("a", "b"), ring[1].subscribe("a")
+    for number, channel in enumerate("abba"):
+        ring[0].publish(channel, number)
+        assert drain(quick) == [Message(number, "a")] * (channel == "a")
+    assert drain(slow) == [Message(2, "b", missed=True), Message(3, "a", missed=True)]
+
+
+def test_an_inbox_is_bounded_by_bytes(ring, monkeypatch):
+    monkeypatch.setattr(inbox, "BYTES_MAX", 2500)
+    messages = ring[1].subscribe("news")
+    for letter in "abc":
+        ring[0].publish("news", letter * 1000)
+    ring.advance(1)
+    assert [(it.value[0], it.missed) for it in drain(messages)] == [("b", True), ("c", False)]
+
+
+@pytest.mark.parametrize(
+    ("sent", "expected"),
+    [
+        ([(1, 0), (1, 0), (2, 1)], [(1, False), (2, False)]),
+        ([(1, 0), (3, 2), (4, 3)], [(1, False), (3, True), (4, False)]),
+        ([(2, 1), (1, 0), (3, 2)], [(2, False), (3, True)]),
+    ],
+    ids=["repeated", "missing", "overtaken"],
+)
+def test_the_numbers_of_a_publisher_keep_order_and_show_losses(ring, sent, expected):
+    messages = ring[1].subscribe("news")
+    for number, previous in sent:
+        value = codec.encode(number)
+        ring[0]._session.call_all([Publish(0, 0, 1000, [b"\0news"], value, 7, number, previous)])
+    assert [(message.value, message.missed) for message in drain(messages)] == expected
+
+
+def test_a_rate_limit_refuses_calls_and_marks_no_loss(ring):
+    client, messages = ring.client().bucket("limited"), ring[1].bucket("limited").subscribe("news")
+    for node in ring:
+        node.limit_rate("1/s", bucket="limited")
+    client.publish("news", 1)
+    with pytest.raises(dynamokv.RateLimited):
+        client.publish("news", 2)
+    ring.advance(1)
+    client.publish("news", 3)
+    assert drain(messages) == [Message(1, "news"), Message(3, "news")]
+    messages.add("second")
+    with pytest.raises(dynamokv.RateLimited):
+        messages.add("third")
+    assert messages.channels == ["news", "second"]
+
+
+def test_a_value_that_cannot_be_decoded_raises_once_and_counts_as_lost(ring):
+    messages = ring[1].subscribe("news")
+    ring[0]._session.call_all([Publish(0, 0, 1000, [b"\0news"], b"\x1c", 0, 0, 0)])
+    ring[0].publish("news", 1)
+    with pytest.raises(dynamokv.SerializationError):
+        next(messages)
+    assert next(messages) == Message(1, "news", missed=True)
+
+
+def test_metrics_count_messages_and_a_dropped_subscription_leaves_nothing(ring, kv):
+    messages = kv.subscribe("a", "b")
+    ring[0].publish("a", 1)
+    assert (next(messages).value, subscriptions(ring)) == (1, 2)
+    for name in ("messages_published", "messages_delivered"):
+        assert sum(state_of(node).counters[name] for node in ring) == 1
+    del messages
+    gc.collect()
+    ring.advance(10)
+    assert not subscriptions(ring)
+
+
+@pytest.mark.parametrize(
+    ("call", "text"),
+    [
+        (lambda kv: kv.publish("", 1), "is empty"),
+        (lambda kv: kv.subscribe(["a", "b"]), "not list"),
+        (lambda kv: kv.publish("news", b"x" * 2**20), "the limit is"),
+        (lambda kv: kv.publish("news", object()), "type object"),
+        (lambda kv: kv.subscribe("news").get(timeout=-1), "timeout must be"),
+    ],
+)
+def test_bad_arguments_are_named(ring, call, text):
+    with pytest.raises(dynamokv.DynamoKVError, match=text):
+        call(ring[0])
