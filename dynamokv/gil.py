@@ -75,3 +75,15 @@ def write(descriptor: int, data: bytes) -> int:
     while (count := _write(descriptor, data, len(data))) < 0:
         raise_unless_interrupted()
     return count
+
+
+_getrandom: Final = c_function("getrandom", "ssize_t", "void_p", "size_t", "uint")
+
+
+def urandom(size_bytes: int) -> bytes:
+    """``os.urandom`` for a few bytes."""
+    if _getrandom is not None and hasattr(os, "GRND_NONBLOCK"):
+        buffer = ctypes.create_string_buffer(size_bytes)
+        if _getrandom(buffer, size_bytes, os.GRND_NONBLOCK) == size_bytes:
+            return buffer.raw
+    return os.urandom(size_bytes)

@@ -13,6 +13,7 @@ def calls(request, monkeypatch):
     if request.param == "fallback":
         monkeypatch.setattr(gil, "_read", None)
         monkeypatch.setattr(gil, "_write", None)
+        monkeypatch.setattr(gil, "_getrandom", None)
     return os if request.param == "os" else gil
 
 
@@ -59,3 +60,8 @@ def test_an_interrupted_call_is_repeated(monkeypatch):
 def test_a_missing_function_or_library_is_none(tmp_path):
     assert gil.c_function("dynamokv_has_no_such_function", "int") is None
     assert gil.c_function("getpid", "int", library=str(tmp_path / "missing.so")) is None
+
+
+def test_random_bytes_have_the_size_asked_for_and_never_repeat(calls):
+    drawn = {calls.urandom(10) for _ in range(100)}
+    assert [len(it) for it in drawn] == [10] * 100

@@ -25,7 +25,6 @@ if TYPE_CHECKING:
 
 log = get_logger("dynamokv.transport")
 
-RCVMORE = int(zmq.RCVMORE)
 
 RETRY_SECONDS = 0.1
 """Minimum time between two reconnects that are triggered by frames of the peer."""

@@ -27,8 +27,6 @@ KEPT_BYTES: Final = 8 * limits.MiB
 """Half of the memory that the heap keeps for large frames. A value of 1 MiB is in memory some eight
 times at once: as a value, a record, a frame, its parts for each peer, and a row of the log."""
 
-NOBLOCK: Final = nonblocking.NOBLOCK
-
 
 @cache
 def keep_heap() -> None:
@@ -60,8 +58,3 @@ def join(parts: list[bytes]) -> bytes | None:
     if set(full) != {PART_BYTES} or not 0 < last <= PART_BYTES:
         return None
     return b"".join(parts) if sum(full) + last <= limits.FRAME_BYTES_MAX else None
-
-
-def receive_rest(socket: zmq.Socket[bytes], first: bytes) -> bytes:
-    """The frame that begins with this part; empty if the message is not one of this library."""
-    return join([first, *nonblocking.receive(socket)]) or b""

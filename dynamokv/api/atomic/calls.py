@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Awaitable
 from typing import Any, Final, Generic, Protocol, TypeVar
 
 from xxhash import xxh3_128_digest
 
-from dynamokv import errors
+from dynamokv import errors, gil
 from dynamokv.api.calls import Call, Key, Scope, milliseconds
 from dynamokv.api.replies import error_of
 from dynamokv.api.values import decode_value, encode_value
@@ -204,7 +203,7 @@ def ask(
 def _token_of(scope: Scope, request: Key | None) -> bytes:
     """The idempotency token, by which the ring recognises a retried request."""
     if request is None:
-        return atomic.dated_token(scope.clock.wall_ms(), os.urandom(atomic.UNIQUE_BYTES))
+        return atomic.dated_token(scope.clock.wall_ms(), gil.urandom(atomic.UNIQUE_BYTES))
     if not isinstance(request, (str, bytes)) or not request:
         raise errors.UsageError(f"request must be a non-empty str or bytes id, not {request!r}")
     return xxh3_128_digest(request.encode() if isinstance(request, str) else request)

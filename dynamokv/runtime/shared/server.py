@@ -23,9 +23,7 @@ from dynamokv.runtime.shared.direct_server import DirectServer
 from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shared.settings import described
 from dynamokv.storage.files import PRIVATE, pass_on
-from dynamokv.transport import parts
-from dynamokv.transport.links import RCVMORE
-from dynamokv.transport.parts import NOBLOCK, PART_BYTES
+from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.sockets import LOCAL_DOMAIN, Watched
 from dynamokv.wire import codec
 from dynamokv.wire import frame as frames
@@ -49,8 +47,6 @@ POLLS_MAX: Final = 100
 
 _SERVED: Final = having(Trait.CALL)
 """What workers ask for, besides the topology."""
-
-_SNDMORE: Final = int(zmq.SNDMORE)
 
 
 class Answer:
@@ -116,12 +112,9 @@ class Workers(Watched):
         self.look_again()
 
     def take(self) -> None:
-        socket = self.socket
-        route = socket.recv(NOBLOCK)
-        frame = socket.recv(NOBLOCK)
-        if self.readable() and socket.getsockopt(RCVMORE):
-            frame = parts.receive_rest(socket, frame)
-            self.readable()
+        route, *received = nonblocking.receive(self.socket)
+        self.readable()
+        frame = parts.join(received) or b""
         self._heard_at = self.loop.time()
         self._routes.add(route)
         try:
@@ -205,11 +198,8 @@ class Workers(Watched):
             self.look_again()
 
     def _send_frame(self, route: bytes, frame: bytes) -> None:
-        self.socket.send(route, NOBLOCK | _SNDMORE)
-        if len(frame) <= PART_BYTES:
-            self.socket.send(frame, NOBLOCK)
-        else:
-            parts.send(self.socket, frame)
+        nonblocking.send(self.socket, route, more=True)
+        parts.send(self.socket, frame)
 
     def close(self, linger_ms: int) -> None:
         self.direct.close()

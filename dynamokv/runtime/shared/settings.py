@@ -25,7 +25,7 @@ from dynamokv.config import NodeConfig
 
 _NOT_COMPARED: Final = frozenset(
     {"shared", "data_dir", "consistency", "request_timeout", "replace", "wait"}
-    | {"cluster", "partitions", "n"}
+    | {"switch_interval", "cluster", "partitions", "n"}
 )
 """Settings of each single process, of the first start only, and of the ring."""
 
