@@ -7,6 +7,7 @@ restarted with another release.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from math import inf
 from typing import Final
 
 from dynamokv.protocol.effects import Effect, Send
@@ -35,7 +36,7 @@ class PeerFeatures:
         """Ask those of these members whose level is unknown, unless they were just asked."""
         effects: list[Effect] = []
         for member in members:
-            first, last = self._asked.get(member, (now, now - ASK_AGAIN_SECONDS))
+            first, last = self._asked.get(member, (now, -inf))
             if member not in self.levels and now >= last + ASK_AGAIN_SECONDS:
                 self._asked[member] = first, now
                 request = TopologyRequest(ASKS_FEATURES, self._state.settings.cluster)
