@@ -114,6 +114,13 @@ IN_FLIGHT_BYTES_MAX: Final = 64 * MiB
 """Names, values and answers of the requests in flight, together. A put holds its values twice, as
 received and as records, so a fully loaded node needs up to twice this memory."""
 
+LOCAL_COPIES_MAX: Final = 10_000
+"""Local copies of one handle. After a failure all their watches begin again, within a second or
+two at this number."""
+
+LOCAL_COPIES_BYTES_MAX: Final = 32 * MiB
+"""Their records together. A member keeps the watched records of eight such handles."""
+
 CALLS_AT_ONCE: Final = 128
 CALLS_AT_ONCE_BYTES: Final = 4 * MiB
 """Calls of one process in flight before others wait. Large calls are limited by their bytes."""

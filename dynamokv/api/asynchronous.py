@@ -172,14 +172,18 @@ class AsyncStore(Handle):
             Indeterminate: too few replicas confirmed in time; the write may still take effect.
             Unavailable, UsageError, Overloaded: nothing was written.
         """
-        session, clock = self._session, self._scope.clock
-        options = calls.writing(self._scope, ttl, consistency, sloppy, timeout)
+        session, scope = self._session, self._scope
+        options = calls.writing(scope, ttl, consistency, sloppy, timeout)
         request = calls.put_request(options, key, value, context)
         if not session.opened:
             await self._open()
-        started = clock.monotonic()
-        reply = await session.request(request)
-        return receipt_in(reply, clock.monotonic() - started)
+        started = scope.clock.monotonic()
+        try:
+            reply = await session.request(request)
+        finally:
+            if scope.copies:
+                scope.note_writes(request.names)
+        return receipt_in(reply, scope.clock.monotonic() - started)
 
     async def delete(
         self,
@@ -326,6 +330,7 @@ class AsyncStore(Handle):
         ttl: float | None = None,
         consistency: Level | None = None,
         timeout: float | None = None,
+        max_stale: float | None = None,
     ) -> AsyncBucket:
         """Return the bucket ``name``: a separate namespace of keys, with its own default settings.
         This call sends no request, so you can repeat it for each use.
@@ -334,8 +339,16 @@ class AsyncStore(Handle):
             resolver: combines the values of concurrent writes: ``"latest"``, ``"union"``,
                 ``"merge"``, ``"keep_all"``, or a function from a list of values to one value.
             ttl, consistency, timeout: defaults for the bucket's calls; None inherits the store's.
+            max_stale: seconds, at least 0.05. With it, ``get`` answers from a local copy of each
+                key that was read before. It sees this process's writes at once, and all others
+                after this time at the latest. It is not inherited.
         """
-        return AsyncBucket(self, self._scope.within(name, resolver, ttl, consistency, timeout))
+        scope = self._scope.within(name, resolver, ttl, consistency, timeout)
+        if max_stale is None:
+            return AsyncBucket(self, scope)
+        from dynamokv.api.copies.buckets import AsyncCopiedBucket
+
+        return AsyncCopiedBucket(self, scope, max_stale)
 
     def atomic(
         self, name: Key = "", *, ttl: float | None = None, timeout: float | None = None
@@ -400,6 +413,9 @@ class AsyncStore(Handle):
         except StopIteration as done:
             result: T = done.value
             return result
+        except BaseException:
+            call.close()  # now, so that an interrupted write tells the local copies
+            raise
 
     async def _open(self) -> None:
         """Called by the first call of a store that is not open."""

@@ -12,6 +12,7 @@ from contextvars import ContextVar
 from typing import Any, Final, Self
 
 from dynamokv.api import calls
+from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.node import AsyncNode, Node
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.session import Session
@@ -101,7 +102,7 @@ class BackgroundNode(Node):
 
 
 def _metrics(join: Joining, node: AsyncNode | Node) -> dict[str, Any]:
-    return metrics.node_metrics(join.member(), node.config)
+    return with_own_metrics(metrics.node_metrics(join.member(), node.config), node._session)
 
 
 def join_error(store: object) -> Exception | None:

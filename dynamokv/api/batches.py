@@ -149,7 +149,8 @@ def _batch_write(
             break
         keys = list(values)
         sizes = [len(value) for value in values.values()]
-        groups = session.group([names[key] for key in keys], sizes, writes=True)
+        written = [names[key] for key in keys]
+        groups = session.group(written, sizes, writes=True)
         replies: list[tuple[list[int], m.Message]] = []
         while groups and (left_ms := _left_ms(scope, deadline)):
             options = options._replace(budget_ms=left_ms)
@@ -159,13 +160,14 @@ def _batch_write(
                 )
                 for group in groups
             ]
-            answered = list(zip(groups, (yield requests), strict=True))
+            answers = yield from calls.write(scope, written, requests)
+            answered = list(zip(groups, answers, strict=True))
             replies += [(group, reply) for group, reply in answered if not _has_split(reply)]
             groups = [
                 part
                 for group, reply in answered
                 if _has_split(reply)
-                for part in _regrouped(session, [names[key] for key in keys], group, writes=True)
+                for part in _regrouped(session, written, group, writes=True)
             ]
         duration = scope.clock.monotonic() - started
         for group, reply in replies:

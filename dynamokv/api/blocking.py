@@ -308,6 +308,7 @@ class BlockingStore(Handle):
         ttl: float | None = None,
         consistency: Level | None = None,
         timeout: float | None = None,
+        max_stale: float | None = None,
     ) -> Bucket:
         """Return the bucket ``name``: a separate namespace of keys, with its own default settings.
         This call sends no request, so you can repeat it for each use.
@@ -316,8 +317,16 @@ class BlockingStore(Handle):
             resolver: combines the values of concurrent writes: ``"latest"``, ``"union"``,
                 ``"merge"``, ``"keep_all"``, or a function from a list of values to one value.
             ttl, consistency, timeout: defaults for the bucket's calls; None inherits the store's.
+            max_stale: seconds, at least 0.05. With it, ``get`` answers from a local copy of each
+                key that was read before. It sees this process's writes at once, and all others
+                after this time at the latest. It is not inherited.
         """
-        return Bucket(self._session, self._scope.within(name, resolver, ttl, consistency, timeout))
+        scope = self._scope.within(name, resolver, ttl, consistency, timeout)
+        if max_stale is None:
+            return Bucket(self._session, scope)
+        from dynamokv.api.copies.buckets import CopiedBucket
+
+        return CopiedBucket(self._session, scope, max_stale)
 
     def atomic(
         self, name: Key = "", *, ttl: float | None = None, timeout: float | None = None
@@ -398,6 +407,9 @@ class BlockingStore(Handle):
         except StopIteration as done:
             result: T = done.value
             return result
+        except BaseException:
+            call.close()  # now, so that an interrupted write tells the local copies
+            raise
 
 
 class Bucket(BlockingStore):

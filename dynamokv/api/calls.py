@@ -9,6 +9,7 @@ asyncio API a generator would cost as much as a message.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Generator, Iterable, Mapping
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
@@ -59,9 +60,27 @@ class Session(Protocol):
         ...
 
 
+class Copies(Protocol):
+    """The local copies of one handle."""
+
+    def note_writes(self, names: list[bytes]) -> None:
+        """This process has written these keys, or may have. Any thread may call."""
+        ...
+
+
+_PROCESS_COPIES: Final[dict[Copies, None]] = {}
+os.register_at_fork(after_in_child=_PROCESS_COPIES.clear)
+
+
 class Scope(NamedTuple):
     """The settings of a bucket: the prefix of its names, its defaults, and the clock that decides
-    which values have expired."""
+    which values have expired.
+
+    Attributes:
+        copies: the local copies of all handles of the process, which its writes must not leave
+            behind. Empty until a bucket with ``max_stale`` is read.
+        copy_limits: the most copies of one handle, and their most bytes.
+    """
 
     prefix: bytes = row_keys.name_of(b"", b"")
     resolver: Resolver = latest
@@ -70,6 +89,8 @@ class Scope(NamedTuple):
     budget_ms: int = 5000
     serializer: Serializer = CBOR
     clock: Clock = SYSTEM_CLOCK
+    copies: dict[Copies, None] = _PROCESS_COPIES
+    copy_limits: tuple[int, int] = (limits.LOCAL_COPIES_MAX, limits.LOCAL_COPIES_BYTES_MAX)
 
     def name(self, key: Key) -> bytes:
         """The storage name of a key, which includes the bucket.
@@ -112,6 +133,11 @@ class Scope(NamedTuple):
             raise errors.SiblingsError(values, context)
         return values[0] if len(values) == 1 else self.resolver(values)
 
+    def note_writes(self, names: list[bytes]) -> None:
+        """Tell the local copies that a write of these keys has ended, with whatever outcome."""
+        for copies in self.copies.copy():
+            copies.note_writes(names)
+
     def within(
         self,
         name: Key,
@@ -139,12 +165,14 @@ class Scope(NamedTuple):
 
 
 def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> Scope:
-    """The defaults of a member or a client."""
+    """The defaults of a member or a client. One with its own clock is a simulated process."""
     return Scope(
         level=config.consistency,
         budget_ms=max(1, round(config.request_timeout * 1000)),
         serializer=CBOR if config.serializer is None else config.serializer,
         clock=clock,
+        copies=_PROCESS_COPIES if clock is SYSTEM_CLOCK else {},
+        copy_limits=(config.local_copies_max, config.local_copies_bytes_max),
     )
 
 
@@ -326,10 +354,15 @@ def writing(
 
 
 def put(options: Writing, key: Key, value: Any, context: bytes | None) -> Call[Receipt]:
-    clock = options.scope.clock
-    started = clock.monotonic()
-    reply = yield put_request(options, key, value, context)
-    return receipt_in(reply, clock.monotonic() - started)
+    scope = options.scope
+    started = scope.clock.monotonic()
+    request = put_request(options, key, value, context)
+    try:
+        reply = yield request
+    finally:
+        if scope.copies:
+            scope.note_writes(request.names)
+    return receipt_in(reply, scope.clock.monotonic() - started)
 
 
 def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -> m.PutRequest:
@@ -342,9 +375,20 @@ def delete(options: Writing, key: Key, context: bytes | None) -> Call[Receipt]:
     """Write a tombstone."""
     options = options._replace(delete=True, ttl_ms=0)
     contexts = [] if context is None else [_checked_context(context)]
-    started = options.scope.clock.monotonic()
-    reply = yield options.request([options.scope.name(key)], [b""], contexts)
-    return receipt_in(reply, options.scope.clock.monotonic() - started)
+    scope = options.scope
+    names, started = [scope.name(key)], scope.clock.monotonic()
+    reply = yield from write(scope, names, options.request(names, [b""], contexts))
+    return receipt_in(reply, scope.clock.monotonic() - started)
+
+
+def write(scope: Scope, names: list[bytes], request: Any) -> Call[Any]:
+    """The reply to a request that changes these keys, or to a list of such. The local copies are
+    told afterwards, also if the call is interrupted. ``put`` has this inlined."""
+    try:
+        return (yield request)
+    finally:
+        if scope.copies:
+            scope.note_writes(names)
 
 
 def _checked_context(context: object) -> bytes:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from dynamokv.api import calls
+from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.defaults import DEFAULT_CLUSTER, NO_ADDRESSES, given
 from dynamokv.api.handles import AsyncClosing, ThreadHandle
 from dynamokv.api.management import AsyncManagement, BlockingManagement
@@ -101,7 +102,7 @@ class DistributedKVStore(AsyncManagement, AsyncClosing):
     async def metrics(self) -> dict[str, Any]:
         """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
         lag and event counters. Raises ``QuorumError`` if no member answers."""
-        return await self._run(calls.ask_metrics(self._scope))
+        return with_own_metrics(await self._run(calls.ask_metrics(self._scope)), self._session)
 
     async def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""
@@ -163,7 +164,7 @@ class Client(BlockingManagement, ThreadHandle):
     def metrics(self) -> dict[str, Any]:
         """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
         lag and event counters. Raises ``QuorumError`` if no member answers."""
-        return self._run(calls.ask_metrics(self._scope))
+        return with_own_metrics(self._run(calls.ask_metrics(self._scope)), self._session)
 
     def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""

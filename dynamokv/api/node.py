@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from dynamokv.api import calls
+from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.defaults import DEFAULT_CLUSTER, DEFAULT_WEIGHT, NO_ADDRESSES, given
 from dynamokv.api.handles import AsyncClosing, Limiting, ThreadHandle
 from dynamokv.api.management import AsyncManagement, BlockingManagement
@@ -164,9 +165,9 @@ class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
     def metrics(self) -> dict[str, Any]:
         """Return a dict of this member's latencies, disk use, replication lag and event
         counters."""
-        return self._session.running().told("metrics") or metrics.node_metrics(
-            self._session.running(), self.config
-        )
+        runtime = self._session.running()
+        found = runtime.told("metrics") or metrics.node_metrics(runtime, self.config)
+        return with_own_metrics(found, self._session)
 
     def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""
@@ -265,8 +266,10 @@ class Node(BlockingManagement, Limiting, ThreadHandle):
         """Return a dict of this member's latencies, disk use, replication lag and event
         counters."""
         if self.config.shared:
-            return self._run(calls.ask_metrics(self._scope))
-        return self._session.view(metrics.node_metrics, self.config)
+            found = self._run(calls.ask_metrics(self._scope))
+        else:
+            found = self._session.view(metrics.node_metrics, self.config)
+        return with_own_metrics(found, self._session)
 
     def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""

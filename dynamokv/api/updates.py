@@ -59,7 +59,8 @@ def touch(
     """Whether there is a value, whose expiry is extended."""
     level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
     ttl_ms = calls.milliseconds("ttl", ttl)
-    reply = yield m.Touch(0, 0, budget_ms, level, ttl_ms, scope.name(key))
+    name = scope.name(key)
+    reply = yield from calls.write(scope, [name], m.Touch(0, 0, budget_ms, level, ttl_ms, name))
     if type(reply) is not m.GetDone:
         raise error_of(reply)
     return calls.is_shown(scope, reply.records[0])

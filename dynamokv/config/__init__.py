@@ -225,6 +225,14 @@ class NodeConfig(ByFields):
     """Factory of a custom storage engine, called with the data directory. Default: the built-in LSM
     engine, or an in-memory engine without ``data_dir``."""
 
+    local_copies_max: int = limits.LOCAL_COPIES_MAX
+    """Maximum number of keys that have a local copy, in all buckets with ``max_stale`` together; at
+    most 50,000. Above the limit, the least recently used copy is evicted. 0 turns copies off."""
+
+    local_copies_bytes_max: int = limits.LOCAL_COPIES_BYTES_MAX
+    """Maximum total bytes of the local copies, as they are stored. Their decoded values take about
+    as much memory again."""
+
     switch_interval: float | None = SWITCH_SECONDS
     """While the handle is open, Python's switch interval (``sys.setswitchinterval``) is lowered to
     this many seconds, so that calls wait less for threads that compute. It is never raised, and is
@@ -294,6 +302,14 @@ class ClientConfig(ByFields):
     in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
     """Maximum total bytes of the keys, values and replies in flight. Above the limit, calls raise
     ``Overloaded``. Increase the limit for many concurrent large values, if memory allows."""
+
+    local_copies_max: int = limits.LOCAL_COPIES_MAX
+    """Maximum number of keys that have a local copy, in all buckets with ``max_stale`` together; at
+    most 50,000. Above the limit, the least recently used copy is evicted. 0 turns copies off."""
+
+    local_copies_bytes_max: int = limits.LOCAL_COPIES_BYTES_MAX
+    """Maximum total bytes of the local copies, as they are stored. Their decoded values take about
+    as much memory again."""
 
     switch_interval: float | None = SWITCH_SECONDS
     """While the handle is open, Python's switch interval (``sys.setswitchinterval``) is lowered to
@@ -424,6 +440,8 @@ _SHARED_PARSERS: Final[dict[str, Parser]] = {
     "request_timeout": _REQUEST_SECONDS,
     "in_flight_max": within(integer, 1, 1_000_000),
     "in_flight_bytes_max": within(number_of_bytes, limits.MiB, 1 << 40),
+    "local_copies_max": within(integer, 0, 50_000),
+    "local_copies_bytes_max": _ANY_BYTES,
     "switch_interval": or_off(within(seconds, 0.00001, 1.0)),
     "serializer": optional(serializer),
     "secret": secrets,

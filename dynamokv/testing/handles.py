@@ -15,6 +15,7 @@ from typing import Any, Self
 
 from dynamokv.api import calls
 from dynamokv.api.calls import Scope
+from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.handles import AsyncClosing, Closing, Limiting
 from dynamokv.api.management import AsyncManagement, BlockingManagement, checked
 from dynamokv.api.views import ClientView, NodeView
@@ -153,7 +154,7 @@ class _Member(Participant, Limiting):
             **process.state.counters,
             **process.executor.counters,
         }
-        return metrics.metrics_of(
+        found = metrics.metrics_of(
             process.member_state,
             reads=session.reads,
             writes=session.writes,
@@ -164,6 +165,7 @@ class _Member(Participant, Limiting):
             calls=process.calls.queue,
             counters=counted,
         )
+        return with_own_metrics(found, session)
 
 
 class AsyncSimulatedNode(_Member, _AsyncChanges, AsyncClosing):
@@ -256,7 +258,7 @@ class AsyncSimulatedClient(_Client, _AsyncChanges, AsyncClosing):
 
     async def metrics(self) -> dict[str, Any]:
         """Return the metrics of any member that answers."""
-        return await self._run(calls.ask_metrics(self._scope))
+        return with_own_metrics(await self._run(calls.ask_metrics(self._scope)), self._session)
 
 
 class SimulatedClient(_Client, _BlockingChanges, Closing):
@@ -290,4 +292,4 @@ class SimulatedClient(_Client, _BlockingChanges, Closing):
 
     def metrics(self) -> dict[str, Any]:
         """Return the metrics of any member that answers."""
-        return self._run(calls.ask_metrics(self._scope))
+        return with_own_metrics(self._run(calls.ask_metrics(self._scope)), self._session)

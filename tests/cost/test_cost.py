@@ -21,9 +21,9 @@ BOUNDS = {
     "store: write": Cost(31, 1007),
     "store: write in company": Cost(15, 580),
     "member: get": Cost(67, 2191),
-    "member: put": Cost(110, 3683),
+    "member: put": Cost(110, 3688),
     "member: get in company": Cost(23, 733),
-    "member: put in company": Cost(36, 1228),
+    "member: put in company": Cost(36, 1233),
 }
 
 

@@ -177,6 +177,10 @@ class LazySession(BlockingAccess):
     def scheduler(self) -> Scheduler:
         return self._session().scheduler()
 
+    def parts(self) -> dict[type[Any], Any]:
+        connection = self._connection
+        return connection.session.parts() if connection and connection.is_open else {}
+
     def call_all(self, messages: list[Any]) -> list[Any]:
         try:
             session = self._session()

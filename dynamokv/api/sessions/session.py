@@ -88,6 +88,10 @@ class Access(abc.ABC):
     def scheduler(self) -> Scheduler:
         """What runs the leases of the process. Raises as ``running`` does."""
 
+    def parts(self) -> dict[type[Any], Any]:
+        """``Scheduler.parts``, for any thread; none while the process is not open."""
+        return self.scheduler().parts
+
     def read_here(self, name: bytes) -> bytes | None:
         """The record in this process's own replica, ``b""`` for none. ``None`` if this process does
         not own the key, or cannot read it. Any thread may call."""
@@ -251,9 +255,15 @@ class Session(BlockingAccess):
         raise ClosedError(CLOSED if self._closed else self.hint)
 
     def scheduler(self) -> Scheduler:
-        _ = self.here() if self.thread is None else self.running()
+        # The usual case is tested inline: this is all that a hit of a local copy asks its handle.
+        runtime = self._runtime
+        if runtime is None or _pid != self._pid or not (self.thread or runtime.calls.runs_here()):
+            _ = self.here() if self.thread is None else self.running()
         assert self._scheduler is not None
         return self._scheduler
+
+    def parts(self) -> dict[type[Any], Any]:
+        return {} if self._scheduler is None else self._scheduler.parts
 
     def scheduler_for_threads(self) -> Scheduler:
         """``scheduler`` for a caller that is not on the event loop."""

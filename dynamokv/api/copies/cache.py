@@ -1,0 +1,251 @@
+"""The local copies of one handle: which keys have one, and whether it is recent enough to use.
+
+Rules:
+    - A copy is used only if its watch was confirmed within ``max_stale``. The caller's own clock
+      decides that, so a blocked loop or a paused process needs no other check.
+    - The monotonic clock stands still while the machine is suspended, and the wall clock does not.
+      So when the two move apart, earlier confirmations no longer count.
+    - Callers look copies up and add them, without a lock. Only the scheduler removes them.
+    - A copy is added before its first read begins, so that it notices concurrent writes. Its watch
+      begins after that read, so that it does not take the read's share of a rate limit.
+    - While the ring refuses watches, or a scan replaces copies quickly, no copies are added.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from functools import partial
+from math import inf
+from typing import Final
+
+from dynamokv.api import calls
+from dynamokv.api.calls import Call, Key, Scope
+from dynamokv.api.copies.copy import Copy, State
+from dynamokv.api.feeds.keys import WatchedKeys
+from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, Subscription
+from dynamokv.api.replies import error_of
+from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.errors import ClosedError, DynamoKVError, Overloaded
+from dynamokv.logs import get_logger
+from dynamokv.types import Consistency
+from dynamokv.wire import messages as m
+
+log = get_logger("dynamokv.copies")
+
+CLOCK_STEP_SECONDS: Final = 0.01
+"""The two clocks may move apart by this much without notice, so copies count as older by it."""
+
+EVICTIONS_PER_SECOND: Final = 250
+"""Beyond this, no copies are added for the rest of the second. So a scan starts few watches, and
+needs 40 s to replace 10,000 copies: those that are in use survive it."""
+
+OVERLOADED_SECONDS: Final = 2.0
+"""No copies are added for this long after a watch was refused for a rate limit or lack of room."""
+
+REFUSED_SECONDS: Final = 30.0
+"""The same after any other refusal, such as by a member of an earlier release."""
+
+
+class LocalCopies:
+    """The copies of the handle that this scheduler runs. Any thread may call the public methods.
+
+    Attributes:
+        hits, misses: the gets that were answered from a copy, and those that had to ask the ring.
+        size_bytes: the size of the copies' records.
+    """
+
+    def __init__(self, scheduler: Scheduler, scope: Scope) -> None:
+        self.hits = self.misses = self.size_bytes = 0
+        self._scheduler = scheduler
+        self._registry = scope.copies
+        self._count_max, self._bytes_max = scope.copy_limits
+        self._now, self._wall_ms = scope.clock.monotonic, scope.clock.wall_ms
+        self._copies: dict[bytes, Copy] = {}
+        self._listeners: dict[Copy, _Listener] = {}
+        self._clock_offset = self._wall_ms() / 1000 - self._now()
+        self._trusted_from = self._adds_from = -inf
+        # The next copies to evict, the least recently used last: when each was used, and its name.
+        self._victims: list[tuple[float, bytes]] = []
+        self._evictions, self._evictions_until = 0, -inf
+        self._logged: set[type[DynamoKVError]] = set()
+
+    @classmethod
+    def of(cls, scheduler: Scheduler, scope: Scope) -> LocalCopies:
+        """Those of the handle that this scheduler runs."""
+        if cls not in scheduler.parts:
+            scheduler.parts.setdefault(cls, cls(scheduler, scope))
+        copies: LocalCopies = scheduler.parts[cls]
+        return copies
+
+    @property
+    def count(self) -> int:
+        """The number of copies."""
+        return len(self._listeners)
+
+    # --- in the caller's thread -------------------------------------------------------------------
+
+    def find(self, name: bytes, max_stale: float) -> State | None:
+        """The state of a key, if it has a copy that may be used."""
+        copy = self._copies.get(name)
+        if copy is None:
+            return None
+        copy.used = now = self._now()
+        step = self._wall_ms() / 1000 - now - self._clock_offset
+        if not -CLOCK_STEP_SECONDS < step < CLOCK_STEP_SECONDS:
+            self._compare_clocks()
+        subscription = copy.subscription
+        if subscription is None or (copy.doubts and not copy.settle()):
+            return None
+        confirmed = subscription.confirmed
+        state = copy.state  # last, so that it is at least as recent as all that was checked
+        if now - confirmed + CLOCK_STEP_SECONDS > max_stale or confirmed < self._trusted_from:
+            return None
+        if state is not None:
+            self.hits += 1
+        return state
+
+    def read(self, scope: Scope, key: Key, max_stale: float, timeout: float | None) -> Call[State]:
+        """Ask the ring for the state of a key, and keep a copy from now on. A lower level than
+        ``QUORUM`` could miss a write of any age, so it is not used."""
+        level = Consistency.ALL if scope.level == Consistency.ALL else Consistency.QUORUM
+        request = calls.get_request(scope, key, level, timeout)
+        self.misses += 1
+        copy, hold = self._copy_of(request.names[0]), inf
+        earlier = copy.doubts.copy() if copy else {}
+        try:
+            reply = yield request
+            if type(reply) is not m.GetDone:
+                raise error_of(reply)
+            record = reply.records[0]
+            if copy is None:
+                self.note_read(request.names[0], record)
+            else:
+                copy.note_quorum_read(earlier, record)
+                if self._copies.get(copy.name) is not copy:
+                    self.note_read(copy.name, record)
+            if len(record) <= self._bytes_max:
+                hold = min(max_stale / 3, HOLD_SECONDS)
+            return State(record, reply.seals[0] if reply.seals else calls.NO_SEAL)
+        finally:
+            if copy is not None and (hold < copy.hold or copy.hold == inf):
+                with contextlib.suppress(ClosedError):
+                    self._scheduler.post(partial(self._follow, copy, hold))
+
+    def note_read(self, name: bytes, record: bytes) -> None:
+        """A read that has bypassed the copies has returned this record."""
+        if copy := self._copies.get(name):
+            copy.note_other_read(record)
+
+    def note_writes(self, names: list[bytes]) -> None:
+        """``calls.Copies``."""
+        for name in names:
+            if copy := self._copies.get(name):
+                copy.doubt()
+
+    def _copy_of(self, name: bytes) -> Copy | None:
+        """The copy of a key, which is added if that is allowed. Evictions follow on the scheduler,
+        so there is a bound for the time in which that is blocked."""
+        copy, now = self._copies.get(name), self._now()
+        if copy is None and now >= self._adds_from and len(self._copies) < 2 * self._count_max:
+            self._registry[self] = None
+            copy = self._copies.setdefault(name, Copy(name, now))
+        return copy
+
+    def _compare_clocks(self) -> None:
+        """Measure again, because the thread may only have been interrupted between two readings."""
+        before, wall, after = self._now(), self._wall_ms() / 1000, self._now()
+        offset = self._clock_offset
+        if not wall - after - CLOCK_STEP_SECONDS < offset < wall - before + CLOCK_STEP_SECONDS:
+            # An answer that has waited in a socket seems newer by up to its hold time.
+            self._trusted_from = after + HOLD_SECONDS
+            self._clock_offset = wall - after
+
+    # --- on the scheduler -------------------------------------------------------------------------
+
+    def _follow(self, copy: Copy, hold: float) -> None:
+        """Watch a key, or confirm it more often. With an infinite hold it needs no watch."""
+        self._scheduler.on_close[self._close] = None
+        if self._scheduler.closed:
+            self._close()
+        if self._copies.get(copy.name) is not copy:
+            return
+        if hold < copy.hold and self._now() >= self._adds_from:
+            copy.hold = hold
+            listener = self._listeners.setdefault(copy, _Listener(self, copy))
+            WatchedKeys.of(self._scheduler, self._now).listen(copy.name, listener, hold)
+            self._make_room()
+        elif copy.hold == inf:
+            self._remove(copy)
+
+    def _on_state(self, copy: Copy, subscription: Subscription, state: State) -> None:
+        if len(state.record) > self._bytes_max:
+            self._remove(copy)
+            return
+        self.size_bytes += len(state.record) - (len(copy.state.record) if copy.state else 0)
+        copy.state = state
+        copy.subscription = subscription  # second, because callers read it first
+        self._make_room()
+
+    def _on_error(self, copy: Copy, error: DynamoKVError) -> None:
+        self._remove(copy)
+        if isinstance(error, ClosedError):
+            return
+        pause = OVERLOADED_SECONDS if isinstance(error, Overloaded) else REFUSED_SECONDS
+        self._adds_from = max(self._adds_from, self._now() + pause)
+        if type(error) not in self._logged:
+            self._logged.add(type(error))
+            log.warning("gets with max_stale ask the ring until watches are accepted: %s", error)
+
+    def _make_room(self) -> None:
+        """Evict the least recently used copies, until the others are within the limits."""
+        while len(self._listeners) > self._count_max or self.size_bytes > self._bytes_max:
+            if not self._victims:
+                self._victims = sorted(((it.used, it.name) for it in self._listeners), reverse=True)
+            used, name = self._victims.pop()
+            copy = self._copies.get(name)
+            # One that was used since the sorting is now more recent than all that are left.
+            if copy is not None and copy.used == used:
+                self._remove(copy)
+                self._count_eviction()
+
+    def _count_eviction(self) -> None:
+        now = self._now()
+        if now >= self._evictions_until:
+            self._evictions, self._evictions_until = 0, now + 1.0
+        self._evictions += 1
+        if self._evictions >= EVICTIONS_PER_SECOND:
+            self._adds_from = max(self._adds_from, self._evictions_until)
+
+    def _remove(self, copy: Copy) -> None:
+        """End a copy and its watch. The state goes first, for callers that have found the copy."""
+        state, copy.state = copy.state, None
+        self.size_bytes -= len(state.record) if state else 0
+        if self._copies.get(copy.name) is copy:
+            del self._copies[copy.name]
+        if listener := self._listeners.pop(copy, None):
+            WatchedKeys.of(self._scheduler, self._now).unlisten(copy.name, listener)
+
+    def _close(self) -> None:
+        self._adds_from = inf
+        self._registry.pop(self, None)
+        for copy in self._copies.copy().values():
+            self._remove(copy)
+
+
+class _Listener:
+    """The ``keys.Listener`` of one copy."""
+
+    __slots__ = ("_copies", "_copy")
+
+    def __init__(self, copies: LocalCopies, copy: Copy) -> None:
+        self._copies = copies
+        self._copy = copy
+
+    def on_state(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+        self._copies._on_state(self._copy, subscription, State(record, seal))
+
+    def on_silence(self, seconds: float, why: str) -> None:
+        """The copy is too old by now, and is used again when the ring has recovered."""
+
+    def on_error(self, error: DynamoKVError) -> None:
+        self._copies._on_error(self._copy, error)

@@ -1,0 +1,25 @@
+"""The metrics that a handle counts itself. A worker or a client gets all others from a member."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dynamokv.api.sessions.session import Access
+
+
+def with_own_metrics(metrics: dict[str, Any], session: Access) -> dict[str, Any]:
+    """A member's metrics, with the local copies and watches of this handle. Any thread may call."""
+    parts, copies, keys = session.parts(), None, ()
+    if parts:  # otherwise these modules need not be loaded
+        from dynamokv.api.copies.cache import LocalCopies
+        from dynamokv.api.feeds.keys import WatchedKeys
+
+        copies, keys = parts.get(LocalCopies), parts.get(WatchedKeys, ())
+    return {
+        **metrics,
+        "local_copy_hits": copies.hits if copies else 0,
+        "local_copy_misses": copies.misses if copies else 0,
+        "local_copies": copies.count if copies else 0,
+        "local_copies_bytes": copies.size_bytes if copies else 0,
+        "watched_keys": len(keys),
+    }
