@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from dynamokv.api.feeds.messages import AsyncSubscription
     from dynamokv.api.feeds.watch import AsyncWatch
     from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
+    from dynamokv.api.sets.asynchronous import AsyncSetBucket
 
 T = TypeVar("T")
 
@@ -360,6 +361,22 @@ class AsyncStore(Handle):
         from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
 
         return AsyncAtomicBucket(self._run, self._scope.atomic(name, ttl, timeout), self._session)
+
+    def sets(
+        self,
+        name: Key,
+        *,
+        ttl: float | None = None,
+        consistency: Level | None = None,
+        timeout: float | None = None,
+    ) -> AsyncSetBucket:
+        """Return the bucket ``name`` for sets, with ``add``, ``discard`` and ``get``. Concurrent
+        changes of a set merge. The options are those of ``bucket``."""
+        from dynamokv.api.sets.asynchronous import AsyncSetBucket
+
+        # With this resolver, a listing shows each key that has any live sibling.
+        scope = self._scope.within(name, "keep_all", ttl, consistency, timeout)
+        return AsyncSetBucket(self._run, scope, self._session)
 
     def lock(
         self, name: Key, *, ttl: float = 30.0, on_lost: Callable[[], object] | None = None

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from dynamokv.api.feeds.messages import Subscription
     from dynamokv.api.feeds.watch import Watch
     from dynamokv.api.locks.blocking import Election, Lock
+    from dynamokv.api.sets.blocking import SetBucket
 
 T = TypeVar("T")
 
@@ -338,6 +339,22 @@ class BlockingStore(Handle):
         from dynamokv.api.atomic.blocking import AtomicBucket
 
         return AtomicBucket(self._run, self._scope.atomic(name, ttl, timeout), self._session)
+
+    def sets(
+        self,
+        name: Key,
+        *,
+        ttl: float | None = None,
+        consistency: Level | None = None,
+        timeout: float | None = None,
+    ) -> SetBucket:
+        """Return the bucket ``name`` for sets, with ``add``, ``discard`` and ``get``. Concurrent
+        changes of a set merge. The options are those of ``bucket``."""
+        from dynamokv.api.sets.blocking import SetBucket
+
+        # With this resolver, a listing shows each key that has any live sibling.
+        scope = self._scope.within(name, "keep_all", ttl, consistency, timeout)
+        return SetBucket(self._run, scope, self._session)
 
     def lock(
         self, name: Key, *, ttl: float = 30.0, on_lost: Callable[[], object] | None = None

@@ -16,6 +16,8 @@ from dynamokv.api.locks.blocking import Election, Lock
 from dynamokv.api.node import AsyncNode, Node, join, join_async
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.secrets import new_secret, public_key
+from dynamokv.api.sets.asynchronous import AsyncSetBucket
+from dynamokv.api.sets.blocking import SetBucket
 from dynamokv.api.url import from_url
 
 __all__ = [
@@ -24,6 +26,7 @@ __all__ = [
     "AsyncElection",
     "AsyncLock",
     "AsyncNode",
+    "AsyncSetBucket",
     "AsyncStore",
     "AsyncSubscription",
     "AsyncWatch",
@@ -40,6 +43,7 @@ __all__ = [
     "Message",
     "Node",
     "Receipt",
+    "SetBucket",
     "Subscription",
     "Watch",
     "connect",

@@ -11,6 +11,7 @@ Layout of a stored value::
     default serializer      CBOR item | trailer 8 bytes
     ... with tuples in it   CBOR item | shape | length of the shape u32 | trailer 8 bytes
     application's own       header 8 bytes | what its ``dumps`` returned
+    a set of ``kv.sets``    header 9 bytes | CBOR item (``sets/stored.py``) | trailer 8 bytes
 
 Rules:
     - A mark (the trailer or the header) identifies the serializer that wrote a value. Without it
@@ -69,6 +70,10 @@ _OWN: Final = bytes.fromhex("ff3ce7904ab21df8")
 """Marks, which are stored forever. They are random, so that no value of an earlier version has one
 by chance. Their first byte starts no CBOR item, so earlier versions refuse a value with this
 header."""
+
+SET_HEADER: Final = bytes.fromhex("db5e7c41d2a9306b03")
+SET_TRAILER: Final = _DEFAULT
+"""Around a set of ``kv.sets``. The header is a random CBOR tag, which ``decode_value`` refuses."""
 
 _PAIR: Final = b"\x82"
 _DEFAULT_ITEM: Final = b"\x48" + _DEFAULT
@@ -214,6 +219,10 @@ def decode_value(data: bytes, serializer: Serializer) -> Any:
         return serializer.loads(data)
     except Exception as error:  # as above
         _raise_interrupt(error)
+        if data.startswith(SET_HEADER):
+            raise SerializationError(
+                "the key holds a set, not an ordinary value: read it with kv.sets(name).get(key)"
+            ) from None
         raise SerializationError(
             f"a stored value of {len(data)} bytes cannot be read back: {error}; was it put with "
             "another serializer?"

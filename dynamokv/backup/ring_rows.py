@@ -14,7 +14,6 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import repeat
 from typing import Final, TypeVar
 
 from dynamokv.api.atomic import calls as atomic_calls
@@ -22,12 +21,11 @@ from dynamokv.api.batches import together
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.listing import Pages
-from dynamokv.api.replies import error_of
+from dynamokv.api.record_reads import read_records
 from dynamokv.api.resolvers import keep_all
 from dynamokv.api.sessions.session import Access
 from dynamokv.backup.pace import Pace
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
-from dynamokv.errors import ReadFailed
 from dynamokv.types import ACTOR_BYTES, Actor, ClusterId, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -111,36 +109,6 @@ class RingRows:
             if not record or records.without_values(record) != listed[name]
         ]
         return found | read(other, Consistency.QUORUM) if other else found
-
-
-def read_records(
-    session: Access, scope: Scope, names: list[bytes], level: Consistency, *, sealed: bool = False
-) -> Call[dict[bytes, tuple[bytes, bytes]]]:
-    """The record of each name, ``b""`` for none, and if requested the checksum of its context.
-
-    Raises:
-        ReadFailed, Unavailable: not enough owners answered.
-    """
-    found: dict[bytes, tuple[bytes, bytes]] = {}
-    until = scope.clock.monotonic() + scope.budget_ms / 1000
-    while left := [name for name in names if name not in found]:
-        if scope.clock.monotonic() > until:
-            raise ReadFailed(1, 0, (), "timed out reading a batch of records from the ring")
-        groups = session.group(left, [0] * len(left), writes=False)
-        requests = [
-            m.GetRequest(0, 0, scope.budget_ms, level, sealed, [left[at] for at in group])
-            for group in groups
-        ]
-        for request, reply in zip(requests, (yield requests), strict=True):
-            if type(reply) is m.GetDone:
-                # A large answer has the first records only.
-                seals = reply.seals or repeat(b"")
-                found.update(
-                    zip(request.names, zip(reply.records, seals, strict=False), strict=False)
-                )
-            elif reply.code != m.FailedCode.REGROUP:
-                raise error_of(reply)
-    return found
 
 
 def read_atomic(scope: Scope, names: list[bytes]) -> Call[dict[bytes, bytes]]:

@@ -25,10 +25,11 @@ from typing import Final
 from dynamokv.api.batches import together
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call, Scope
+from dynamokv.api.record_reads import read_records
 from dynamokv.api.replies import error_of, put_error
 from dynamokv.api.sessions.session import Access
 from dynamokv.backup.pace import Pace
-from dynamokv.backup.ring_rows import ask_atomic, read_records
+from dynamokv.backup.ring_rows import ask_atomic
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Version
 from dynamokv.errors import Indeterminate

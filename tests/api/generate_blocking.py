@@ -15,6 +15,7 @@ API = Path(__file__).resolve().parents[2] / "dynamokv" / "api"
 TWINS = (
     ("asynchronous.py", "AsyncStore", "blocking.py", "BlockingStore"),
     ("atomic/asynchronous.py", "AsyncAtomicBucket", "atomic/blocking.py", "AtomicBucket"),
+    ("sets/asynchronous.py", "AsyncSetBucket", "sets/blocking.py", "SetBucket"),
     ("management.py", "AsyncManagement", "management.py", "BlockingManagement"),
 )
 ASYNCIO_ONLY = {"blocking"}

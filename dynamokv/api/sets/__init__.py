@@ -1,0 +1,1 @@
+"""Sets that merge concurrent changes: ``kv.sets(name)``."""

@@ -1,0 +1,108 @@
+"""The asyncio bucket of sets. After a change, run ``python -m tests.api.generate_blocking``."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Hashable
+from typing import Any
+
+from dynamokv.api.atomic.calls import AsyncRun
+from dynamokv.api.atomic.turns import run_steps_async
+from dynamokv.api.blocking import Bucket
+from dynamokv.api.calls import Key, Level, Scope
+from dynamokv.api.handles import Handle
+from dynamokv.api.listing import Pages
+from dynamokv.api.sessions.session import Access
+from dynamokv.api.sets import calls
+from dynamokv.api.sets.blocking import SetBucket
+
+
+class AsyncSetBucket(Handle):
+    """A namespace whose values are sets, as returned by ``kv.sets(name)``. Concurrent changes of a
+    set merge, and an add wins over a concurrent discard. ``ttl`` and ``timeout`` are in seconds;
+    for them and for ``consistency``, None uses the bucket's default."""
+
+    def __init__(self, run: AsyncRun, scope: Scope, session: Access) -> None:
+        self._run = run
+        self._scope = scope
+        self._session = session
+
+    @property
+    def blocking(self) -> SetBucket:
+        """A blocking version of this object, for ``def`` handlers and other threads: call its
+        methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
+        view = self._session.for_threads()
+        return SetBucket(Bucket(view, self._scope)._run, self._scope, view)
+
+    async def get(
+        self, key: Key, *, consistency: Level | None = None, timeout: float | None = None
+    ) -> set[Any]:
+        """Return the items of ``key`` as a new Python set, which is empty for a missing key.
+
+        Raises:
+            ReadFailed, Unavailable: too few replicas answered.
+            SerializationError: the key holds an ordinary value.
+        """
+        return await self._run(calls.get(self._scope, key, consistency, timeout))
+
+    async def add(
+        self,
+        key: Key,
+        *items: Hashable,
+        ttl: float | None = None,
+        consistency: Level | None = None,
+        timeout: float | None = None,
+    ) -> None:
+        """Add items to the set ``key``, and create the set if it is missing.
+
+        Args:
+            items: hashable values that the serializer can store, such as ``str``, ``int``, tuples.
+            ttl: seconds until the whole set expires. If neither the call nor the bucket sets a
+                ``ttl``, the old expiry time is kept.
+
+        Raises:
+            Indeterminate: too few replicas confirmed in time; the add may still take effect.
+            ValueTooLarge: the set would exceed 500 KiB. Nothing was added.
+            ReadFailed, Unavailable, Overloaded, UsageError: nothing was added.
+        """
+        change = calls.Change(self._scope, key, items, (), ttl, consistency, timeout)
+        await run_steps_async(change.in_turn(self._session.connection), self._run, self._session)
+
+    async def discard(
+        self,
+        key: Key,
+        *items: Hashable,
+        ttl: float | None = None,
+        consistency: Level | None = None,
+        timeout: float | None = None,
+    ) -> None:
+        """Remove items from the set ``key``. A missing item is not an error, and an item that is
+        added concurrently stays. Options and errors are those of ``add``."""
+        change = calls.Change(self._scope, key, (), items, ttl, consistency, timeout)
+        await run_steps_async(change.in_turn(self._session.connection), self._run, self._session)
+
+    async def delete(
+        self, key: Key, *, consistency: Level | None = None, timeout: float | None = None
+    ) -> None:
+        """Remove all items from the set ``key``. A missing key is not an error, and items that are
+        added concurrently stay. Options and errors are those of ``add``."""
+        change = calls.Change(self._scope, key, (), None, None, consistency, timeout)
+        await run_steps_async(change.in_turn(self._session.connection), self._run, self._session)
+
+    async def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
+        """Iterate over the keys that start with ``prefix`` and have items, in a fixed but unsorted
+        order. To resume an iteration, pass the last key that you received as ``after``. The errors
+        are those of ``get``."""
+        pages = Pages(self._scope, prefix, after)
+        while not pages.over:
+            for key, _ in await self._run(calls.page(self._session, self._scope, pages)):
+                yield key
+
+    async def items(
+        self, prefix: Key = "", *, after: Key | None = None
+    ) -> AsyncIterator[tuple[Key, set[Any]]]:
+        """Iterate over (key, set) pairs for the keys that ``keys`` yields. Sets are read page by
+        page, so the result is not a snapshot."""
+        pages = Pages(self._scope, prefix, after)
+        while not pages.over:
+            for key, state in await self._run(calls.page(self._session, self._scope, pages)):
+                yield key, calls.items_of(state, self._scope.serializer)

@@ -1,0 +1,232 @@
+"""The calls of sets. A change reads the siblings of its key, merges them, and puts the result with
+the context of that read.
+
+Rules:
+    - Items are equal as in a Python set, whatever their encoding: 1, 1.0 and True are one item, and
+      an encrypting serializer never returns the same bytes twice.
+    - A change is written even if the read shows its result already. That result may come from a
+      write that only one replica has, and an add has to win over a concurrent discard.
+    - An empty set is written as a value that has expired, not as a tombstone. A tombstone cannot
+      say which adds its writer had seen, so a concurrent add would bring all items back.
+    - The write needs a strict quorum. Reads do not ask fallback replicas, so the next discard would
+      miss an add that had a sloppy one.
+    - One deadline covers the whole change. So its write does not carry items whose removal is so
+      old that it was collected.
+    - The changes of one handle to one key take turns, because each sibling is a whole set.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Hashable, Iterable
+from math import ceil
+from typing import Any, Final
+
+from dynamokv import errors, limits
+from dynamokv.api import calls
+from dynamokv.api.atomic.turns import TURN_SECONDS, Steps, Turn, Wait
+from dynamokv.api.calls import Call, Key, Level, Scope
+from dynamokv.api.listing import Pages
+from dynamokv.api.record_reads import read_records
+from dynamokv.api.replies import error_of, receipt_in
+from dynamokv.api.sessions.session import Access
+from dynamokv.api.sets import stored
+from dynamokv.api.values import decode_value, encode_value
+from dynamokv.causality.add_wins_set import SetState
+from dynamokv.ports import Serializer
+from dynamokv.wire import messages as m
+from dynamokv.wire.context import token_of
+
+SET_BYTES_MAX: Final = 500 << 10
+"""No add makes a set larger. It is under half of a value's limit, so that the merge of two full
+sets from the sides of a network partition can still be written by a discard."""
+
+BUDGET_STEPS: Final = 50
+"""Only requests with equal timeouts share a message, so those of a change fall in steps."""
+
+LONG_AGO_MS: Final = 1
+"""The expiry time of an empty set, which has passed on every clock."""
+
+
+def get(scope: Scope, key: Key, consistency: Level | None, timeout: float | None) -> Call[set[Any]]:
+    """The items of a key."""
+    level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
+    reply = yield m.GetRequest(0, 0, budget_ms, level, False, [scope.name(key)])
+    if type(reply) is not m.GetDone:
+        raise error_of(reply)
+    return items_of(_set_of(scope, key, reply.records[0]).state, scope.serializer)
+
+
+def page(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, SetState]]]:
+    """The next keys of a listing whose sets are not empty. Only the merge shows that."""
+    keys = yield from pages.keys(session)
+    found = yield from read_records(session, scope, [*map(scope.name, keys)], scope.level)
+    states = [(key, _set_of(scope, key, found[scope.name(key)][0]).state) for key in keys]
+    return [(key, state) for key, state in states if state.adds]
+
+
+def items_of(state: SetState, serializer: Serializer) -> set[Any]:
+    """The items of a state, decoded."""
+    return {decode_value(data, serializer) for data in state.items}
+
+
+def encode_items(items: Iterable[Any], serializer: Serializer) -> dict[Hashable, bytes]:
+    """The stored form of each distinct item.
+
+    Raises:
+        UsageError: an item is not hashable, or would be another one when it is read back.
+    """
+    encoded: dict[Hashable, bytes] = {}
+    for item in _distinct(items):
+        encoded[item] = data = encode_value(item, serializer)
+        back = decode_value(data, serializer)
+        try:
+            is_same = {back} == {item} and back == item  # NaN is not
+        except TypeError:
+            is_same = False
+        if not is_same:
+            raise errors.SerializationError(
+                f"an item of type {type(item).__name__} cannot be in a set, because it is not read "
+                "back as an equal, hashable value: add a str, bytes or a number instead"
+            )
+    return encoded
+
+
+class Change:
+    """One ``add``, ``discard`` or ``delete``, with checked arguments.
+
+    Args:
+        added: the items to add.
+        removed: the items to remove; None for all.
+    """
+
+    def __init__(
+        self,
+        scope: Scope,
+        key: Key,
+        added: Collection[Any],
+        removed: Collection[Any] | None,
+        ttl: float | None,
+        consistency: Level | None,
+        timeout: float | None,
+    ) -> None:
+        self._scope = scope
+        self._key = key
+        self._name = scope.name(key)
+        self._options = calls.writing(scope, ttl, consistency, False, timeout)
+        self._added = encode_items(added, scope.serializer)
+        self._removed = None if removed is None else _distinct(removed)
+        self._deadline: float | None = None
+
+    def in_turn(self, connection: object) -> Steps:
+        """``run``, after the earlier changes of this key through the same connection."""
+        turn = Turn(connection, self._name)
+        try:
+            turn.enter()
+            while (ahead := turn.ahead) is not None:
+                waited = 0.0
+                while turn.ahead is ahead and waited < TURN_SECONDS:
+                    seconds = min(TURN_SECONDS, self._seconds_left() / 2)
+                    yield Wait(seconds, turn)
+                    waited += seconds
+                if turn.ahead is ahead:
+                    ahead.leave()
+            yield self.run()
+        finally:
+            turn.leave()
+
+    def run(self) -> Call[None]:
+        """Read and write, again if the key has too many siblings: the next write replaces them."""
+        if not self._added and self._removed is not None and not self._removed:
+            return
+        while True:
+            request = m.GetRequest(0, 0, self._budget_ms(), self._options.level, True, [self._name])
+            reply = yield request
+            if type(reply) is not m.GetDone:
+                raise error_of(reply)
+            record, seal = reply.records[0], reply.seals[0]
+            if not record and not self._added:
+                return
+            reply = yield self._write(record, token_of(record, seal))
+            if type(reply) is not m.PutDone or reply.errors != [m.PutError.SIBLINGS]:
+                receipt_in(reply, 0.0)  # raises for a failure
+                return
+
+    def _write(self, record: bytes, context: bytes) -> m.PutRequest:
+        before, expires_ms, _ = _set_of(self._scope, self._key, record)
+        after = self._applied(before)
+        value = stored.encode(after)
+        self._check_size(len(value))
+        options = self._options._replace(budget_ms=self._budget_ms())
+        if not after.adds:
+            options = options._replace(ttl_ms=0, expires_ms=LONG_AGO_MS)
+        elif not options.ttl_ms:
+            options = options._replace(expires_ms=expires_ms)
+        return options.request([self._name], [value], [context])
+
+    def _applied(self, state: SetState) -> SetState:
+        if self._removed is None:
+            return state._replace(adds={})
+        added, serializer = dict(self._added), self._scope.serializer
+        replaced = set()
+        for data in reversed(state.items):
+            item = decode_value(data, serializer)
+            if item in added:
+                added[item] = data  # as in a Python set, True does not take the place of 1
+                replaced.add(data)
+            elif item in self._removed:
+                replaced.add(data)
+        if replaced:
+            state = state.without(replaced)
+        return state.adding(os.urandom(stored.ID_BYTES), [*added.values()])
+
+    def _check_size(self, size: int) -> None:
+        if self._added and size > SET_BYTES_MAX:
+            raise errors.ValueTooLarge(
+                f"the set {self._key!r} would have {size:,} bytes encoded, the limit is "
+                f"{SET_BYTES_MAX:,}: discard some items, or spread them over several keys"
+            )
+        if size > limits.VALUE_BYTES_MAX:
+            raise errors.ValueTooLarge(
+                f"after concurrent adds, the set {self._key!r} would still have {size:,} bytes "
+                f"encoded, and at most {limits.VALUE_BYTES_MAX:,} can be written: discard more "
+                "items in one call, or delete the key"
+            )
+
+    def _seconds_left(self) -> float:
+        """Until the deadline, which the first call of this method sets."""
+        seconds, now = self._options.budget_ms / 1000, self._scope.clock.monotonic()
+        if self._deadline is None:
+            self._deadline = now + seconds
+        # A write that is begun in the last moment would end as ``Indeterminate``.
+        if self._deadline - now <= seconds / BUDGET_STEPS:
+            raise errors.Overloaded(
+                f"the timeout of {seconds:g} s passed before the set {self._key!r} could be "
+                "changed: nothing was written. Pass a longer timeout, or many items in one call"
+            )
+        return self._deadline - now
+
+    def _budget_ms(self) -> int:
+        whole_ms = self._options.budget_ms
+        steps = min(BUDGET_STEPS, ceil(self._seconds_left() * 1000 / whole_ms * BUDGET_STEPS))
+        return ceil(whole_ms * steps / BUDGET_STEPS)
+
+
+def _set_of(scope: Scope, key: Key, record: bytes) -> stored.Found:
+    found = stored.set_in(record, scope.clock.wall_ms())
+    if found.others:
+        raise errors.SerializationError(
+            f"the key {key!r} holds an ordinary value, not a set: read or delete it with "
+            "kv.bucket(name), and give sets a bucket of their own"
+        )
+    return found
+
+
+def _distinct(items: Iterable[Any]) -> dict[Hashable, None]:
+    try:
+        return dict.fromkeys(items)
+    except TypeError as error:
+        raise errors.UsageError(
+            f"the items of a set must be hashable ({error}): use a tuple instead of a list or a "
+            "dict, and pass several items as add(key, *items)"
+        ) from None

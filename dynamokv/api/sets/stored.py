@@ -1,0 +1,103 @@
+"""The stored form of a set, and the set in a record. ``docs/formats/value.md`` has the layout.
+
+Rules:
+    - A set is an ordinary value to the members, so those of earlier releases store it too.
+    - It begins with a CBOR tag that no other value has, and ends with the mark of the default
+      serializer. So an ordinary read refuses it, with any serializer and in any release.
+    - Each item is a stored value of its own, made by the application's serializer.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import cbor2
+
+from dynamokv.api.values import SET_HEADER, SET_TRAILER
+from dynamokv.causality.add_wins_set import Add, SetState, merge
+from dynamokv.causality.vector_clock import EMPTY, Dot, Version
+from dynamokv.classes import NamedTuple
+from dynamokv.errors import SerializationError
+from dynamokv.wire import record as records
+
+ID_BYTES: Final = 8
+"""Of the random id of an add. It has to be unique only among the adds of one set."""
+
+_new: Final = tuple.__new__
+
+
+class Found(NamedTuple):
+    """What a record holds.
+
+    Attributes:
+        state: the merge of the siblings that are sets.
+        expires_ms: when the last of them expires; 0 for never, and for an empty set.
+        others: the live siblings that are ordinary values.
+    """
+
+    state: SetState
+    expires_ms: int
+    others: list[Version]
+
+
+def is_set(value: bytes) -> bool:
+    """Whether a stored value is a set of ``kv.sets``."""
+    return value.startswith(SET_HEADER)
+
+
+def set_in(record: bytes, wall_ms: int) -> Found:
+    """The set in a record at this time; an empty one if there is none.
+
+    Raises:
+        SerializationError: a sibling begins like a set, but is none.
+    """
+    versions, context = records.decode(record) if record else EMPTY
+    live = [it for it in versions if is_set(it.value) and it.alive(wall_ms)]
+    expired = [it for it in versions if is_set(it.value) and not it.alive(wall_ms)]
+    others = [it for it in versions if not is_set(it.value) and it.alive(wall_ms)]
+    state = merge([*map(decode, live)], [*map(decode, expired)], context)
+    ends = [version.expires_ms for version in live]
+    return Found(state, max(ends) if state.adds and all(ends) else 0, others)
+
+
+def encode(state: SetState) -> bytes:
+    """The value that stores a state. It may be larger than a value may be."""
+    adds = [[id, *(dot or (b"", 0)), items] for id, (dot, items) in state.adds.items()]
+    return SET_HEADER + cbor2.dumps([dict(state.seen), state.recent, adds]) + SET_TRAILER
+
+
+def decode(version: Version) -> SetState:
+    """The state that a version stores. The add that it has made gets its dot.
+
+    Raises:
+        SerializationError: these bytes are not from ``encode``.
+    """
+    try:
+        seen, recent, adds = _checked(version.value)
+    except (cbor2.CBORError, TypeError, ValueError) as error:
+        raise SerializationError(
+            f"a stored set of {len(version.value):,} bytes is malformed: {error}; delete its key "
+            "with kv.bucket(name).delete(key)"
+        ) from error
+    by_id = {
+        id: _new(Add, (_new(Dot, (actor, time)) if time else version.dot, items))
+        for id, actor, time, items in adds
+    }
+    return SetState(by_id, seen, recent)
+
+
+def _checked(value: bytes) -> tuple[Any, Any, Any]:
+    if not value.endswith(SET_TRAILER):
+        raise ValueError("its end is missing")
+    seen, recent, adds = cbor2.loads(value[len(SET_HEADER) : -len(SET_TRAILER)])
+    if (type(seen), type(recent), type(adds)) != (dict, list, list):
+        raise ValueError("it has other parts than a set has")
+    ids, actors, times, lists = zip(*adds, strict=True) if adds else ((), (), (), ())
+    items = [item for some in lists for item in some]
+    if (
+        {*map(type, (*seen, *recent, *ids, *actors, *items))} - {bytes}
+        or {*map(type, (*seen.values(), *times))} - {int}
+        or {*map(type, lists)} - {list}
+    ):
+        raise ValueError("one of its fields has the wrong type")
+    return seen, recent, adds

@@ -1,0 +1,104 @@
+"""An add-wins set (observed-remove set) whose replicas are the siblings of one key.
+
+Each sibling holds the whole set as its writer left it, and says which adds that writer had seen. An
+item of an add stays unless some sibling has seen that add, and lacks the item. So removed items
+leave no marks, and an add that a removal has not seen wins over it.
+
+Rules:
+    - An add has the dot of the version that first stored it, and a sibling has seen the adds that
+      the context of its writer's read covers. So the only actors are the members.
+    - An add also has an id, which its writer chooses. A worker that has lost its member may repeat
+      a write, which then has two dots, and a removal may have seen only one of them. So a sibling
+      also lists the ids of the latest adds that it has seen.
+    - An expired sibling contributes no items, but its removals still count. Otherwise they would be
+      undone by a sibling that lives longer.
+    - Items are opaque bytes here. So a tool can merge sets without the application's serializer.
+
+Sources: Bieniusa et al., "An optimized conflict-free replicated set" (arXiv 1210.3368).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Sequence
+from itertools import chain, zip_longest
+from typing import Final
+
+from dynamokv.causality.vector_clock import Context, Dot, covers, join_contexts
+from dynamokv.classes import NamedTuple
+
+RECENT_ADDS_MAX: Final = 32
+"""Ids that a sibling lists. The two copies of a repeated write meet within a few later writes, and
+each id costs every write of the set 9 bytes."""
+
+
+class Add(NamedTuple):
+    """The items of one add that are still in the set. ``dot`` is None until the add is stored."""
+
+    dot: Dot | None
+    items: list[bytes]
+
+
+class SetState(NamedTuple):
+    """One sibling, or the merge of several.
+
+    Attributes:
+        adds: by id, oldest first. Each has at least one item.
+        seen: covers the dots of all earlier adds that are known here, removed or not.
+        recent: the ids of the latest adds that are known here, newest first.
+    """
+
+    adds: dict[bytes, Add]
+    seen: Context
+    recent: list[bytes]
+
+    @property
+    def items(self) -> list[bytes]:
+        """All items, oldest first. One that was added concurrently may appear several times."""
+        return [item for add in self.adds.values() for item in add.items]
+
+    def without(self, removed: Container[bytes]) -> SetState:
+        """The state after the removal of these items."""
+        adds = {
+            id: add if len(left) == len(add.items) else Add(add.dot, left)
+            for id, add in self.adds.items()
+            if (left := [item for item in add.items if item not in removed])
+        }
+        return self._replace(adds=adds)
+
+    def adding(self, id: bytes, items: list[bytes]) -> SetState:
+        """The state after an add with a new id."""
+        if not items:
+            return self
+        recent = [id, *self.recent[: RECENT_ADDS_MAX - 1]]
+        return SetState({**self.adds, id: Add(None, items)}, self.seen, recent)
+
+
+def merge(live: Sequence[SetState], expired: Sequence[SetState], context: Context) -> SetState:
+    """The set that the siblings of a record with this context stand for."""
+    siblings = [*live, *expired]
+    adds: dict[bytes, Add] = {}
+    for sibling in live:
+        adds |= sibling.adds
+    for sibling in siblings:
+        context = join_contexts(context, sibling.seen)
+        if len(siblings) > 1:
+            adds = dict(_not_removed(adds, sibling))
+    by_age = chain.from_iterable(zip_longest(*[sibling.recent for sibling in siblings]))
+    recent = [id for id in dict.fromkeys(by_age) if id is not None]
+    return SetState(adds, context, recent[:RECENT_ADDS_MAX])
+
+
+def _not_removed(adds: dict[bytes, Add], sibling: SetState) -> Iterable[tuple[bytes, Add]]:
+    """What is left of these adds after the removals that one sibling knows."""
+    for id, add in adds.items():
+        assert add.dot is not None, "only stored siblings are merged"
+        held = sibling.adds.get(id)
+        if held is None:
+            if not covers(sibling.seen, add.dot) and id not in sibling.recent:
+                yield id, add
+        elif held.items == add.items:
+            yield id, add
+        else:
+            kept = set(held.items)
+            if left := [item for item in add.items if item in kept]:
+                yield id, Add(add.dot, left)

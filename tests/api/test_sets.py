@@ -1,0 +1,297 @@
+"""``kv.sets``: the calls, merging across a network partition, expiry, limits and mistakes."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+from concurrent.futures import ThreadPoolExecutor
+from datetime import date
+from pathlib import Path
+from random import Random
+
+import pytest
+
+import dynamokv
+from dynamokv.api.sets import stored
+from dynamokv.api.sets.calls import SET_BYTES_MAX, items_of
+from dynamokv.api.values import CBOR, decode_value
+from dynamokv.causality.vector_clock import Dot, Version
+from dynamokv.testing.ring import Ring
+from tests.api.simulated_stores import FACES, Face, face_of
+
+
+@pytest.fixture(scope="module")
+def shared():
+    with Ring(3, tombstone_grace=10) as ring:
+        yield ring
+
+
+@pytest.fixture
+def simulated(shared):
+    yield shared
+    shared.heal()
+
+
+@pytest.fixture
+def carts(simulated):
+    return simulated[0].sets("carts")
+
+
+def sides_of(ring, **options):
+    """The same bucket on each of three members that cannot reach each other."""
+    ring.advance(1)
+    ring.partition(*[[node] for node in ring])
+    return [node.sets("carts", consistency="ONE", **options) for node in ring]
+
+
+def merged(ring, key):
+    ring.heal()
+    return ring[0].sets("carts").get(key, consistency="ALL")
+
+
+@pytest.mark.parametrize("face", FACES)
+def test_items_are_added_discarded_and_deleted(simulated, face, key):
+    carts = Face(face_of(simulated, face).sets("carts"))
+    carts.discard(key, "tea")
+    carts.add(key)
+    assert carts.get(key) == set()
+    carts.add(key, "tea", 2, ("milk", date(2026, 1, 1)), b"\xff", None)
+    carts.add(key, "tea")
+    carts.discard(key, 2, None, "absent")
+    assert carts.get(key) == {"tea", ("milk", date(2026, 1, 1)), b"\xff"}
+    carts.delete(key)
+    assert carts.get(key) == set()
+    carts.add(key, "bread")
+    assert carts.get(key) == {"bread"}
+
+
+def test_changes_on_all_sides_merge_and_an_add_wins(simulated, carts, key):
+    carts.add(key, "tea", "milk", "bread")
+    a, b, c = sides_of(simulated)
+    a.discard(key, "tea", "milk")
+    b.add(key, "milk")
+    c.add(key, "eggs")
+    assert merged(simulated, key) == {"milk", "bread", "eggs"}
+    carts.discard(key, "milk", consistency="ALL")
+    assert merged(simulated, key) == {"bread", "eggs"}
+
+
+def test_a_delete_removes_what_it_saw_however_long_the_partition(simulated, carts, key):
+    carts.add(key, "tea")
+    a, b, _ = sides_of(simulated)
+    a.delete(key)
+    simulated.advance(30)
+    b.add(key, "eggs")
+    assert merged(simulated, key) == {"eggs"}
+
+
+def test_a_repeated_discard_reaches_its_quorum(simulated, carts, key):
+    carts.add(key, "tea")
+    sides_of(simulated)[0].discard(key, "tea")
+    simulated.heal()
+    before = simulated[0].bucket("carts").read(key, consistency="ALL").context
+    carts.discard(key, "tea")
+    assert simulated[0].bucket("carts").read(key).context != before
+
+
+def test_an_emptied_set_is_collected(key):
+    with Ring(1, tombstone_grace=1) as ring:
+        carts, rows = ring[0].sets("carts"), ring[0].bucket("carts")
+        absent = rows.read(key).context
+        carts.add(key, "tea")
+        carts.discard(key, "tea")
+        assert rows.read(key).context != absent
+        ring.advance(120)
+        assert rows.read(key).context == absent
+
+
+def test_listings_show_the_sets_that_have_items(simulated, carts):
+    for key in ("list-full", "list-deleted", "list-emptied", "list-half"):
+        carts.add(key, 1, 2)
+    carts.delete("list-deleted")
+    a, b, _ = sides_of(simulated)
+    a.discard("list-emptied", 1)
+    b.discard("list-emptied", 2)
+    a.add("list-half", 3)
+    b.delete("list-half")
+    simulated.heal()
+    simulated.advance(60)
+    assert dict(carts.items("list-")) == {"list-full": {1, 2}, "list-half": {3}}
+    first, second = carts.keys("list-")
+    assert [*carts.keys("list-", after=first)] == [second]
+
+
+def test_a_ttl_is_kept_or_renewed(simulated, carts):
+    renewing = simulated[0].sets("carts", ttl=10)
+    carts.add("kept", 1, ttl=10)
+    renewing.add("renewed", 1)
+    simulated.advance(6)
+    carts.add("kept", 2)
+    renewing.add("renewed", 2)
+    simulated.advance(6)
+    assert (carts.get("kept"), carts.get("renewed")) == (set(), {1, 2})
+    carts.add("kept", 3)
+    simulated.advance(12)
+    assert (carts.get("kept"), carts.get("renewed")) == ({3}, set())
+
+
+def test_equal_items_are_one_item(simulated, carts, key):
+    carts.add(key, 1, 1.0)
+    carts.add(key, True)
+    assert repr(carts.get(key)) == "{1}"
+    a, b, _ = sides_of(simulated)
+    a.add(key, 0)
+    b.add(key, False)
+    assert merged(simulated, key) == {0, 1}
+    carts.discard(key, 0.0, True, consistency="ALL")
+    assert carts.get(key) == set()
+
+
+@pytest.mark.parametrize(
+    ("item", "error", "words"),
+    [
+        (["tea"], dynamokv.UsageError, "must be hashable"),
+        (float("nan"), dynamokv.SerializationError, "not read back"),
+        (frozenset("a"), dynamokv.SerializationError, "not read back"),
+        (object(), dynamokv.SerializationError, "cannot be stored"),
+    ],
+)
+def test_a_bad_item_adds_nothing(carts, key, item, error, words):
+    with pytest.raises(error, match=words):
+        carts.add(key, "good", item)
+    assert carts.get(key) == set()
+
+
+class Salted:
+    """JSON that is never encoded the same way twice, and not legible, as with encryption."""
+
+    def dumps(self, value):
+        return os.urandom(4) + json.dumps(value).encode()[::-1]
+
+    def loads(self, data):
+        return json.loads(data[4:][::-1])
+
+
+def test_items_go_through_the_serializer(simulated, key):
+    client = simulated.client(serializer=Salted())
+    carts = client.sets("carts")
+    carts.add(key, "tea", "milk")
+    carts.add(key, "tea")
+    carts.discard(key, "tea")
+    assert carts.get(key) == {"milk"}
+    with pytest.raises(dynamokv.SerializationError, match="not read back"):
+        carts.add(key, ("a", "tuple"))
+    with pytest.raises(dynamokv.SerializationError, match="another serializer"):
+        simulated[0].sets("carts").add(key, "eggs")
+    with pytest.raises(dynamokv.SerializationError, match="holds a set"):
+        client.bucket("carts").get(key)
+
+
+def test_ordinary_reads_refuse_a_set(simulated, carts, key):
+    carts.add(key, "tea")
+    rows = simulated[0].bucket("carts")
+    for read in (rows.get, rows.read, lambda k: rows.update(k, list), lambda k: rows.wait(k, None)):
+        with pytest.raises(dynamokv.SerializationError, match=r"holds a set.*kv\.sets"):
+            read(key)
+    assert carts.get(key) == {"tea"}
+
+
+def test_sets_refuse_an_ordinary_value(simulated, carts, key):
+    rows = simulated[0].bucket("carts")
+    carts.add(key, "milk")
+    rows.put(key, {"tea"})
+    for call in (carts.get, carts.delete, lambda k: carts.add(k, 1), lambda k: carts.discard(k, 1)):
+        with pytest.raises(dynamokv.SerializationError, match="holds an ordinary value"):
+            call(key)
+    assert rows.get(key) == {"tea"}
+    rows.delete(key)
+    carts.add(key, "eggs")
+    assert carts.get(key) == {"eggs"}
+
+
+def test_full_sets_refuse_adds_and_still_shrink(simulated, carts, key):
+    large = [letter * (SET_BYTES_MAX - 1000) for letter in "abc"]
+    for side, item in zip(sides_of(simulated), large, strict=True):
+        side.add(key, item, item[0])
+    assert merged(simulated, key) == {*large, *"abc"}
+    with pytest.raises(dynamokv.ValueTooLarge, match="discard more items"):
+        carts.discard(key, "a", consistency="ALL")
+    carts.discard(key, large[0], consistency="ALL")
+    carts.discard(key, "a")
+    with pytest.raises(dynamokv.ValueTooLarge, match="discard some items"):
+        carts.add(key, "d")
+    assert carts.get(key) == {*large[1:], *"bc"}
+    carts.delete(key)
+
+
+def test_an_add_needs_a_strict_quorum_of_owners(simulated, carts, key):
+    sides_of(simulated)
+    with pytest.raises(dynamokv.QuorumError):
+        carts.add(key, "tea", timeout=0.5)
+    assert merged(simulated, key) == set()
+
+
+def test_more_writers_than_the_sibling_cap_lose_nothing(key):
+    async def add_all(ring):
+        clients = [ring.client().asynchronous.sets("carts") for _ in range(8)]
+        await asyncio.gather(*[it.add(key, number) for number, it in enumerate(clients)])
+
+    with Ring(3, sibling_cap=2) as ring:
+        asyncio.run(add_all(ring))
+        assert ring[0].sets("carts").get(key) == set(range(8))
+        assert "sibling_cap_refused" in str([node.metrics() for node in ring])
+
+
+def test_fifty_threads_add_to_one_key(node, client, key):
+    def add(number):
+        for item in range(number, 150, 50):
+            (node if number % 2 else client).sets("carts", timeout=60).add(key, item)
+
+    with ThreadPoolExecutor(50) as pool:
+        [*pool.map(add, range(50))]
+    assert client.sets("carts").get(key) == set(range(150))
+
+
+def test_tasks_and_threads_of_an_asyncio_client_share_a_set(node, key):
+    async def main():
+        async with dynamokv.DistributedKVStore([node.address]) as kv:
+            carts = kv.sets("async", timeout=60)
+            adds = [asyncio.create_task(carts.add(key, number)) for number in range(100)]
+            await asyncio.sleep(0)
+            adds.pop().cancel()
+            await asyncio.gather(*adds, asyncio.to_thread(carts.blocking.add, key, "thread"))
+            await asyncio.to_thread(kv.blocking.sets("async").discard, key, 0)
+            return [item async for item in carts.items()]
+
+    assert asyncio.run(main()) == [(key, {*range(1, 99), "thread"})]
+
+
+GOLDEN = (Path(__file__).parents[1] / "golden" / "sets.txt").read_text("utf-8").splitlines()[1:]
+OWN_DOT = Dot(b"own dot.", 99)
+
+
+@pytest.mark.parametrize("line", GOLDEN, ids=range(len(GOLDEN)))
+def test_golden_sets_are_read_and_written_alike(line):
+    _, data, items = line.split(" ", 2)
+    value = bytes.fromhex(data)
+    state = stored.decode(Version(OWN_DOT, value))
+    assert repr(sorted(items_of(state, CBOR), key=repr)) == items
+    adds = {id: it._replace(dot=None) if it.dot == OWN_DOT else it for id, it in state.adds.items()}
+    assert stored.encode(state._replace(adds=adds)) == value
+    with pytest.raises(dynamokv.SerializationError):
+        decode_value(value, CBOR)
+
+
+def test_a_malformed_set_gives_a_typed_error():
+    random, whole = Random(0), bytes.fromhex(GOLDEN[-1].split()[1])
+    refused = 0
+    for _ in range(2000):
+        value = bytearray(whole)
+        at = random.randrange(len(value))
+        value[at : at + random.randrange(3)] = random.randbytes(random.randrange(3))
+        try:
+            stored.encode(stored.decode(Version(OWN_DOT, bytes(value))))
+        except dynamokv.SerializationError:
+            refused += 1
+    assert refused > 500
