@@ -10,19 +10,32 @@ Of three owners, that is the median.
 
 Copies are compared, and never merged with what the watch has shown before. Otherwise a key whose
 tombstone was collected while the watch was cut off would keep its old value.
+
+The copies of a busy key may never agree, because each owner reports at another moment. Then a
+*sample* takes the two steps one after the other: it merges the copies of a majority, as a read
+does, and is shown once a majority has reported that it has all of that.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from functools import reduce
 from math import inf
 from typing import TypeAlias
 
+from dynamokv.classes import NamedTuple
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
 
 Groups: TypeAlias = tuple[tuple[NodeId, ...], ...]
 """The owners of a key. While its partition moves, the next owners are a second group."""
+
+
+class Sample(NamedTuple):
+    """A record that includes all that was acknowledged before ``time``."""
+
+    record: bytes
+    time: float
 
 
 def includes(record: bytes, other: bytes) -> bool:
@@ -40,10 +53,19 @@ def is_majority(owners: Collection[NodeId], groups: Groups) -> bool:
 def agreed(copies: Mapping[NodeId, bytes], groups: Groups) -> bytes | None:
     """The agreed record among the copies of these owners; None if there is none."""
     for record in dict.fromkeys(copies.values()):
-        later = [owner for owner, copy in copies.items() if includes(copy, record)]
-        if is_majority(later, groups) and is_majority(not_ahead(copies, record), groups):
+        if stays(record, copies, groups) and is_majority(not_ahead(copies, record), groups):
             return record
     return None
+
+
+def stays(record: bytes, copies: Mapping[NodeId, bytes], groups: Groups) -> bool:
+    """Whether a majority has this record or a later one."""
+    return is_majority([owner for owner, copy in copies.items() if includes(copy, record)], groups)
+
+
+def merged(copies: Iterable[bytes]) -> bytes:
+    """The record that includes all of these."""
+    return reduce(records.join_records, filter(None, copies), records.ABSENT)
 
 
 def not_ahead(copies: Mapping[NodeId, bytes], record: bytes) -> list[NodeId]:
@@ -57,3 +79,13 @@ def majority_time(times: Mapping[NodeId, float], groups: Groups) -> float:
         sorted([times.get(owner, -inf) for owner in group])[(len(group) - 1) // 2]
         for group in groups
     )
+
+
+def sample_of(
+    copies: Mapping[NodeId, bytes], times: Mapping[NodeId, float], groups: Groups
+) -> Sample | None:
+    """The sample of the majority that has answered last; None without a majority. An older copy may
+    have a value whose tombstone was collected since."""
+    time = majority_time(times, groups)
+    recent = [copy for owner, copy in copies.items() if times[owner] >= time]
+    return Sample(merged(recent), time) if time > -inf else None

@@ -9,16 +9,18 @@ Rules:
       already. So it sees the writes that it has made, or has heard of.
     - An owner confirms nothing past the moment at which it was asked for a key that it has not
       reported yet.
+    - A state is not replaced by one that is confirmed up to an earlier time. The last copy of a
+      silent owner may have a value whose tombstone was collected since.
     - If an owner stays ahead of the majority, its record is sent to the others, as in read repair.
       The write may have been acknowledged together with an owner that is now gone.
-    - Keys without a majority are named in each answer, and do not hold back the others.
+    - Keys without a majority are named in each answer, and do not hold back the others. A busy
+      key is always a little behind. It lowers the answer's time, or it would never be confirmed.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable
-from functools import reduce
 from itertools import chain
 from math import inf
 from typing import Final
@@ -32,10 +34,15 @@ from dynamokv.protocol.feeds.sessions import Contents, Session, Sessions, is_ful
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.watch.agreement import (
     Groups,
+    Sample,
     agreed,
+    includes,
     is_majority,
     majority_time,
+    merged,
     not_ahead,
+    sample_of,
+    stays,
 )
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
@@ -58,7 +65,10 @@ class Watch:
         copies: what each owner has reported last.
         reported: a time at or before each of these reports.
         record: the state that is shown; None before the owners have agreed on one.
+        confirmed: up to when it is confirmed, whatever the owners report from now on.
         witnesses: the owners whose copies are not ahead of it.
+        sample: waits until a majority has it, while the copies keep differing.
+        sampled_after: the state that was shown when the sample was taken.
         subscribers: the handles under which each session gets its states.
         newcomers: the subscriptions that wait for their first state, and since when.
     """
@@ -71,7 +81,10 @@ class Watch:
         self.copies: dict[NodeId, bytes] = {}
         self.reported: dict[NodeId, float] = {}
         self.record: bytes | None = None
+        self.confirmed = -inf
         self.witnesses: list[NodeId] = []
+        self.sample: Sample | None = None
+        self.sampled_after: bytes | None = None
         self.subscribers: dict[Session[Watch], set[int]] = {}
         self.newcomers: dict[tuple[Session[Watch], int], float] = {}
 
@@ -112,8 +125,8 @@ class WatchedKeys(Sessions[Watch]):
     def flush(self, now: float) -> list[Effect]:
         if self._version != self.state.version:
             self._follow_topology()
-        effects = super().flush(now) + self.polls.flush(now, self.hold)
-        return effects + self._repair(now) if now >= self._repair_due else effects
+        effects = self._repair(now) if now >= self._repair_due else []
+        return effects + super().flush(now) + self.polls.flush(now, self.hold)
 
     # --- subscribers ------------------------------------------------------------------------------
 
@@ -170,12 +183,13 @@ class WatchedKeys(Sessions[Watch]):
         oldest = now - 2 * session.hold
         confirmed = min((time for time in times.values() if time >= oldest), default=oldest)
         stalled = [self._by_groups[groups] for groups, time in times.items() if time < confirmed]
-        behind = [
-            handle
-            for watch in dict.fromkeys(chain(self._unsettled, *stalled))
-            if session in watch.subscribers and self._time_of(watch) < confirmed
-            for handle in sorted(watch.subscribers[session])
-        ]
+        behind: list[int] = []
+        for watch in dict.fromkeys(chain(self._unsettled, *stalled)):
+            if session in watch.subscribers and (time := self._time_of(watch)) < confirmed:
+                if time > now - session.hold / 2:
+                    confirmed = time
+                else:
+                    behind += sorted(watch.subscribers[session])
         waiting = (newcomer for watch in self._starting for newcomer in watch.newcomers)
         return confirmed, behind + [handle for its, handle in waiting if its is session]
 
@@ -214,18 +228,42 @@ class WatchedKeys(Sessions[Watch]):
         """Find the state of a key after its copies have changed, and tell its subscribers."""
         record = agreed(watch.copies, watch.groups)
         if record is not None and record != watch.record:
-            self._bytes += len(record) - len(watch.record or b"")
-            watch.record = record
-            for session, handles in watch.subscribers.items():
-                for handle in sorted(handles):
-                    self.mark(session, handle)
+            times = self._times(watch, not_ahead(watch.copies, record))
+            self._show(watch, record, majority_time(times, watch.groups))
+        if watch.sample is not None and stays(watch.sample.record, watch.copies, watch.groups):
+            self._use_sample(watch, watch.sample)
         watch.witnesses = [] if watch.record is None else not_ahead(watch.copies, watch.record)
-        if len(watch.witnesses) == len(watch.copies) and is_majority(watch.copies, watch.groups):
+        is_complete = len(watch.witnesses) == len(watch.copies) and record in (None, watch.record)
+        if is_complete and is_majority(watch.copies, watch.groups):
             self._unsettled.pop(watch, None)
+            watch.sample = None
         else:
+            if watch.sample is None and watch in self._unsettled:
+                times = self._times(watch, watch.copies)
+                watch.sample = sample_of(watch.copies, times, watch.groups)
+                watch.sampled_after = watch.record
             self._unsettle(watch)
-        if watch.newcomers and record is not None:
+        if watch.newcomers:
             self._welcome(watch)
+
+    def _use_sample(self, watch: Watch, sample: Sample) -> None:
+        """A majority has the sample. A state that was shown meanwhile may be a later one."""
+        watch.sample = None
+        if watch.record is not None and includes(watch.record, sample.record):
+            watch.confirmed = max(watch.confirmed, sample.time)
+        elif watch.record is watch.sampled_after:
+            self._show(watch, *sample)
+
+    def _show(self, watch: Watch, record: bytes, confirmed: float) -> None:
+        if confirmed < watch.confirmed:
+            return
+        self._bytes += len(record) - len(watch.record or b"")
+        watch.record, watch.confirmed = record, confirmed
+        if self._unsettled.pop(watch, None):
+            self._unsettle(watch)  # a key that makes progress needs no repair yet
+        for session, handles in watch.subscribers.items():
+            for handle in sorted(handles):
+                self.mark(session, handle)
 
     def _welcome(self, watch: Watch) -> None:
         confirmed = self._time_of(watch)
@@ -239,11 +277,12 @@ class WatchedKeys(Sessions[Watch]):
 
     def _time_of(self, watch: Watch) -> float:
         """Up to when a key is confirmed."""
-        times = {
-            owner: max(watch.reported[owner], self._confirmed.get(owner, -inf))
-            for owner in watch.witnesses
-        }
-        return majority_time(times, watch.groups)
+        times = self._times(watch, watch.witnesses)
+        return max(watch.confirmed, majority_time(times, watch.groups))
+
+    def _times(self, watch: Watch, owners: Iterable[NodeId]) -> dict[NodeId, float]:
+        """When each of these owners had its last copy of a key."""
+        return {it: max(watch.reported[it], self._confirmed.get(it, -inf)) for it in owners}
 
     def _unsettle(self, watch: Watch) -> None:
         if watch not in self._unsettled:
@@ -253,13 +292,14 @@ class WatchedKeys(Sessions[Watch]):
 
     def _repair(self, now: float) -> list[Effect]:
         effects: list[Effect] = []
-        for watch, (due, pause) in self._unsettled.items():
+        for watch, (due, pause) in list(self._unsettled.items()):
             if due <= now:
                 pause = min(2 * pause, REPAIR_SECONDS[1])
                 self._unsettled[watch] = now + pause, pause
-                joined = reduce(records.join_records, filter(None, watch.copies.values()), b"")
+                watch.sample = None  # the owners may have collected it, or lost it
+                self._judge(watch)  # their times have advanced
                 answers = {owner: [copy] for owner, copy in watch.copies.items()}
-                effects += repair(self.state, [watch.key], [joined], answers)
+                effects += repair(self.state, [watch.key], [merged(watch.copies.values())], answers)
         soonest = min((due for due, _ in self._unsettled.values()), default=inf)
         self._repair_due = max(soonest, now + REPAIR_SECONDS[0])
         return effects

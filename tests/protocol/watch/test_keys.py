@@ -7,6 +7,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.watch import keys
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
+from dynamokv.wire import record as records
 from dynamokv.wire.context import token_of
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.polls import ASKS_FEATURES, Feed
@@ -141,6 +142,68 @@ def test_a_collected_tombstone_leaves_an_absent_key(node):
     node.report(node.a, b"")
     node.report(node.b, b"")
     assert node.take().records == [b""]
+
+
+def test_a_value_does_not_return_from_the_last_report_of_a_silent_owner(node):
+    [third] = node.rest
+    node.wait(0.4)
+    node.report(node.b, b"", held_ms=400)
+    node.report(third, b"", held_ms=400)
+    assert node.take().records == [b""]
+    node.report(third, V2)
+    node.report(node.b, b"")
+    node.report(node.b, V2)
+    assert node.take().records == [V2]
+
+
+def test_an_earlier_state_is_shown_once_a_majority_that_lost_a_write_confirms_it(node):
+    node.wait(0.4)
+    for owner in (node.a, node.b):
+        node.report(owner, V2, held_ms=400)
+    assert node.take().records == [V2]
+    node.wait(0.01)
+    for owner in (node.a, node.b):
+        node.receive(
+            owner,
+            m.News(node.polls[owner].pop(0).id, 0, 50, [node.handles[node.key]], [V1], [], []),
+        )
+    assert not node.news
+    for owner in (node.a, node.b):
+        node.report(owner)
+    node.after(0.05)
+    assert node.take().records == [V1]
+
+
+@pytest.mark.parametrize("third", ["down", "silent"])
+def test_a_busy_key_is_shown_and_confirmed_though_two_owners_never_report_the_same(node, third):
+    if third == "silent":
+        node.report(*node.rest, V1)
+    shown = []
+    for time in range(2, 30):
+        node.wait(0.05)
+        node.report(
+            (node.a, node.b)[time % 2], record((ELSE, NOW + time, b"%02d" % time)), held_ms=50
+        )
+        while node.news:
+            news = node.take()
+            shown += [records.live_values(it, 0)[0] for it in news.records]
+    assert shown == sorted(shown)
+    assert shown[-1] >= b"27"
+    assert not news.behind
+
+
+def test_a_sample_is_not_shown_after_a_state_that_it_lacks(node):
+    [third] = node.rest
+    one, other = (
+        record((actor, NOW, b"x"), knows={ELSE: NOW + 1}) for actor in (b"1" * 8, b"2" * 8)
+    )
+    node.report(node.a, V2)
+    node.report(node.a, one)
+    node.report(third, other)
+    node.report(node.b, other)
+    assert node.take().records == [other]
+    node.report(node.b, records.join_records(other, records.join_records(one, V2)))
+    assert not node.news
 
 
 def test_a_new_subscriber_waits_for_reports_from_after_its_arrival(node):
