@@ -293,7 +293,9 @@ class CommitQueue:
             released = [effect.then for effect in batch if effect.then is not None]
             if self.watched:
                 keys = [key for effect in batch for key, _ in effect.rows if key in self.watched]
-                released += [Changed(keys)] if keys else []
+                if keys:
+                    # First, or a poll could confirm the old record after the acknowledgement.
+                    released.insert(0, Changed(keys))
             return released
         self.failures += 1
         if error != self.last_error:

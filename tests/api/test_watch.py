@@ -2,11 +2,13 @@
 
 import asyncio
 import gc
+from unittest.mock import Mock
 
 import pytest
 
 import dynamokv
 from dynamokv.api.feeds import subscriptions
+from dynamokv.protocol.effects import Changed, Written
 from dynamokv.testing import Ring
 from tests.api.simulated_stores import FACES, face_of
 
@@ -113,6 +115,41 @@ def test_a_client_turns_from_a_member_that_is_cut_off_from_the_others(ring, cut)
     ring.advance(2)
     ring[(cut + 1) % 3].put("k", 1)
     assert next(watch).value == 1
+
+
+def test_a_watch_with_a_short_timeout_is_not_failed_by_a_check_that_was_due(ring):
+    other = ring[0].watch("other")
+    next(other)
+    for number in range(60):
+        ring.advance(0.001)
+        assert not ring[0].bucket("b", timeout=0.2).wait(str(number), None).exists
+
+
+def test_a_listener_can_listen_again_while_it_is_told_of_an_error(ring):
+    watch = ring[0].watch("k")
+    next(watch)
+    keys, name = watch._watcher._keys, watch._watcher._name
+    again = Mock()
+    listener = Mock(on_error=lambda _: (keys.unlisten(name, listener), keys.listen(name, again)))
+    keys.listen(name, listener)
+    watch.close()
+    ring.advance(0.1)
+    subscription = listener.on_state.call_args.args[0]
+    keys.subscriptions._end(subscription, dynamokv.Overloaded("refused"))
+    ring.advance(0.1)
+    assert again.on_state.called
+    keys.unlisten(name, again)
+    ring.advance(10)
+    assert not watched_rows(ring)
+
+
+def test_owners_hear_of_a_change_before_the_write_is_acknowledged(ring):
+    watch, events = ring[0].watch("k"), []
+    next(watch)
+    member = ring[0]._session.process
+    member.world.watchers.append(lambda at, event, _: at is member and events.append(type(event)))
+    ring[0].put("k", 1, consistency="ALL")
+    assert events.index(Changed) < events.index(Written)
 
 
 def test_wait_never_returns_a_state_from_before_the_seen_one(ring):

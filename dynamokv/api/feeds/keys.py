@@ -57,7 +57,7 @@ class WatchedKeys:
         """Report the present state of a key, and each later one. ``hold`` is as for
         ``Subscriptions.add``."""
         if name not in self._keys:
-            self._keys[name] = _Key(name, self.subscriptions, lambda: self._keys.pop(name, None))
+            self._keys[name] = _Key(name, self.subscriptions, self._forget)
         self._keys[name].add(listener, hold)
 
     def unlisten(self, name: bytes, listener: Listener) -> None:
@@ -65,14 +65,19 @@ class WatchedKeys:
         if name in self._keys:
             self._keys[name].remove(listener)
 
+    def _forget(self, key: _Key) -> None:
+        # A listener that was told of an error may have begun to listen again.
+        if self._keys.get(key.name) is key:
+            del self._keys[key.name]
+
 
 class _Key:
     """One key, as the ``Subscriber`` of its subscriptions."""
 
     def __init__(
-        self, name: bytes, subscriptions: Subscriptions, on_unused: Callable[[], object]
+        self, name: bytes, subscriptions: Subscriptions, on_unused: Callable[[_Key], None]
     ) -> None:
-        self._name = name
+        self.name = name
         self._subscriptions = subscriptions
         self._on_unused = on_unused
         self._present: Subscription | None = None
@@ -131,9 +136,9 @@ class _Key:
             queued, self._queued = self._queued, {}
             try:
                 hold = min((self._served | queued).values())
-                self._next, self._starting = self._subscriptions.add(self._name, self, hold), queued
+                self._next, self._starting = self._subscriptions.add(self.name, self, hold), queued
             except DynamoKVError as error:
                 for listener in queued:
                     listener.on_error(error)
         if self._present is None and self._next is None:
-            self._on_unused()
+            self._on_unused(self)

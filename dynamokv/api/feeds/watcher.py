@@ -21,7 +21,7 @@ from dynamokv.api import calls
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.feeds.keys import WatchedKeys
-from dynamokv.api.feeds.subscriptions import Subscription
+from dynamokv.api.feeds.subscriptions import CHECK_SECONDS, Subscription
 from dynamokv.api.locks.lease import Future
 from dynamokv.api.receipts import Entry, Receipt
 from dynamokv.api.sessions.scheduler import Scheduler, Task
@@ -111,8 +111,8 @@ class Watcher(abc.ABC):
             look.wake()
 
     def on_silence(self, seconds: float, why: str) -> None:
-        """``keys.Listener``."""
-        if seconds >= self._scope.budget_ms / 1000:
+        """``keys.Listener``. The first check may come right after the watch has begun."""
+        if seconds > CHECK_SECONDS and seconds >= self._scope.budget_ms / 1000:
             self.on_error(ReadFailed(1, 0, [why] if why else [], NO_MAJORITY.format(seconds)))
 
     def on_error(self, error: DynamoKVError) -> None:

@@ -4,7 +4,8 @@ Rules:
     - A session stays with its member. After a failure, the next session goes to another one.
     - A poll is never sent twice. Its subscriber begins a new session instead.
     - A member that is cut off from the other owners still answers, but confirms nothing. If that
-      lasts, its session is ended, so that another member is tried.
+      lasts, its session is ended, so that another member is tried. Subscriptions that are behind
+      one after the other do not count: each new one is for a moment.
 """
 
 from __future__ import annotations
@@ -35,10 +36,15 @@ class _Relayed(NamedTuple):
 
 
 class _Route:
-    """The member that serves the session of one feed, and how well it does."""
+    """The member that serves the session of one feed, and how well it does.
+
+    Attributes:
+        behind: the handles that no answer has confirmed since ``behind_since``.
+    """
 
     def __init__(self) -> None:
         self.member = self.failed = b""
+        self.behind: set[int] = set()
         self.behind_since = inf
         self.patience = PATIENCE_SECONDS[0]
 
@@ -79,7 +85,7 @@ class Relay:
             members = list(self._members(poll.names[0]))
             after = members.index(route.failed) + 1 if route.failed in members else 0
             route.member = members[after % len(members)] if members else b""
-            route.behind_since = inf
+            route.behind = set()
         if not route.member:
             failed = Failed.because(ticket, FailedCode.UNAVAILABLE, self._why_absent())
             return [Reply(ticket, failed)]
@@ -139,10 +145,11 @@ class Relay:
 
     def _should_move(self, route: _Route, news: News) -> bool:
         now = self._state.clock.monotonic()
+        route.behind.intersection_update(news.behind)
+        if not route.behind:
+            route.behind, route.behind_since = set(news.behind), now
         if not news.behind:
-            route.behind_since, route.patience = inf, PATIENCE_SECONDS[0]
-            return False
-        route.behind_since = min(route.behind_since, now)
+            route.patience = PATIENCE_SECONDS[0]
         if now < route.behind_since + route.patience or len(self._members(b"")) < 2:
             return False
         route.patience = min(2 * route.patience, PATIENCE_SECONDS[1])

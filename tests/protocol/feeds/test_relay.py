@@ -3,6 +3,7 @@
 import pytest
 
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.feeds.features import PeerFeatures
 from dynamokv.protocol.worker import MEMBER
 from dynamokv.wire import messages as m
 from dynamokv.wire.polls import ASKS_FEATURES, Feed
@@ -97,6 +98,20 @@ def test_a_client_leaves_a_member_that_confirms_nothing():
     client.after(1.0)
     assert failed(client.receive(member, news(second.id, behind=[1]))) == UNAVAILABLE
     assert begin(client)[0] != member
+
+
+def test_a_client_stays_with_a_member_whose_new_subscriptions_start_in_turn():
+    client = Asking()
+    for number in range(1, 5):
+        member, waiting = begin(client, number)
+        client.after(0.6)
+        assert type(reply(client.receive(member, news(waiting.id, behind=[number])))) is m.News
+
+
+def test_a_member_is_asked_for_its_features_at_any_time_of_the_clock():
+    state = Asking().client.state
+    for milliseconds in range(500):
+        assert PeerFeatures(state).ask(MEMBERS[:1], milliseconds / 1000)
 
 
 def test_a_worker_polls_its_member_and_fails_the_poll_when_that_is_lost():
