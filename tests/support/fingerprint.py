@@ -35,6 +35,7 @@ _KINDS = {
             e.Manage,
             e.SeedResolved,
             e.ClaimStored,
+            e.Changed,
         ]
     )
 }

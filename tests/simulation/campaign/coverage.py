@@ -83,6 +83,8 @@ STATES: Final[dict[str, str]] = {
     "hint of a restarted holder": "a hint goes that was there when its holder started",
     "sloppy write": "a write has its level with the help of a stand-in",
     "request at a frozen member": "a process goes on after a pause, with requests that are over",
+    "watched states": "a watch shows a state",
+    "watch without a majority": "a watch raises, and begins again",
     "lock lost": "a holder loses a lock or an election, and is told",
 }
 """What each name means."""

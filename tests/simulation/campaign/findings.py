@@ -23,6 +23,8 @@ class Rule(Enum):
     """The calls of an atomic key have one order that explains all answers."""
     LOCKS = "locks"
     """A lock has one holder, its tokens grow, and ``on_lost`` comes before the next holder."""
+    WATCHES = "watches"
+    """A watch shows written states in order, and keeps up or raises."""
     CONVERGENCE = "e"
     """After healing all replicas of a key are equal, and reads find nothing to repair."""
     TREES = "trees"

@@ -253,6 +253,7 @@ class History:
         replaces = 0
         if _meets(asked.level, done, owners):
             history.quorum |= known
+            history.quorum_at.append((self.now_ns(), history.quorum))
             replaces = 0 if asked.token else asked.before
             history.replaced |= replaces
         told = Acknowledged(asked, history, minted, known, done, copies, owners, replaces)

@@ -166,3 +166,9 @@ def remembered(process: Process) -> int:
     if isinstance(core, Node):
         left += len(core.gate.parked) + len(core.hint_delivery.under_way) + len(core.scans)
     return left
+
+
+def subscribed(process: Process) -> bool:
+    """Whether a member has sessions of any feed, or watched rows."""
+    core = process.core
+    return isinstance(core, Node) and (core.feeds.active or bool(core.state.watched))

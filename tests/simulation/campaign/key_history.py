@@ -64,6 +64,7 @@ class KeyHistory:
     Attributes:
         acknowledged: writes that some client was told of, at any level.
         quorum: what every quorum read that starts now has to know.
+        quorum_at: each value that ``quorum`` has had, with the time from which it had it.
         replaced: what no quorum read that starts now may show: a later write without a context was
             acknowledged.
         shown: writes that some read knew of.
@@ -84,6 +85,7 @@ class KeyHistory:
         self.shown = 0
         self.excused = 0
         self.quorum = 0
+        self.quorum_at: list[tuple[int, int]] = []
         self.replaced = 0
         self.everywhere: dict[int, int] = {}
         self.collected = self.buried = 0

@@ -60,6 +60,7 @@ class Plan:
         gathers: applications that make many calls at one moment.
         atomic_users: users of atomic keys.
         lock_users: users of locks and elections.
+        watchers: users of ``watch`` and ``wait``.
         listings: applications that list all keys, again and again.
         touches: applications that extend the expiry of values.
         both_paths: the chaos is played a second time without the short path of usual requests, and
@@ -97,6 +98,7 @@ class Plan:
     gathers: int = 0
     atomic_users: int = 0
     lock_users: int = 0
+    watchers: int = 0
     listings: int = 0
     touches: int = 0
     values_bytes: int = 32
@@ -132,6 +134,7 @@ class Plan:
             sessions=0,
             gathers=0,
             atomic_users=6,
+            watchers=0,
             listings=0,
             touches=0,
             operations_per_second=ATOMIC_PER_SECOND,
@@ -195,6 +198,7 @@ def draw(
         gathers=Random(f"{seed} plan gathers").choice((0, 0, 1)),
         atomic_users=Random(f"{seed} plan atomic").choice((0, 1, 3)),
         lock_users=Random(f"{seed} plan locks").choice((0, 0, 5)),
+        watchers=Random(f"{seed} plan watchers").choice((0, 4)),
         listings=Random(f"{seed} plan listings").choice((0, 0, 1)),
         touches=Random(f"{seed} plan touches").choice((0, 0, 1)),
         values_bytes=random.choice((16, 64, 600)),

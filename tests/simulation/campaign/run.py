@@ -33,7 +33,7 @@ from tests.simulation.campaign.detector_checks import DetectorChecks, doubts
 from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.gathering import begin_gathers
 from tests.simulation.campaign.history import History
-from tests.simulation.campaign.inspection import dead_rows, remembered, stored
+from tests.simulation.campaign.inspection import dead_rows, remembered, stored, subscribed
 from tests.simulation.campaign.listings import begin_listings
 from tests.simulation.campaign.outcome import Outcome
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS, Plan
@@ -53,6 +53,9 @@ SLICE_SECONDS = 0.25
 READY_SECONDS = 60.0
 WORK_OFF_SECONDS = 30.0
 """A stalled disk needs some of them for the job that it has."""
+
+LAPSE_SECONDS = 20.0
+"""Until members and owners have forgotten the sessions that nobody polls."""
 
 REPAIR_SECONDS = 2.0
 FORGET_SECONDS = 30.0
@@ -169,6 +172,8 @@ class _Run:
             begin(world)
         world.atomic_users.begin()
         world.lock_users.begin()
+        for application in world.applications:
+            application.begin()
         ends_ns = world.now_ns + round(world.plan.seconds * 1e9)
         while world.now_ns < ends_ns and not self.history.findings:
             world.cluster.run(min(SLICE_SECONDS, (ends_ns - world.now_ns) / 1e9))
@@ -198,6 +203,8 @@ class _Run:
             return
         self._work_off()
         self._calm_down()
+        for application in world.applications:
+            application.check()
         if not world.plan.aftermath:
             world.atomic_users.check()
             world.lock_users.check()
@@ -375,8 +382,9 @@ class _Run:
         return sum(member.state.counters["read_repairs"] for member in self.world.members())
 
     def _nothing_left(self) -> None:
-        """No core remembers a request."""
+        """No core remembers a request, or a subscription."""
         users = self.world.users()
+        self.world.cluster.wait(lambda: not any(map(subscribed, users)), LAPSE_SECONDS)
         self.world.cluster.wait(
             lambda: not any(map(remembered, users)), self.world.plan.budget_ms / 1_000 + 1.0
         )
@@ -384,3 +392,5 @@ class _Run:
             left = remembered(process)
             if left:
                 self._report(Rule.LIVENESS, f"{process.name} still remembers {left} requests")
+            if subscribed(process):
+                self._report(Rule.LIVENESS, f"{process.name} still serves subscriptions")

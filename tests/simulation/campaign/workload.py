@@ -154,6 +154,7 @@ class Workload(ClientOperations):
         then: Callable[[Message], None] = lambda _: None,
         dice: Random | None = None,
         options: Random | None = None,
+        ttl_ms: int | None = None,
     ) -> None:
         """Write these, or delete them where the values are empty; ``then`` hears the answer, and
         ``dice`` decides what the caller left open, but for what ``options`` does."""
@@ -166,7 +167,8 @@ class Workload(ClientOperations):
             for row, value, token in zip(rows, values, tokens, strict=True)
         ]
         contexts = tokens if any(tokens) else []
-        ttl_ms = 0 if delete else extras.choice(TTLS_MS)
+        if ttl_ms is None:
+            ttl_ms = 0 if delete else extras.choice(TTLS_MS)
         request = m.PutRequest(
             0, 0, self.world.plan.budget_ms, level, sloppy, delete, ttl_ms, names, values, contexts
         )

@@ -12,6 +12,7 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import NodeId
+from tests.simulation.campaign.applications import Application, Host
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.lock_users import LockUsers
@@ -23,6 +24,9 @@ from tests.simulation.campaign.ring_changes import (
     Going,
     RingChanges,
 )
+from tests.simulation.campaign.watchers import Watchers
+
+APPLICATIONS: Final[tuple[type[Application], ...]] = (Watchers,)
 
 FORM_SECONDS: Final = 20.0
 
@@ -41,12 +45,16 @@ class World(RingChanges):
     """Everything of one run.
 
     Attributes:
+        applications: the users of the API that the plan has.
+        hosts: the processes in which they have run.
         families: what goes wrong.
     """
 
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan)
         self.lock_users = LockUsers(self)
+        self.applications = [kind(self) for kind in APPLICATIONS if getattr(plan, kind.name)]
+        self.hosts: dict[Process, Host] = {}
         self.families: list[Family] = [
             FAMILIES[name](self, strength) for name, strength in plan.families
         ]

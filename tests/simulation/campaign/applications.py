@@ -1,0 +1,138 @@
+"""Applications: simulated users that run the production code of the API, such as watches.
+
+A process has one ``Host``, so its applications share one scheduler and one session of each feed, as
+they do in production. To add a kind of application, subclass ``Application``, and list it in
+``world.APPLICATIONS``.
+
+Rules:
+    - An application draws only from its own random generator.
+    - What it does in a process waits while that process is paused, and ends with it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from random import Random
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+
+from dynamokv.api.calls import Call, Scope
+from dynamokv.api.sessions.scheduler import Task
+from dynamokv.errors import DynamoKVError
+from dynamokv.testing.session import Run, SimulatedScheduler
+from dynamokv.testing.simulation.process import Process
+from dynamokv.testing.simulation.schedule import nanoseconds
+
+if TYPE_CHECKING:
+    from tests.simulation.campaign.world import World
+
+TICK_SECONDS: Final = 0.25
+"""Time between two calls of ``Host.on_tick``."""
+
+LATE_SECONDS: Final = 0.05
+"""A process whose tick is later than this was paused or busy."""
+
+
+class Host:
+    """One process, as its applications see it.
+
+    Attributes:
+        scope: the settings of its store.
+        awake_since_ns: since when its timers have been on time.
+        on_tick: called in the process at regular intervals, for as long as there are any.
+    """
+
+    def __init__(self, world: World, process: Process) -> None:
+        self.process = process
+        self.scheduler = SimulatedScheduler(Run(world.cluster), process)
+        self.scope = Scope(budget_ms=world.plan.budget_ms, clock=process.clock)
+        self.awake_since_ns = world.now_ns
+        self.on_tick: list[Callable[[], None]] = []
+        self._world = world
+        self._is_ticking = False
+
+    def run(self, call: Call[Any], then: Callable[[Any], None] = lambda _: None) -> None:
+        """Make a call of the API. ``then`` gets its result, or its error."""
+
+        def steps() -> Call[None]:
+            try:
+                result = yield from call
+            except DynamoKVError as error:
+                result = error
+            then(result)
+
+        self.scheduler.post(Task(self.scheduler, steps()).start)
+
+    def tick(self, action: Callable[[], None]) -> None:
+        """Add to ``on_tick``."""
+        self.on_tick.append(action)
+        if not self._is_ticking:
+            self.awake_since_ns = self._world.now_ns
+            self._next_tick()
+
+    def _next_tick(self) -> None:
+        self._is_ticking = bool(self.on_tick)
+        if self._is_ticking:
+            late_ns = self._world.now_ns + nanoseconds(TICK_SECONDS + LATE_SECONDS)
+            self.scheduler.call_later(TICK_SECONDS, partial(self._tick, late_ns))
+
+    def _tick(self, late_ns: int) -> None:
+        if self._world.now_ns > late_ns:
+            self.awake_since_ns = self._world.now_ns
+        for action in list(self.on_tick):
+            action()
+        self._next_tick()
+
+
+class Outcome:
+    """A future that passes its result to a function."""
+
+    def __init__(self, then: Callable[[Any], None]) -> None:
+        self.set_result = then
+
+    def done(self) -> bool:
+        return False
+
+
+class Application:
+    """All users of one feature in one run.
+
+    Attributes:
+        name: of the field of ``Plan`` that says how many users there are.
+    """
+
+    name: ClassVar[str]
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.random = Random(f"{world.plan.seed} {self.name}")
+        self.count: int = getattr(world.plan, self.name)
+
+    def begin(self) -> None:
+        """The chaos begins."""
+        raise NotImplementedError
+
+    def check(self) -> None:
+        """All is healed. Check what must hold now, and end all subscriptions."""
+        raise NotImplementedError
+
+    def host(self, process: Process) -> Host:
+        """The host of a process."""
+        if process not in self.world.hosts:
+            self.world.hosts[process] = Host(self.world, process)
+        return self.world.hosts[process]
+
+    def some_host(self) -> Host | None:
+        """A client or a member that runs now, if there is one."""
+        processes = [one for one in self.world.users() if one.ready and not one.paused]
+        return self.host(self.random.choice(processes)) if processes else None
+
+    def repeat(self, seconds: float, action: Callable[[Host], None]) -> None:
+        """Until the chaos ends, run an action in some process at about this interval."""
+
+        def turn() -> None:
+            if host := self.some_host():
+                action(host)
+            self.repeat(seconds, action)
+
+        self.world.during_chaos(seconds * self.random.uniform(0.05, 1.95), turn)
