@@ -94,6 +94,8 @@ class _Run:
         self._fingerprint = Fingerprint(world.cluster)
         self.chaos_real_seconds = 0.0
         self.marks: list[str] = []
+        # Otherwise no writes are recorded, and what applications report means nothing.
+        self._checked = checked
         self.history = history = world.history
         if checked:
             self._check(world, history)
@@ -175,7 +177,7 @@ class _Run:
         for application in world.applications:
             application.begin()
         ends_ns = world.now_ns + round(world.plan.seconds * 1e9)
-        while world.now_ns < ends_ns and not self.history.findings:
+        while world.now_ns < ends_ns and not (self._checked and self.history.findings):
             world.cluster.run(min(SLICE_SECONDS, (ends_ns - world.now_ns) / 1e9))
             yield self._fingerprint.text()
 
