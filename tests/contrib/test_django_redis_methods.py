@@ -3,11 +3,13 @@ expected results are those of django-redis with a Redis server."""
 
 import random
 import re
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import dynamokv
+from dynamokv.api.locks.releases import Releases
 from dynamokv.contrib.django import DynamoCache, LockError, LockNotOwnedError
 from dynamokv.contrib.django import cache as backend
 from dynamokv.contrib.django.patterns import Pattern, escaped
@@ -171,6 +173,17 @@ def test_a_held_lock_refuses_others_until_its_key_is_deleted(cache):
     assert second.acquire()
     assert cache.delete("lock")
     assert not second.locked()
+
+
+def test_a_release_wakes_a_waiter_before_its_sleep_is_over(cache, monkeypatch):
+    asleep, sleep = threading.Semaphore(0), Releases.sleep
+    monkeypatch.setattr(Releases, "sleep", lambda *it: (asleep.release(), sleep(*it)))
+    waiter = cache.lock("lock", sleep=2 * waiting.SECONDS)
+    with ThreadPoolExecutor(1) as pool:
+        with cache.lock("lock"):
+            acquired = pool.submit(waiter.acquire)
+            assert asleep.acquire(timeout=waiting.SECONDS)
+        assert acquired.result(waiting.SECONDS)
 
 
 def test_an_expired_holder_cannot_change_the_lock_of_the_next(cache):

@@ -2,6 +2,7 @@
 
 A lease is an atomic key that expires. It is taken by a write that expects no value, and is renewed
 and deleted by writes that expect the holder's version. So no holder can free the lease of another.
+``waiters`` says when to try to take it.
 
 Rules:
     - The holder counts ``ttl`` from before it first sent a write, and stops a margin early. So it
@@ -26,11 +27,13 @@ from typing import Any, Final, Protocol, TypeVar
 
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Key, Scope, milliseconds
+from dynamokv.api.locks.waiters import Waiters
 from dynamokv.api.sessions.scheduler import Scheduler, Task, Timer, log
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import ClosedError, DynamoKVError, Indeterminate, InvalidKey, UsageError
 from dynamokv.runtime.thread import CLOSED
 from dynamokv.wire import atomic
+from dynamokv.wire.atomic import Action
 from dynamokv.wire.keys import LEASE_BUCKET
 
 T = TypeVar("T")
@@ -46,10 +49,10 @@ RENEWAL_BACKOFF: Final = (0.001, 0.02)
 """Shares of ``ttl``: the first and the longest pause before a failed renewal is repeated."""
 
 BACKOFF_SECONDS: Final = (0.05, 0.4)
-"""The first and the longest pause between attempts to take a lease, or to give it back."""
+"""The first and the longest pause between polls for a lease, or attempts to give it back."""
 
 CANDIDATE_PAUSE: Final = 0.1
-"""Share of ``ttl``: the longest pause between two attempts of a candidate."""
+"""Share of ``ttl``: the longest pause between two polls of a candidate."""
 
 REPLY_SECONDS: Final = 1.0
 """The ring always gets this long for a reply, or ``acquire(timeout=0)`` could never succeed."""
@@ -108,8 +111,8 @@ class _Write(NamedTuple):
 
 
 class Lease:
-    """One acquisition of a lock, from ``acquire`` to ``release``. Any thread may use the public
-    methods; all others run on the scheduler.
+    """One acquisition of a lock, from ``acquire`` to ``release``. Any thread may use the methods
+    of the first section; all others run on the scheduler.
 
     Args:
         queue: the leases of one lock object. Only the first one asks the ring.
@@ -120,6 +123,8 @@ class Lease:
         wanted: False once the lease was released, or its caller has stopped waiting.
         owner: the thread or task that acquired it.
     """
+
+    _waiters: Waiters
 
     def __init__(
         self,
@@ -133,6 +138,7 @@ class Lease:
         self.wanted = True
         self.owner: object = None
         self._scope, self._name, self._ttl = terms
+        self._key = terms.scope.name(terms.name)
         self._now = terms.scope.clock.monotonic
         self._queue = queue
         self._on_lost = on_lost
@@ -142,7 +148,9 @@ class Lease:
         self._acquiring: Future | None = None
         self._releasing: list[Future] = []
         self._timer: Timer | None = None
-        self._deadline = self._asked = math.inf
+        self._deadline = math.inf
+        # When it makes its first attempt even if other lock objects of this process are ahead.
+        self._out_of_turn = math.inf
         self._next_warning = -math.inf
         self._error: DynamoKVError | None = None
         # While the lease is held: the last write that the ring confirmed, and the version it made.
@@ -172,6 +180,8 @@ class Lease:
         """Take the lease, and renew it until ``release``. The future gets True, False at the
         timeout, or a ``UsageError``."""
         self._deadline = math.inf if timeout is None else self._now() + timeout
+        if timeout is not None and timeout < REPLY_SECONDS:
+            self._out_of_turn = self._deadline
         self._acquiring = future
         self.scheduler.on_close[self._on_close] = None
         self.scheduler.post(self._start)
@@ -185,6 +195,17 @@ class Lease:
 
     def loss_handled(self) -> None:
         """The application's ``on_lost`` has returned."""
+
+    # --- as one of the waiters --------------------------------------------------------------------
+
+    @property
+    def stands_aside(self) -> bool:
+        """``waiters.Waiter``. A lost lease keeps its lock object until it is released."""
+        return self._queue[0] is not self and self._queue[0]._lost
+
+    def wake(self) -> None:
+        """``waiters.Waiter``."""
+        self._task.wake()
 
     # --- the life of a lease ----------------------------------------------------------------------
 
@@ -204,7 +225,11 @@ class Lease:
         self._queue.append(self)
         if self._deadline < math.inf:
             self._set_timer(max(self._deadline - self._now(), REPLY_SECONDS), self._time_out)
+        self._join_waiters()
         self._task.start()
+
+    def _join_waiters(self) -> None:
+        self._waiters = Waiters.join(self.scheduler, self._scope.clock, self._key, self)
 
     def _run(self) -> Call[None]:
         yield from self._hold()
@@ -219,22 +244,37 @@ class Lease:
 
     def _hold(self) -> Call[None]:
         """Take the lease, and renew it until it is released or lost."""
+        taken = yield from self._wait(self._waiters)
+        self._waiters.leave(self)
+        if taken:
+            yield from self._renew()
+
+    def _wait(self, waiters: Waiters) -> Call[bool]:
+        """Try whenever there is a reason to. Returns whether the lease is held now."""
         pauses = self._backoff(*self._backoff_seconds)
         while self._active:
-            first = self._queue[0] is self
-            if first and (yield from self._take()):
-                yield from self._renew()
-                return
-            left = self._deadline - self._now()
-            if self._active and left > 0:
-                yield min(left, next(pauses)) if first else left
+            due = min(waiters.next_attempt(self), self._out_of_turn)
+            if self._queue[0] is not self:
+                due = math.inf
+            if self._now() >= due:
+                self._out_of_turn = math.inf
+                waiters.attempt_begins()
+                taken = yield from self._take()
+                waiters.attempt_ended(pauses.__next__)
+                if taken:
+                    return True
+                if self._active and waiters.error is None and self._now() < self._deadline:
+                    waiters.watch()
+            elif self._now() < self._deadline:
+                yield min(due, self._deadline) - self._now()
+                continue
             if self._now() >= self._deadline:
                 self._time_out()
+        return False
 
     def _take(self) -> Call[bool]:
         """One attempt. Returns whether the lease is held now."""
         write = self._new_write(0)
-        self._asked = write.sent
         try:
             version = yield from self._send(write)
         except DynamoKVError as error:
@@ -242,10 +282,8 @@ class Lease:
                 self._in_background(self._withdraw(write))
             self._attempt_failed(error)
             return False
-        finally:
-            self._asked = math.inf
         if version and self._active and self._now() < write.sent + self._ttl * (1 - MARGIN):
-            self.token, self._lost, self._error = version, False, None
+            self.token, self._lost, self._error, self._waiters.error = version, False, None, None
             self._confirm(write, version)
             self._answer(True)
             return True
@@ -258,7 +296,7 @@ class Lease:
 
     def _attempt_failed(self, error: DynamoKVError | None) -> None:
         """``error`` is None if another holder has the lease."""
-        self._error = error
+        self._waiters.error = error
         if isinstance(error, UsageError) and self._acquiring is not None:
             self._abort(error)
         elif error and self._active and self._next_warning <= self._now() < self._deadline:
@@ -268,9 +306,8 @@ class Lease:
     def _time_out(self) -> None:
         """The caller's timeout is over. Any reason but another holder is logged."""
         if self._active:
-            first = self._queue[0]
-            silent = self._now() - first._asked >= REPLY_SECONDS / 2
-            error = None if first.token else first._error
+            silent = self._now() - self._waiters.asked >= REPLY_SECONDS / 2
+            error = None if self._queue[0].token else self._waiters.error
             if error or silent:
                 log.warning(NOT_ACQUIRED, self._name, error or "no reply")
             self._abort(False)
@@ -316,6 +353,8 @@ class Lease:
             self._on_lost(self)
             log.warning("the lock %r is lost: %s", self._name, reason)
             self._task.wake()
+            if waiters := Waiters.find(self.scheduler, self._key):
+                waiters.wake()
 
     def _end_term(self) -> None:
         """Stop the timer. A lease that has expired unnoticed, during a pause, is reported first."""
@@ -345,6 +384,7 @@ class Lease:
         """Let ``release`` return, and the next user of the lock object take its turn."""
         if self in self._queue:
             was_first = self._queue[0] is self
+            self._waiters.leave(self)
             self._queue.remove(self)
             if was_first and self._queue:
                 self._queue[0]._task.wake()
@@ -372,9 +412,11 @@ class Lease:
         if renewal is not None:
             version = (yield from self._persist(lambda: self._send(renewal), on_failure)) or 0
 
-        def delete() -> Call[bool]:
-            call = atomic_calls.delete(self._scope, self._name, version=version)
-            return _with_token(call, self._new_write(version).token, again=False)
+        def delete() -> Call[None]:
+            call = atomic_calls.ask(self._scope, self._name, None, Action.WRITE, expected=version)
+            done = yield from _with_token(call, self._new_write(version).token, again=False)
+            if done.applied and (waiters := Waiters.find(self.scheduler, self._key)):
+                waiters.on_release(done.version)
 
         if version:
             yield from self._persist(delete, on_failure)
@@ -436,6 +478,7 @@ class Candidacy(Lease):
 
     def _start(self) -> None:
         self._backoff_seconds = (BACKOFF_SECONDS[0], self._ttl * CANDIDATE_PAUSE)
+        self._out_of_turn = -math.inf
         self._set_timer(REPLY_SECONDS, lambda: self._answer(False))
         super()._start()
 
@@ -449,6 +492,7 @@ class Candidacy(Lease):
                 yield math.inf
             self._in_background(self._give_back(self._version, self._uncertain))
             self._version, self._uncertain = 0, None
+            self._join_waiters()
 
     def _attempt_failed(self, error: DynamoKVError | None) -> None:
         super()._attempt_failed(error)

@@ -329,7 +329,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         Args:
             timeout: seconds until the lock expires. With None, a holder that crashes keeps it until
                 its key is deleted.
-            sleep: seconds between two attempts to take it.
+            sleep: seconds between two attempts to take it. A release wakes a waiter earlier.
             blocking: False tries once.
             blocking_timeout: the longest wait in seconds; None for no limit.
             thread_local: False lets another thread release it.

@@ -5,6 +5,7 @@ expires after its ``timeout``, as code that was written for Redis expects.
 
 - A release or an extension names the version at which it saw its own token. So a holder whose lock
   has expired cannot change the lock of the next one.
+- A waiter polls, as with Redis, and a release ends its sleep early.
 - Errors of the ring are always raised. An ignored error would look like another holder.
 """
 
@@ -20,6 +21,7 @@ from uuid import uuid4
 
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.atomic.calls import AtomicEntry
+from dynamokv.api.locks.releases import Releases
 from dynamokv.errors import DynamoKVError
 
 
@@ -71,12 +73,15 @@ class CacheLock:
         deadline = math.inf if seconds is None else time.monotonic() + seconds
         token = uuid4().hex if token is None else token
         data = token.encode() if isinstance(token, str) else token
-        while not self._bucket().add(self.name, data, ttl=self.timeout or None):
-            if not blocking or time.monotonic() + sleep > deadline:
-                return False
-            time.sleep(sleep)
-        self.local.token = data
-        return True
+        if self._take(data):
+            return True
+        if blocking and time.monotonic() + sleep <= deadline:
+            with Releases(self._bucket(), self.name) as releases:
+                while time.monotonic() + sleep <= deadline:
+                    releases.sleep(sleep)
+                    if self._take(data):
+                        return True
+        return False
 
     def release(self) -> None:
         """Free the lock.
@@ -128,6 +133,13 @@ class CacheLock:
 
     def __exit__(self, *error: object) -> None:
         self.release()
+
+    def _take(self, token: bytes) -> bool:
+        """One attempt."""
+        taken = self._bucket().add(self.name, token, ttl=self.timeout or None)
+        if taken:
+            self.local.token = token
+        return taken
 
     def _own(self, verb: str) -> AtomicEntry[Any]:
         """The key of the lock, which must hold this object's token."""

@@ -59,7 +59,7 @@ LOCKS: Final = (
     Mutant(
         "a release deletes any lease",
         "no holder can free the lease of another",
-        (Edit(Lease._give_back, "version=version", "version=None"),),
+        (Edit(Lease._give_back, "expected=version", "expected=atomic.ANY_VERSION"),),
         trial=_in_a_ring(test_leases.test_release_of_a_lost_lock_spares_the_next_holder),
     ),
     Mutant(

@@ -1,0 +1,64 @@
+"""The sleep of a thread that polls for a lock in an atomic key. A release ends it early.
+
+Rule: the watch only shortens sleeps. If it fails, they last their whole time, and nothing is
+raised: the attempts themselves report what is wrong with the ring.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from typing import Self
+
+from dynamokv.api.calls import Key
+from dynamokv.api.feeds.keys import WatchedKeys
+from dynamokv.api.feeds.subscriptions import Subscription
+from dynamokv.api.feeds.watch import Store
+from dynamokv.api.locks.waiters import pause_after
+from dynamokv.errors import ClosedError, DynamoKVError
+from dynamokv.protocol.atomic.replica import latest
+
+
+class Releases:
+    """Watches a key of an atomic bucket for the time of a ``with`` block."""
+
+    def __init__(self, bucket: Store, key: Key) -> None:
+        self._scheduler = bucket._session.scheduler()
+        self._name = bucket._scope.name(key)
+        self._now = bucket._scope.clock.monotonic
+        self._record: bytes | None = None
+        # Unlocked while a release has not ended a sleep yet.
+        self._signal = threading.Lock()
+        self._signal.acquire()
+
+    def __enter__(self) -> Self:
+        self._scheduler.post(lambda: self._keys().listen(self._name, self))
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        with contextlib.suppress(ClosedError):
+            self._scheduler.post(lambda: self._keys().unlisten(self._name, self))
+
+    def sleep(self, seconds: float) -> None:
+        """Sleep this long, unless the key has lost its value since the last sleep, or does now."""
+        self._signal.acquire(timeout=seconds)
+
+    def on_state(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+        """``keys.Listener``."""
+        is_new, self._record, register = record != self._record, record, latest(record)
+        if is_new and not (register and register.content):
+            pause = pause_after(register.version, self._scheduler.rng) if register else 0.0
+            self._scheduler.call_later(pause, self._wake)
+
+    def on_silence(self, seconds: float, why: str) -> None:
+        """``keys.Listener``."""
+
+    def on_error(self, error: DynamoKVError) -> None:
+        """``keys.Listener``."""
+
+    def _keys(self) -> WatchedKeys:
+        return WatchedKeys.of(self._scheduler, self._now)
+
+    def _wake(self) -> None:
+        if self._signal.locked():
+            self._signal.release()

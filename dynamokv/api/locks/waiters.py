@@ -1,0 +1,196 @@
+"""The waiters of one process for one lock: whose turn it is, and when to try next.
+
+Everything here runs on the scheduler of the process. Only the first waiter asks the ring. Once it
+has been refused, the lock's key is watched.
+
+Rules:
+    - A report of the watch is only a reason to try. The attempt decides who gets the lock.
+    - Waiters poll, unless the watch shows a holder that renews on time. So they also notice what no
+      watch reports: an expired lease, and any release while the watch fails.
+    - Waiters keep polling for a moment after each release. A process that acquires again at once is
+      ahead of any report, and can only be overtaken by chance.
+    - The process nearest to the lock would win every race for it. So after some releases all
+      processes pause for a random time. The version of the release tells them which ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Final, Protocol
+
+from xxhash import xxh3_64_intdigest
+
+from dynamokv.api.feeds.keys import WatchedKeys
+from dynamokv.api.feeds.subscriptions import Subscription
+from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.errors import DynamoKVError
+from dynamokv.ports import Clock, Rng
+from dynamokv.protocol.atomic.leases import ttl_ms_of
+from dynamokv.protocol.atomic.replica import latest
+
+OVERDUE: Final = 0.15
+"""Share of its ``ttl`` after which a holder that has not renewed may be gone: three renewals."""
+
+EXPIRY_SLACK_SECONDS: Final = 0.005
+"""An attempt comes this long after the expiry, because the ring starts its timer a little later."""
+
+BUSY_SECONDS: Final = 1.0
+"""For how long after a release the waiters poll, although the watch shows a new holder."""
+
+LOTTERY_ONE_IN: Final = 8
+"""Of this many releases, one is followed by a random pause. Most hand-overs stay immediate."""
+
+LOTTERY_SECONDS: Final = 0.01
+"""The longest such pause. It is well above the round-trip times within a region."""
+
+LOTTERY_INTERVAL_SECONDS: Final = 0.05
+"""The least time between two such pauses, so that they take about a tenth of the time at most."""
+
+WATCH_AGAIN_SECONDS: Final = 10.0
+"""Time after which a watch that the ring has refused is tried again."""
+
+
+class Waiter(Protocol):
+    """One call that waits for the lock."""
+
+    @property
+    def stands_aside(self) -> bool:
+        """Whether it could not take the lock even if that were free. Later ones go first."""
+        ...
+
+    def wake(self) -> None:
+        """Its turn has come, or the time of its next attempt has changed."""
+        ...
+
+
+class Waiters:
+    """The waiters for one lock, in the order of their arrival. It exists while there are any.
+
+    Attributes:
+        error: why the last attempt has failed; None if the ring has answered it.
+        asked: since when an attempt has been waiting for its answer; infinite if none is.
+    """
+
+    def __init__(self, scheduler: Scheduler, clock: Clock, name: bytes) -> None:
+        self.error: DynamoKVError | None = None
+        self.asked = inf
+        self._scheduler = scheduler
+        self._clock = clock
+        self._name = name
+        self._queue: list[Waiter] = []
+        self._keys: WatchedKeys | None = None
+        self._released_version = -1
+        # Times of the monotonic clock.
+        self._next_poll = self._next_watch = self._next_lottery = -inf
+        self._held_until = self._busy_until = -inf
+        self._free_at = self._expires_at = inf
+
+    @classmethod
+    def find(cls, scheduler: Scheduler, name: bytes) -> Waiters | None:
+        """The waiters of this process for a lock, if it has any."""
+        found: Waiters | None = scheduler.parts.get(cls, {}).get(name)
+        return found
+
+    @classmethod
+    def join(cls, scheduler: Scheduler, clock: Clock, name: bytes, waiter: Waiter) -> Waiters:
+        """Add a waiter behind the others of this process, and return them."""
+        by_name: dict[bytes, Waiters] = scheduler.parts.setdefault(cls, {})
+        if name not in by_name:
+            by_name[name] = cls(scheduler, clock, name)
+        by_name[name]._queue.append(waiter)
+        return by_name[name]
+
+    def leave(self, waiter: Waiter) -> None:
+        """Remove a waiter, unless it has left. The watch ends with the last one."""
+        if waiter not in self._queue:
+            return
+        self._queue.remove(waiter)
+        if self._queue:
+            self.wake()
+            return
+        del self._scheduler.parts[Waiters][self._name]
+        if self._keys is not None:
+            self._keys.unlisten(self._name, self)
+
+    def wake(self) -> None:
+        """Let the waiter whose turn it is look at the time of its next attempt."""
+        if (first := self._first()) is not None:
+            first.wake()
+
+    def next_attempt(self, waiter: Waiter) -> float:
+        """When a waiter should try; infinite if it is not its turn."""
+        if waiter is not self._first():
+            return inf
+        if self._free_at < inf:
+            return self._free_at
+        polls = self.error is not None or self._next_poll < self._busy_until
+        due = self._next_poll if polls else max(self._next_poll, self._held_until)
+        return min(due, self._expires_at)
+
+    def attempt_begins(self) -> None:
+        """A waiter asks the ring. A release from now on is a reason for another attempt."""
+        now = self._clock.monotonic()
+        self.asked, self._free_at = min(self.asked, now), inf
+        if self._expires_at <= now:
+            self._expires_at = inf
+
+    def attempt_ended(self, pause: Callable[[], float]) -> None:
+        """An attempt was answered, or has failed. ``pause`` gives the time until the next poll."""
+        now, self.asked = self._clock.monotonic(), inf
+        if self._next_poll <= now:
+            self._next_poll = now + pause()
+
+    def watch(self) -> None:
+        """Watch the lock's key, unless it is watched, or the ring has just refused that."""
+        if self._keys is None and self._clock.monotonic() >= self._next_watch:
+            self._keys = WatchedKeys.of(self._scheduler, self._clock.monotonic)
+            self._keys.listen(self._name, self)
+
+    def on_release(self, version: int) -> None:
+        """The write that made this version has freed the lock."""
+        if version <= self._released_version:
+            return
+        self._released_version = version
+        self._free_at = now = self._clock.monotonic()
+        self._held_until, self._expires_at, self._busy_until = -inf, inf, now + BUSY_SECONDS
+        if now >= self._next_lottery and (pause := pause_after(version, self._scheduler.rng)):
+            self._next_lottery = now + LOTTERY_INTERVAL_SECONDS
+            self._free_at += pause
+        self.wake()
+
+    def on_state(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+        """``keys.Listener``."""
+        register = latest(record)
+        if register is None or not register.content:
+            self._held_until = -inf
+            self.on_release(0 if register is None else register.version)
+        elif register.version > self._released_version:
+            now, ttl = self._clock.monotonic(), ttl_ms_of(register) / 1000
+            left = min(ttl, (register.expires_ms - self._clock.wall_ms()) / 1000)
+            self._free_at, self._held_until = inf, now + min(left, ttl * OVERDUE)
+            self._expires_at = now + left + EXPIRY_SLACK_SECONDS if left > 0 else inf
+        self.wake()
+
+    def on_silence(self, seconds: float, why: str) -> None:
+        """``keys.Listener``."""
+        self._held_until = -inf
+        self.wake()
+
+    def on_error(self, error: DynamoKVError) -> None:
+        """``keys.Listener``. It is not logged, because polling finds the lock all the same."""
+        self._keys, self._next_watch = None, self._clock.monotonic() + WATCH_AGAIN_SECONDS
+        self._held_until = -inf
+        self.wake()
+
+    def _first(self) -> Waiter | None:
+        for waiter in self._queue:
+            if not waiter.stands_aside:
+                return waiter
+        return None
+
+
+def pause_after(version: int, rng: Rng) -> float:
+    """Seconds to wait after the release that made this version: mostly none, or else at random."""
+    is_lottery = xxh3_64_intdigest(version.to_bytes(8)) % LOTTERY_ONE_IN == 0
+    return LOTTERY_SECONDS * rng.random() if is_lottery else 0.0
