@@ -53,6 +53,7 @@ GAUGES: Final = {
         "background_limit_bytes_per_second",
         "Current rate limit of repair and data transfers.",
     ),
+    "subscriptions": ("subscriptions", "Channels that are served to subscribed processes."),
     "hinted_keys": ("hinted_keys", "Hints: writes stored for members that are down."),
     "hinted_bytes": ("hinted_bytes", "Size of the hints stored for members that are down."),
 }

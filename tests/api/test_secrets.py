@@ -55,6 +55,26 @@ def test_who_has_another_secret_is_told(member: bool, client: str, says: str) ->
             dynamokv.join(LOOPBACK, seeds=[kv.address], **theirs)
 
 
+def test_channels_need_the_secret() -> None:
+    secret = dynamokv.new_secret()
+    with (
+        dynamokv.join(LOOPBACK, secret=secret) as kv,
+        dynamokv.connect([kv.address], secret=secret) as client,
+        client.subscribe("news") as messages,
+    ):
+        stranger = dynamokv.from_url(f"dynamokv://{kv.address}")
+        for call in (
+            lambda: stranger.subscribe("news"),
+            lambda: stranger.publish("news", "of a stranger"),
+        ):
+            with pytest.raises(dynamokv.AuthenticationError):
+                call()
+        stranger.close()
+        client.publish("news", "with the secret")
+        assert next(messages).value == "with the secret"
+        assert kv.metrics()["subscriptions"] == 1
+
+
 def test_settings_name_the_cure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     good = secret_file(tmp_path / "good", dynamokv.new_secret())
     opened = secret_file(tmp_path / "opened", dynamokv.new_secret())
