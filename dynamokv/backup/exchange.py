@@ -4,12 +4,14 @@
 
     {"bucket": "carts", "key": "ada", "value": ["tea"], "expires": "2026-12-20T12:00:00.000+00:00"}
 
-``bucket`` and ``expires`` are left out if there is none; ``"atomic": true`` marks an atomic key. In
-JSON Lines, each object is a line; in CBOR, they follow one another (RFC 8742). Values have their
-``plain_values``. One that another serializer has made is ``{"$stored": base64}``.
+``bucket`` and ``expires`` are left out if there is none; ``"atomic": true`` marks an atomic key,
+and ``"set": true`` a set of ``kv.sets``. In JSON Lines, each object is a line; in CBOR, they follow
+one another (RFC 8742). Values have their ``plain_values``. One that another serializer has made is
+``{"$stored": base64}``.
 
 Rules:
-    - An export has the newest value of a key. Only a backup keeps its siblings.
+    - An export has the newest value of a key. Only a backup keeps its siblings. Those of a set
+      are merged.
     - Text files are read as people and their programs save them: with a byte order mark, as UTF-16,
       with other line ends, with blank lines.
     - A faulty object is named by its number. The objects before it were written, and the import can
@@ -35,6 +37,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Scope
 from dynamokv.api.listing import shown
 from dynamokv.api.values import decode_value, encode_value
+from dynamokv.backup import sets
 from dynamokv.backup.creation import SHARE, Progress, Report
 from dynamokv.backup.pace import Pace
 from dynamokv.backup.plain_values import CBOR_TYPES, JSON_TYPES, plain, stored, stored_in, value_of
@@ -55,7 +58,7 @@ _CONTROLS: Final = re.compile(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
-_FIELDS: Final = ("bucket", "key", "value", "expires", "atomic")
+_FIELDS: Final = ("bucket", "key", "value", "expires", "atomic", "set")
 _BYTE_ORDER_MARKS: Final = {b"\xff\xfe": "utf-16", b"\xfe\xff": "utf-16"}
 
 
@@ -69,7 +72,8 @@ def export_to(
 ) -> int:
     """Write all keys and values of the ring to a file, as JSON Lines or CBOR.
 
-    If a key has several concurrent values (siblings), only the newest value is exported.
+    If a key has several concurrent values (siblings), only the newest value is exported. The
+    siblings of a set are merged.
 
     Args:
         store: a member or client of the ring.
@@ -163,25 +167,39 @@ def _is_text(format: str) -> bool:
 def _object_of(
     scope: Scope, name: bytes, record: bytes, types: frozenset[type]
 ) -> dict[str, Any] | None:
-    """The object of a key; None if its newest version is a delete, or has expired."""
-    newest = records.newest_first(record)[0]
-    if not newest.alive(scope.clock.wall_ms()):
+    """The object of a key; None if its newest version is a delete or has expired, and for an empty
+    set."""
+    wall_ms, atomic = scope.clock.wall_ms(), is_atomic_name(name)
+    newest, merged = records.newest_first(record)[0], sets.set_of(record, wall_ms)
+    if merged is not None and newest not in merged.others:
+        if not merged.state.adds:
+            return None
+        value = sets.exported(merged.state, scope.serializer, types)
+        return (
+            _place_of(name, types) | {"value": value} | _expiry(merged.expires_ms) | {"set": True}
+        )
+    if not newest.alive(wall_ms):
         return None
-    prefix, key = split_name(name)
-    found: dict[str, Any] = {"bucket": plain(shown(prefix[1:]), types)} if prefix[1:] else {}
-    found["key"] = plain(shown(key), types)
-    atomic = is_atomic_name(name)
     try:
-        value = atomic_calls.decode if atomic else _decoded
-        found["value"] = plain(value(scope, newest.value), types)
+        value = plain((atomic_calls.decode if atomic else _decoded)(scope, newest.value), types)
     except (SerializationError, TypeError):
-        found["value"] = stored(newest.value)
-    if newest.expires_ms:
-        expires = _EPOCH + newest.expires_ms * _MILLISECOND
-        found["expires"] = expires.isoformat(timespec="milliseconds")
-    if atomic:
-        found["atomic"] = True
-    return found
+        value = stored(newest.value)
+    found = _place_of(name, types) | {"value": value} | _expiry(newest.expires_ms)
+    return found | {"atomic": True} if atomic else found
+
+
+def _place_of(name: bytes, types: frozenset[type]) -> dict[str, Any]:
+    """The fields for the bucket and the key."""
+    prefix, key = split_name(name)
+    bucket = {"bucket": plain(shown(prefix[1:]), types)} if prefix[1:] else {}
+    return bucket | {"key": plain(shown(key), types)}
+
+
+def _expiry(expires_ms: int) -> dict[str, Any]:
+    """The field for the expiry time, if there is one."""
+    if not expires_ms:
+        return {}
+    return {"expires": (_EPOCH + expires_ms * _MILLISECOND).isoformat(timespec="milliseconds")}
 
 
 def _decoded(scope: Scope, data: bytes) -> Any:
@@ -244,18 +262,26 @@ def _row_of(scope: Scope, found: Any) -> tuple[bytes, bytes]:
         raise ValueError(f"the entry has no {missing[0]!r} field")
     if unknown := [name for name in found if name not in _FIELDS]:
         raise ValueError(f"unknown field {unknown[0]!r}: an entry may have {', '.join(_FIELDS)}")
-    bucket, atomic = value_of(found.get("bucket", "")), found.get("atomic", False)
-    if type(atomic) is not bool:
-        raise ValueError(f"the field 'atomic' must be true or false, not {atomic!r}")
+    bucket = value_of(found.get("bucket", ""))
+    atomic, is_set = _flag(found, "atomic"), _flag(found, "set")
+    if is_set and (atomic or not bucket):
+        raise ValueError("a set must have a 'bucket', and cannot be atomic")
     if atomic:
         scope = scope.atomic(bucket, None, None)
     elif bucket:
         scope = scope.within(bucket, None, None, None, None)
     name, value = scope.name(value_of(found["key"])), found["value"]
-    data = stored_in(value)
+    data = sets.imported(value, scope.serializer) if is_set else stored_in(value)
     if data is None:
         data = (atomic_calls.encode if atomic else _encoded)(scope, value_of(value))
     return name, single_version(1, data, _expires_ms(found.get("expires")))
+
+
+def _flag(found: dict[Any, Any], field: str) -> bool:
+    flag = found.get(field, False)
+    if type(flag) is not bool:
+        raise ValueError(f"the field {field!r} must be true or false, not {flag!r}")
+    return flag
 
 
 def _encoded(scope: Scope, value: Any) -> bytes:

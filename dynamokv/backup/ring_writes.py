@@ -5,6 +5,7 @@ Rules:
       what was there then, and a write that comes in between stays as a sibling.
     - Siblings are written one after the other with the same context, the oldest first. So they are
       siblings again, and the newest one is the same.
+    - A set is merged, and written as a new one (``sets``).
     - A key that the ring has stays as it is, unless the caller wants it replaced. So an interrupted
       restore is simply repeated. Only a key with a part of its siblings is written again.
     - An expiry stays at its moment. What has expired meanwhile is left out. If it is the newest of
@@ -28,10 +29,11 @@ from dynamokv.api.calls import Call, Scope
 from dynamokv.api.record_reads import read_records
 from dynamokv.api.replies import error_of, put_error
 from dynamokv.api.sessions.session import Access
+from dynamokv.backup import sets
 from dynamokv.backup.pace import Pace
-from dynamokv.backup.ring_rows import ask_atomic
+from dynamokv.backup.ring_rows import NO_ACTOR, ask_atomic
 from dynamokv.causality.hlc import wall_ms_of
-from dynamokv.causality.vector_clock import Version
+from dynamokv.causality.vector_clock import Dot, Version
 from dynamokv.errors import Indeterminate
 from dynamokv.logs import get_logger
 from dynamokv.types import Consistency
@@ -51,6 +53,8 @@ that it only warns: a wrong clock must not prevent a restore."""
 
 CATCH_UP_MARGIN_SECONDS: Final = 0.1
 """Added to each wait, so that a single wait also covers the versions of the following keys."""
+
+_NO_DOT: Final = Dot(NO_ACTOR, 0)
 
 _log = get_logger("dynamokv.backup")
 
@@ -93,32 +97,27 @@ class RingWrites:
         """Write the rows that wait."""
         wall_ms = self._scope.clock.wall_ms()
         rows, self._rows, self._bytes = self._rows, {}, 0
-        living = {
-            name: record for name, record in rows.items() if records.live_values(record, wall_ms)
-        }
+        living = {name: record for name, record in rows.items() if _has_value(record, wall_ms)}
         atomic = {
             name: records.decode(record).versions[0]
             for name, record in living.items()
             if is_atomic_name(name)
         }
-        plain = {
-            name: _values_of(record, wall_ms)
-            for name, record in living.items()
-            if name not in atomic
-        }
+        plain = {name: record for name, record in living.items() if name not in atomic}
         written = 0
         if plain:
-            written += self._pace.run(lambda: self._write(plain))
+            written += self._pace.run(lambda: self._write(plain, wall_ms))
         if atomic:
             written += self._restore_atomic(atomic)
         self.written += written
         self.kept += len(living) - written
         self.expired += len(rows) - len(living)
 
-    def _write(self, rows: dict[bytes, list[Version]]) -> Call[int]:
-        """The number of keys that were written."""
-        session, scope = self._session, self._scope
-        found = yield from read_records(session, scope, list(rows), Consistency.QUORUM, sealed=True)
+    def _write(self, saved: dict[bytes, bytes], saved_ms: int) -> Call[int]:
+        """Write records as they are at the time ``saved_ms``. Returns how many were written."""
+        session, scope, names = self._session, self._scope, list(saved)
+        found = yield from read_records(session, scope, names, Consistency.QUORUM, sealed=True)
+        rows = {name: _versions_over(found[name][0], saved[name], saved_ms) for name in names}
         wall_ms = scope.clock.wall_ms()
         contexts = {
             name: token_of(record, seal)
@@ -212,6 +211,22 @@ def _write_key(
     return replaces, (wall_ms_of(saved.dot.time - done.version) + 1) / 1000
 
 
+def _has_value(record: bytes, wall_ms: int) -> bool:
+    """Whether a read would find something. The siblings of a set may merge to nothing."""
+    if found := sets.set_of(record, wall_ms):
+        return bool(found.state.adds or found.others)
+    return bool(record and records.live_values(record, wall_ms))
+
+
+def _versions_over(held: bytes, saved: bytes, wall_ms: int) -> list[Version]:
+    """The versions to write in place of the ring's record ``held``, oldest first."""
+    found = sets.set_of(saved, wall_ms)
+    if found is None:
+        return _values_of(saved, wall_ms)
+    values = sets.siblings_of(found.state.items, records.context_of(held))
+    return [Version(_NO_DOT, value, False, found.expires_ms) for value in values] + found.others
+
+
 def _values_of(record: bytes, wall_ms: int) -> list[Version]:
     """The versions to write, oldest first. Expired ones are left out, or become tombstones."""
     newest, *older = [
@@ -227,9 +242,10 @@ def _values_of(record: bytes, wall_ms: int) -> list[Version]:
 
 def _is_there(record: bytes, versions: Sequence[Version], wall_ms: int) -> bool:
     """Whether the ring has values of its own, not only some of these siblings."""
-    if not record or not (live := records.live_values(record, wall_ms)):
+    if not _has_value(record, wall_ms):
         return False
-    is_part = set(live) <= {version.value for version in versions}
+    live = records.live_values(record, wall_ms)
+    is_part = {*map(sets.content_of, live)} <= {sets.content_of(it.value) for it in versions}
     return not is_part or len(records.dots_of(record)) >= len(versions)
 
 
