@@ -3,7 +3,8 @@
 Rules:
     - A key or a bucket name is the bytes that the shell passed, so it need not be UTF-8.
     - ``get`` prints text unchanged, but escapes control characters on a terminal. It prints other
-      values as JSON with the type tags of an export, which ``put --json`` reads back.
+      values as JSON with the type tags of an export, which ``put --json`` reads back. A set of
+      ``kv.sets`` is printed like a Python set.
     - ``keys`` prints page by page, so that a ring of any size needs the same memory.
 """
 
@@ -13,6 +14,7 @@ import argparse
 import json
 import sys
 from collections.abc import Iterable
+from contextlib import suppress
 from itertools import islice
 from os import fsencode
 from typing import Any
@@ -53,7 +55,8 @@ def get(arguments: argparse.Namespace) -> int:
         # The application's own serializer wrote it, which no command has.
         value = _value(arguments, serializer=Undecoded())
         if value is not _ABSENT:
-            print(json.dumps(stored(value)))
+            is_set = type(value) is set
+            print(json.dumps({"$set": [*map(stored, sorted(value))]} if is_set else stored(value)))
             return 0
     if value is _ABSENT:
         return EXIT_ABSENT
@@ -67,8 +70,13 @@ def get(arguments: argparse.Namespace) -> int:
 
 
 def _value(arguments: argparse.Namespace, **settings: Any) -> Any:
+    """The value of the key, or the items of its set."""
+    key = fsencode(arguments.key)
     with connection.connected(arguments, [arguments.ring], **settings) as client:
-        return _bucket(client, arguments).get(fsencode(arguments.key), _ABSENT)
+        if arguments.bucket and not arguments.atomic:
+            with suppress(SerializationError):  # the ordinary read says what is wrong, if anything
+                return client.sets(fsencode(arguments.bucket)).get(key) or _ABSENT
+        return _bucket(client, arguments).get(key, _ABSENT)
 
 
 def _raw(value: object) -> bytes:

@@ -13,6 +13,7 @@ import pytest
 
 import dynamokv
 from dynamokv.cli import main
+from tests.api.test_sets import Salted
 from tests.cli.commands import start
 from tests.documents import clean_environment
 
@@ -122,3 +123,16 @@ def test_a_pattern_gets_a_hint_unless_keys_begin_with_it(kv, capsys):
 def test_a_ttl_takes_a_unit(kv):
     assert main(["put", kv.address, "brief", "value", "--ttl", "5min"]) == 0
     assert 200 < kv.read("brief").ttl <= 300
+
+
+def test_get_prints_a_set(kv: dynamokv.Node, capsys: pytest.CaptureFixture[str]) -> None:
+    get = ["get", kv.address, "ada", "--bucket"]
+    kv.sets("sets").add("ada", "tea")
+    with dynamokv.connect([kv.address], serializer=Salted()) as client:
+        client.sets("salted").add("ada", "tea")
+    assert (main([*get, "sets"]), main([*get, "salted"])) == (0, 0)
+    plain, salted = map(json.loads, capsys.readouterr().out.splitlines())
+    assert plain == {"$set": ["tea"]}
+    assert [list(item) for item in salted["$set"]] == [["$stored"]]
+    kv.sets("sets").discard("ada", "tea")
+    assert main([*get, "sets"]) == 3
