@@ -31,7 +31,7 @@ def keep_all(values: list[Any]) -> Any:
 
 def union(values: list[Any]) -> Any:
     """The union of sets, lists and tuples without repetition, and of dicts key by key. For other
-    values, the newest."""
+    values, the newest. A removed item returns if a sibling still has it: see ``kv.sets``."""
     return _combine(values, _newest)
 
 

@@ -9,21 +9,11 @@ from fastapi.responses import FileResponse
 
 import dynamokv
 
-Cart = dict[str, str | None]
-"""Line id to item; ``None`` once the line is removed, so that no older copy brings it back."""
-
-
-def merge(carts: list[Cart]) -> Cart:
-    """Make one cart of edits made at the same time at different instances: removals win."""
-    lines = {line: item for cart in carts for line, item in cart.items()}
-    removed = {line for cart in carts for line, item in cart.items() if item is None}
-    return {line: None if line in removed else item for line, item in lines.items()}
-
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     async with dynamokv.AsyncNode() as member:  # reads DYNAMOKV_ADDRESS, _SEEDS and _DATA_DIR
-        app.state.carts = member.bucket("carts", resolver=merge)
+        app.state.carts = member.sets("carts")  # each cart is a set of (line id, item) pairs
         yield
 
 
@@ -37,16 +27,16 @@ async def page() -> FileResponse:
 
 @app.get("/carts/{customer}")
 async def show(customer: str) -> dict[str, str]:
-    cart: Cart = await app.state.carts.get(customer, {})
-    return {line: item for line, item in cart.items() if item is not None}
+    return dict(sorted(await app.state.carts.get(customer)))
 
 
 @app.put("/carts/{customer}/{line}")
 async def add(customer: str, line: str, item: str) -> None:
     """The caller names the line, so a repeated request adds the item once."""
-    await app.state.carts.update(customer, lambda cart: {**cart, line: item}, default={})
+    await app.state.carts.add(customer, (line, item))
 
 
 @app.delete("/carts/{customer}/{line}")
 async def remove(customer: str, line: str) -> None:
-    await app.state.carts.update(customer, lambda cart: {**cart, line: None}, default={})
+    cart = await app.state.carts.get(customer)
+    await app.state.carts.discard(customer, *[pair for pair in cart if pair[0] == line])

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
 import importlib.util
-import itertools
 import re
 import shutil
 import subprocess
@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import pytest
 
+from dynamokv.testing import Ring
 from tests.chaos.ring import free_addresses
 from tests.documents import run_python
 from tests.support.small_rings import PARTITIONS, small_environment
@@ -40,12 +41,19 @@ def service() -> Any:
     return module
 
 
-def test_concurrent_edits_merge_alike_in_any_order(service: Any) -> None:
-    carts = [{"1": "tea", "2": "milk"}, {"1": None, "2": "milk"}, {"1": "tea", "3": "bread"}]
-    merged = {"1": None, "2": "milk", "3": "bread"}
-    for order in itertools.permutations(carts):
-        assert service.merge([*order, order[0]]) == merged
-    assert service.merge([merged, *carts]) == merged
+def test_edits_on_both_sides_of_a_partition_merge(service: Any) -> None:
+    def at(member, handler, *arguments, consistency="ONE"):
+        service.app.state.carts = member.asynchronous.sets("carts", consistency=consistency)
+        return asyncio.run(handler("ada", *arguments))
+
+    with Ring(3) as ring:
+        at(ring[0], service.add, "1", "tea", consistency="ALL")
+        ring.partition(["n1"], ["n2", "n3"])
+        at(ring[0], service.remove, "1")
+        for member in (ring[0], ring[1]):
+            at(member, service.add, "2", "milk")
+        ring.heal()
+        assert at(ring[2], service.show, consistency="ALL") == {"2": "milk"}
 
 
 @pytest.mark.timeout(180)
