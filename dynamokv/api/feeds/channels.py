@@ -13,13 +13,13 @@ Rules:
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from dynamokv.api.feeds.keys import Listener, _Key
 from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, Subscription, Subscriptions
 from dynamokv.api.sessions.scheduler import Scheduler
-from dynamokv.wire.channels import GAP, SUBSCRIBED, decode_message, is_message
+from dynamokv.wire.channels import GAP, decode_message, is_message
 from dynamokv.wire.polls import Feed
 
 PUBLISHERS_MAX: Final = 10_000
@@ -46,8 +46,7 @@ class Channels:
     def listen(self, name: bytes, listener: Listener) -> None:
         """Report ``SUBSCRIBED`` when the subscription stands, and then each message."""
         if name not in self._channels:
-            channel = _Channel(name, self._subscriptions, lambda: self._channels.pop(name, None))
-            self._channels[name] = channel
+            self._channels[name] = _Channel(name, self._subscriptions, self._forget)
         self._channels[name].add(listener, HOLD_SECONDS)
 
     def unlisten(self, name: bytes, listener: Listener) -> None:
@@ -55,30 +54,37 @@ class Channels:
         if name in self._channels:
             self._channels[name].remove(listener)
 
+    def _forget(self, channel: _Key) -> None:
+        # A listener that was told of an error may have begun to listen again.
+        if self._channels.get(channel.name) is channel:
+            del self._channels[channel.name]
+
 
 class _Channel(_Key):
     """One channel, as the ``Subscriber`` of its subscriptions."""
 
     def __init__(
-        self, name: bytes, subscriptions: Subscriptions, on_unused: Callable[[], object]
+        self, name: bytes, subscriptions: Subscriptions, on_unused: Callable[[_Key], None]
     ) -> None:
         super().__init__(name, subscriptions, on_unused)
         self._last: OrderedDict[int, int] = OrderedDict()
 
     def on_record(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
-        if not is_message(record):
-            super().on_record(subscription, SUBSCRIBED if record == SUBSCRIBED else GAP, seal)
-            return
+        for told in self._in_order(record) if is_message(record) else [record]:
+            super().on_record(subscription, told, seal)
+
+    def on_restart(self, subscription: Subscription) -> None:
+        if subscription is self._present:
+            self.on_record(subscription, GAP, b"")
+
+    def _in_order(self, record: bytes) -> Iterator[bytes]:
+        """What the listeners get for a message: itself, a gap, both or nothing."""
         publisher, number, previous, _ = decode_message(record)
         last = self._last.pop(publisher, None)
         self._last[publisher] = max(number, last or 0)
         if len(self._last) > PUBLISHERS_MAX:
             self._last.popitem(last=False)
         if last is not None and (previous > last or number < last):
-            super().on_record(subscription, GAP, seal)
+            yield GAP
         if last is None or number > last:
-            super().on_record(subscription, record, seal)
-
-    def on_restart(self, subscription: Subscription) -> None:
-        if subscription is self._present:
-            super().on_record(subscription, GAP, b"")
+            yield record
