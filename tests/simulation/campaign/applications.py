@@ -20,8 +20,10 @@ from dynamokv.api.calls import Call, Scope
 from dynamokv.api.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError
 from dynamokv.testing.session import Run, SimulatedScheduler
+from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.testing.simulation.process import Process
-from dynamokv.testing.simulation.schedule import nanoseconds
+from dynamokv.testing.simulation.schedule import MILLISECOND, nanoseconds
+from tests.simulation.campaign.faults_clock import WRONG_MS_MAX
 
 if TYPE_CHECKING:
     from tests.simulation.campaign.world import World
@@ -45,7 +47,7 @@ class Host:
     def __init__(self, world: World, process: Process) -> None:
         self.process = process
         self.scheduler = SimulatedScheduler(Run(world.cluster), process)
-        self.scope = Scope(budget_ms=world.plan.budget_ms, clock=process.clock)
+        self.scope = Scope(budget_ms=world.plan.budget_ms, clock=process.clock, copies={})
         self.awake_since_ns = world.now_ns
         self.on_tick: list[Callable[[], None]] = []
         self._world = world
@@ -56,12 +58,24 @@ class Host:
 
         def steps() -> Call[None]:
             try:
-                result = yield from call
+                result = yield from self._recorded(call)
             except DynamoKVError as error:
                 result = error
             then(result)
 
         self.scheduler.post(Task(self.scheduler, steps()).start)
+
+    def _recorded(self, call: Call[Any]) -> Call[Any]:
+        """The call, whose reads and writes the checkers of all keys see as well."""
+        reply = None
+        while True:
+            try:
+                request = call.send(reply)
+            except StopIteration as done:
+                return done.value
+            record = self._world.workload.recorder(self.process, request)
+            reply = yield request
+            record(reply)
 
     def tick(self, action: Callable[[], None]) -> None:
         """Add to ``on_tick``."""
@@ -106,6 +120,7 @@ class Application:
     def __init__(self, world: World) -> None:
         self.world = world
         self.random = Random(f"{world.plan.seed} {self.name}")
+        self.wrong_clocks = any(kind.wrong_clocks for kind in world.plan.kinds)
         self.count: int = getattr(world.plan, self.name)
 
     def begin(self) -> None:
@@ -113,7 +128,7 @@ class Application:
         raise NotImplementedError
 
     def check(self) -> None:
-        """All is healed. Check what must hold now, and end all subscriptions."""
+        """All is healed. Check what must hold now. Afterwards, all hosts are closed."""
         raise NotImplementedError
 
     def host(self, process: Process) -> Host:
@@ -126,6 +141,11 @@ class Application:
         """A client or a member that runs now, if there is one."""
         processes = [one for one in self.world.users() if one.ready and not one.paused]
         return self.host(self.random.choice(processes)) if processes else None
+
+    def latest_wall_ms(self) -> int:
+        """No clock has shown a later time yet."""
+        wall_ms = START_MS + self.world.now_ns // MILLISECOND
+        return wall_ms + 2 * WRONG_MS_MAX * self.wrong_clocks
 
     def repeat(self, seconds: float, action: Callable[[Host], None]) -> None:
         """Until the chaos ends, run an action in some process at about this interval."""

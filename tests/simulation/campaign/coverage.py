@@ -85,6 +85,8 @@ STATES: Final[dict[str, str]] = {
     "request at a frozen member": "a process goes on after a pause, with requests that are over",
     "watched states": "a watch shows a state",
     "watch without a majority": "a watch raises, and begins again",
+    "gets from a local copy": "a get is answered without a message",
+    "sets read": "the items of a set are judged",
     "lock lost": "a holder loses a lock or an election, and is told",
 }
 """What each name means."""

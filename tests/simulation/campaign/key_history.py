@@ -73,6 +73,7 @@ class KeyHistory:
         collected: what a row knew that an owner forgot; ``buried``: but for what was in it.
         handed: contexts that some user was given, as they are.
         promised: writes that a receipt names a member for, which will be given them.
+        values_repeat: different writes may have equal values.
         touched: the expiry of some values may be later than their writes said.
         lives_until: by write, the expiry that an answer has promised since.
     """
@@ -91,7 +92,7 @@ class KeyHistory:
         self.collected = self.buried = 0
         self.handed: dict[bytes, None] = {}
         self.promised: dict[NodeId, int] = {}
-        self.touched = False
+        self.values_repeat = self.touched = False
         self.lives_until: dict[Dot, int] = {}
         self._lines: dict[Actor, _Line] = {}
         self._given: dict[bytes, int] = {}

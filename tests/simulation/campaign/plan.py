@@ -61,6 +61,8 @@ class Plan:
         atomic_users: users of atomic keys.
         lock_users: users of locks and elections.
         watchers: users of ``watch`` and ``wait``.
+        copy_readers: processes that read from local copies.
+        set_users: users of sets.
         listings: applications that list all keys, again and again.
         touches: applications that extend the expiry of values.
         both_paths: the chaos is played a second time without the short path of usual requests, and
@@ -99,6 +101,8 @@ class Plan:
     atomic_users: int = 0
     lock_users: int = 0
     watchers: int = 0
+    copy_readers: int = 0
+    set_users: int = 0
     listings: int = 0
     touches: int = 0
     values_bytes: int = 32
@@ -135,6 +139,8 @@ class Plan:
             gathers=0,
             atomic_users=6,
             watchers=0,
+            copy_readers=0,
+            set_users=0,
             listings=0,
             touches=0,
             operations_per_second=ATOMIC_PER_SECOND,
@@ -199,6 +205,8 @@ def draw(
         atomic_users=Random(f"{seed} plan atomic").choice((0, 1, 3)),
         lock_users=Random(f"{seed} plan locks").choice((0, 0, 5)),
         watchers=Random(f"{seed} plan watchers").choice((0, 4)),
+        copy_readers=Random(f"{seed} plan copies").choice((0, 0, 2)),
+        set_users=Random(f"{seed} plan sets").choice((0, 0, 3)),
         listings=Random(f"{seed} plan listings").choice((0, 0, 1)),
         touches=Random(f"{seed} plan touches").choice((0, 0, 1)),
         values_bytes=random.choice((16, 64, 600)),

@@ -14,7 +14,7 @@ from __future__ import annotations
 import time
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import TypeAlias
 
@@ -94,8 +94,6 @@ class _Run:
         self._fingerprint = Fingerprint(world.cluster)
         self.chaos_real_seconds = 0.0
         self.marks: list[str] = []
-        # Otherwise no writes are recorded, and what applications report means nothing.
-        self._checked = checked
         self.history = history = world.history
         if checked:
             self._check(world, history)
@@ -177,15 +175,23 @@ class _Run:
         for application in world.applications:
             application.begin()
         ends_ns = world.now_ns + round(world.plan.seconds * 1e9)
-        while world.now_ns < ends_ns and not (self._checked and self.history.findings):
+        while world.now_ns < ends_ns and not self.history.findings:
             world.cluster.run(min(SLICE_SECONDS, (ends_ns - world.now_ns) / 1e9))
             yield self._fingerprint.text()
 
     def _play_without_short_path(self) -> None:
-        """The same chaos, up to the first slice in which a member did something else."""
+        """The same chaos, up to the first slice in which a member did something else.
+
+        Applications are left out of both. Any step on the general path may also answer or repeat a
+        poll that is due, which would otherwise wait for its timer.
+        """
         plan, findings = self.world.plan, self.history.findings
+        marks: Iterable[str] = self.marks
+        if self.world.applications:
+            plan = replace(plan, **{it.name: 0 for it in self.world.applications})
+            marks = _Run(World(plan), checked=False).chaos()
         other = _Run(World(replace(plan, fast_path=not plan.fast_path)), checked=False)
-        for mark, again in zip(self.marks, other.chaos(), strict=True):
+        for mark, again in zip(marks, other.chaos(), strict=True):
             self.world.happened["slices on both paths"] += 1
             if mark != again:
                 text = "with and without the short path, the ring does not do the same"
@@ -207,6 +213,8 @@ class _Run:
         self._calm_down()
         for application in world.applications:
             application.check()
+        for host in world.hosts.values():
+            host.scheduler.post(host.scheduler.close)
         if not world.plan.aftermath:
             world.atomic_users.check()
             world.lock_users.check()

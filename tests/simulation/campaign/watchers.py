@@ -35,7 +35,6 @@ from tests.simulation.campaign.checkers.watches import (
     Shown,
     Versioned,
 )
-from tests.simulation.campaign.faults_clock import WRONG_MS_MAX
 from tests.simulation.campaign.findings import Rule
 
 if TYPE_CHECKING:
@@ -260,7 +259,6 @@ class Watchers(Application):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self.wrong_clocks = any(kind.wrong_clocks for kind in world.plan.kinds)
         self._users: list[_User] = []
         self._heard_ns: dict[Process, int] = {}
 
@@ -283,11 +281,6 @@ class Watchers(Application):
                 self._demand(None, PROMPT_SECONDS)
         for user in self._users:
             user.stop()
-
-    def latest_wall_ms(self) -> int:
-        """No clock has shown a later time yet."""
-        wall_ms = max(process.clock.wall_ms() for process in self.world.cluster.running.values())
-        return wall_ms + 2 * WRONG_MS_MAX * self.wrong_clocks
 
     def has_heard_since(self, process: Process, since_ns: int) -> bool:
         """Whether polls were answered as a majority needs it: to this process, and by an owner to

@@ -203,6 +203,33 @@ class Workload(ClientOperations):
 
         self.ask(user, request, done, dice)
 
+    def recorder(self, user: Process, request: Message) -> Callable[[Message], None]:
+        """For a request that code of the API sends now: what tells the history of its reply."""
+        kind = type(request)
+        if kind not in (m.GetRequest, m.PutRequest):
+            return lambda _: None
+        names, level = request.names, request.level
+        rows = [user.state.locate(name)[0] for name in names]
+        if kind is m.GetRequest:
+            reads = [self.history.read_begins(row, level) for row in rows]
+        else:
+            parts = zip(rows, request.values, request.contexts or [b""] * len(rows), strict=True)
+            asked = [
+                Asked(
+                    row, value, not value, token, level, request.sloppy, self.history.of(row).quorum
+                )
+                for row, value, token in parts
+            ]
+
+        def record(reply: Message) -> None:
+            if type(reply) is m.GetDone:
+                for read, found in zip(reads, reply.records, strict=True):
+                    self.history.read_ends(read, found, reply)
+            elif type(reply) is m.PutDone:
+                self._on_put(user, names, asked, reply)
+
+        return record
+
     def _token(self, user: Process, name: bytes) -> bytes:
         """A context for a write: of this key, as this user was given it, or none."""
         if self._chance(self.habits.get("wrong contexts", 0.0)):

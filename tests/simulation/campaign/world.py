@@ -13,6 +13,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import NodeId
 from tests.simulation.campaign.applications import Application, Host
+from tests.simulation.campaign.copy_readers import CopyReaders
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.lock_users import LockUsers
@@ -24,9 +25,14 @@ from tests.simulation.campaign.ring_changes import (
     Going,
     RingChanges,
 )
+from tests.simulation.campaign.set_users import SetUsers
 from tests.simulation.campaign.watchers import Watchers
 
-APPLICATIONS: Final[tuple[type[Application], ...]] = (Watchers,)
+APPLICATIONS: Final[tuple[type[Application], ...]] = (
+    Watchers,
+    CopyReaders,
+    SetUsers,
+)
 
 FORM_SECONDS: Final = 20.0
 

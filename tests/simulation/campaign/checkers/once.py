@@ -27,12 +27,12 @@ class MadeOnce(Checker):
         self._written: Counter[tuple[bytes, bytes]] = Counter()
 
     def on_mint(self, mint: Mint) -> None:
-        """Each request has a value of its own; only deletes look alike."""
+        """Each request has a value of its own; only deletes look alike, and discards of sets."""
         if mint.first is not None:
             self._made_again(mint, mint.first)
             return
         version = mint.minted.version
-        if version.tombstone:
+        if version.tombstone or mint.history.values_repeat:
             return
         self._written[mint.key, version.value] += 1
         times = self._written[mint.key, version.value]

@@ -1,0 +1,115 @@
+"""Applications that change and read one set, each call in another process.
+
+``checkers/sets.py`` judges each ``get``, in runs whose faults spare acknowledged writes. Changes at
+``ONE`` go on at both sides of a cut.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+from unittest.mock import patch
+
+from dynamokv.api.calls import Call, Scope
+from dynamokv.api.sets import calls
+from dynamokv.errors import DynamoKVError, Overloaded, QuorumError
+from dynamokv.types import Consistency
+from dynamokv.wire import messages as m
+from tests.simulation.campaign.applications import Application, Host
+from tests.simulation.campaign.checkers.sets import Change, why_wrong
+from tests.simulation.campaign.findings import Rule
+
+if TYPE_CHECKING:
+    from tests.simulation.campaign.world import World
+
+KEY: Final = "cart"
+ITEMS: Final = ("bread", "milk", "tea")
+LEVELS: Final = (Consistency.QUORUM, Consistency.QUORUM, Consistency.ONE)
+
+TURN_SECONDS: Final = 0.4
+"""The mean time between two turns. In each, all users change the set at once."""
+
+
+class SetUsers(Application):
+    """All users of sets in one run."""
+
+    name = "set_users"
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        # By the value that each has tried to write. Its writes are looked up when it is judged.
+        self._changes: list[tuple[bytes, Change]] = []
+
+    def begin(self) -> None:
+        self._row = self.world.owners_of(_scope(Scope()).name(KEY))[0]
+        self._history = self.world.history.of(self._row)
+        self._history.values_repeat = True
+        self.repeat(TURN_SECONDS, self._turn)
+
+    def check(self) -> None:
+        if host := self.some_host():
+            self._get(host, Consistency.ALL)
+
+    def _turn(self, host: Host) -> None:
+        self._get(host, self.random.choice(LEVELS))
+        for _ in range(self.random.randint(1, self.count)):
+            self._change(self.some_host() or host)
+
+    def _change(self, host: Host) -> None:
+        items = self.random.sample(ITEMS, self.random.choice((1, 1, 2)))
+        added, removed = self.random.choice([(items, ()), ((), items)] * 3 + [((), None)])
+        level, saw = self.random.choice(LEVELS), 0
+
+        def on_message(message: Any) -> None:
+            nonlocal saw
+            if type(message) is m.GetDone:
+                saw = self._history.seen(message.records[0]).known
+            elif type(message) is m.PutRequest:
+                self._changes.append((message.values[0], Change(0, saw, added, removed)))
+
+        change = calls.Change(_scope(host.scope), KEY, added, removed, None, level, None)
+        host.run(self._observed(change.run(), on_message), self._on_result)
+
+    def _get(self, host: Host, level: int) -> None:
+        replies: list[Any] = []
+
+        def judge(items: set[str] | DynamoKVError) -> None:
+            self._on_result(items)
+            if isinstance(items, set) and self.world.plan.durable:
+                self.world.happened["sets read"] += 1
+                known = self._history.seen(replies[-1].records[0]).known
+                self._report(why_wrong(items, self._written(), known, self._history.collected))
+
+        call = calls.get(_scope(host.scope), KEY, level, None)
+        host.run(self._observed(call, replies.append), judge)
+
+    def _written(self) -> list[Change]:
+        writes: dict[bytes, int] = {}
+        for minted in self._history.minted:
+            writes[minted.version.value] = writes.get(minted.version.value, 0) | minted.bit
+        return [change._replace(writes=writes.get(value, 0)) for value, change in self._changes]
+
+    def _observed(self, call: Call[Any], on_message: Callable[[Any], None]) -> Call[Any]:
+        """The call, with its requests and replies reported, and with ids that the seed decides."""
+        reply = None
+        while True:
+            try:
+                with patch("os.urandom", self.random.randbytes):
+                    request = call.send(reply)
+            except StopIteration as done:
+                return done.value
+            on_message(request)
+            reply = yield request
+            on_message(reply)
+
+    def _on_result(self, result: Any) -> None:
+        if isinstance(result, DynamoKVError) and not isinstance(result, (QuorumError, Overloaded)):
+            self._report(f"raises {result!r}")
+
+    def _report(self, wrong: str) -> None:
+        if wrong:
+            self.world.history.report(Rule.SETS, self._row, f"the set {wrong}")
+
+
+def _scope(scope: Scope) -> Scope:
+    return scope.within("sets", "keep_all", None, None, None)
