@@ -73,20 +73,22 @@ async def put_all(
         (await store.batch_put(part, timeout=60)).raise_for_errors()
 
 
-async def latencies(call: Call, count: int) -> list[float]:
-    """The seconds of each of ``count`` sequential calls."""
+async def latencies(call: Call, count: int, among: int = len(KEYS)) -> list[float]:
+    """The seconds of each of ``count`` sequential calls. ``among`` is as for ``keys``."""
     durations = []
-    for key in keys(count):
+    for key in keys(count, among):
         started = time.perf_counter()
         await call(key)
         durations.append(time.perf_counter() - started)
     return durations
 
 
-def blocking_latencies(call: Callable[[str], object], count: int) -> list[float]:
-    """The seconds of each of ``count`` sequential blocking calls."""
+def blocking_latencies(
+    call: Callable[[str], object], count: int, among: int = len(KEYS)
+) -> list[float]:
+    """The seconds of each of ``count`` sequential blocking calls. ``among`` is as for ``keys``."""
     durations = []
-    for key in keys(count):
+    for key in keys(count, among):
         started = time.perf_counter()
         call(key)
         durations.append(time.perf_counter() - started)

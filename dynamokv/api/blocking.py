@@ -13,6 +13,7 @@ from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.resolvers import Resolver
 from dynamokv.api.sessions.session import Access
+from dynamokv.errors import UsageError
 
 if TYPE_CHECKING:
     from dynamokv.api.atomic.blocking import AtomicBucket
@@ -330,14 +331,21 @@ class BlockingStore(Handle):
         return CopiedBucket(self._session, scope, max_stale)
 
     def atomic(
-        self, name: Key = "", *, ttl: float | None = None, timeout: float | None = None
+        self,
+        name: Key = "",
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+        max_stale: None = None,
     ) -> AtomicBucket:
         """Return the atomic bucket ``name``: a separate namespace of linearizable keys, with
         ``incr``, ``add`` and ``compare_and_set``. ``ttl`` and ``timeout`` set defaults in
-        seconds."""
+        seconds. Atomic keys have no local copies, so ``max_stale`` raises ``UsageError``."""
         # Imported at the first use, because every application waits for its imports.
         from dynamokv.api.atomic.blocking import AtomicBucket
 
+        if max_stale is not None:
+            raise UsageError(calls.NO_ATOMIC_COPIES)
         return AtomicBucket(self._run, self._scope.atomic(name, ttl, timeout), self._session)
 
     def sets(

@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 from collections.abc import Generator, Iterable, Mapping
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
+from weakref import ref
 
 from dynamokv import errors, limits
 from dynamokv.api.receipts import Entry, Receipt
@@ -46,6 +47,11 @@ NO_SEAL = bytes(SEAL_BYTES)
 SYSTEM_CLOCK = SystemClock()
 ONE: Final = Consistency.ONE
 
+NO_ATOMIC_COPIES: Final = (
+    "an atomic bucket has no max_stale, because its reads must see every earlier write: use "
+    "kv.bucket(name, max_stale=...) for local copies, or watch() to follow an atomic key"
+)
+
 
 class Session(Protocol):
     """What a call needs from its process. Any thread may use it."""
@@ -68,7 +74,7 @@ class Copies(Protocol):
         ...
 
 
-_PROCESS_COPIES: Final[dict[Copies, None]] = {}
+_PROCESS_COPIES: Final[dict[ref[Copies], None]] = {}
 os.register_at_fork(after_in_child=_PROCESS_COPIES.clear)
 
 
@@ -78,7 +84,8 @@ class Scope(NamedTuple):
 
     Attributes:
         copies: the local copies of all handles of the process, which its writes must not leave
-            behind. Empty until a bucket with ``max_stale`` is read.
+            behind. Empty until a bucket with ``max_stale`` is read. Not a ``WeakSet``, whose
+            test for emptiness would cost every put a call.
         copy_limits: the most copies of one handle, and their most bytes.
     """
 
@@ -89,7 +96,7 @@ class Scope(NamedTuple):
     budget_ms: int = 5000
     serializer: Serializer = CBOR
     clock: Clock = SYSTEM_CLOCK
-    copies: dict[Copies, None] = _PROCESS_COPIES
+    copies: dict[ref[Copies], None] = _PROCESS_COPIES
     copy_limits: tuple[int, int] = (limits.LOCAL_COPIES_MAX, limits.LOCAL_COPIES_BYTES_MAX)
 
     def name(self, key: Key) -> bytes:
@@ -135,8 +142,9 @@ class Scope(NamedTuple):
 
     def note_writes(self, names: list[bytes]) -> None:
         """Tell the local copies that a write of these keys has ended, with whatever outcome."""
-        for copies in self.copies.copy():
-            copies.note_writes(names)
+        for reference in self.copies.copy():
+            if copies := reference():
+                copies.note_writes(names)
 
     def within(
         self,

@@ -56,8 +56,19 @@ GAUGES: Final = {
     "subscriptions": ("subscriptions", "Channels that are served to subscribed processes."),
     "hinted_keys": ("hinted_keys", "Hints: writes stored for members that are down."),
     "hinted_bytes": ("hinted_bytes", "Size of the hints stored for members that are down."),
+    "local_copies": ("local_copies", "Keys of which this process has a local copy."),
+    "local_copies_bytes": ("local_copies_bytes", "Size of this process's local copies."),
+    "watched_keys": ("watched_keys", "Keys that this process watches."),
 }
 """Figures of ``metrics()``: their names here, and help texts."""
+
+COUNTERS: Final = {
+    "requests": "Requests that this member answered.",
+    "request_seconds": "Total latency of the requests that this member answered.",
+    "local_copy_hits": "Gets of this process that a local copy answered.",
+    "local_copy_misses": "Gets of this process with max_stale that had to ask the ring.",
+}
+"""Figures of ``metrics()`` that only grow, with their help texts."""
 
 STATES: Final = ("up", "slow", "down")
 
@@ -122,14 +133,8 @@ def families(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> Iterator[
     for key, (name, text) in GAUGES.items():
         if metrics.get(key) is not None:
             yield GaugeMetricFamily(PREFIX + name, text, metrics[key])
-    yield CounterMetricFamily(
-        f"{PREFIX}requests", "Requests that this member answered.", metrics.get("requests", 0)
-    )
-    yield CounterMetricFamily(
-        f"{PREFIX}request_seconds",
-        "Total latency of the requests that this member answered.",
-        metrics.get("request_seconds", 0.0),
-    )
+    for name, text in COUNTERS.items():
+        yield CounterMetricFamily(PREFIX + name, text, metrics.get(name, 0))
     events = CounterMetricFamily(
         f"{PREFIX}events",
         "Events since the start of the process, by the counters of metrics().",

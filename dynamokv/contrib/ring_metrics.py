@@ -30,6 +30,10 @@ SUMMED: Final = (
 GREATEST: Final = (
     "read_latency_p99", "write_latency_p99", "replication_lag", "loop_lag", "storage_used_fraction",
 )  # fmt: skip
+OWN: Final = (
+    "local_copy_hits", "local_copy_misses", "local_copies", "local_copies_bytes", "watched_keys",
+)  # fmt: skip
+"""Figures of the client itself, which are taken from its latest answer."""
 
 
 def is_client(store: object) -> bool:
@@ -91,6 +95,7 @@ class RingMetrics:
             **self._last.get(status["node_id"], found[0]),
             **{name: sum(figures(name)) for name in SUMMED},
             **{name: max(figures(name), default=None) for name in GREATEST},
+            **{name: self._last[answered].get(name, 0) for name in OWN},
             **self._totals,
             "counters": dict(self._events),
         }

@@ -1,7 +1,7 @@
 """Feature flags and a rate limiter inside a Starlette application.
 
-Flags are read from the member in this process, without a message. The limiter counts all instances
-together, by atomic keys.
+Flags are read from local copies in this process, without a message. The limiter counts all
+instances together, by atomic keys.
 """
 
 from __future__ import annotations
@@ -19,12 +19,15 @@ from dynamokv.contrib.asgi import lifespan
 LIMIT = 100
 """Requests of one user in a second, at all instances together."""
 
+MAX_STALE = 1.0
+"""Seconds after which every instance shows a switched flag, or an error if it is cut off."""
+
 
 async def search(request: Request) -> JSONResponse:
     """A page with a flag and a limit. Its headers say what the two took."""
     kv: dynamokv.AsyncNode = request.app.state.kv
     started = time.perf_counter()
-    is_new = await kv.bucket("flags").get("new-search", False, consistency="ONE")
+    is_new = await kv.bucket("flags", max_stale=MAX_STALE).get("new-search", False)
     flagged = time.perf_counter()
     user, second = request.path_params["user"], int(time.time())
     count = await kv.atomic("limits").incr(f"{user}:{second}", ttl=10)

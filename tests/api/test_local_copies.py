@@ -429,6 +429,12 @@ def test_a_bad_max_stale_is_refused(bad):
                 kv.bucket("flags", max_stale=bad)
 
 
+def test_an_atomic_bucket_refuses_max_stale(ring):
+    for kv in (ring[0], ring[0].asynchronous):
+        with pytest.raises(dynamokv.UsageError, match="an atomic bucket has no max_stale"):
+            kv.atomic("counts", max_stale=1)
+
+
 def test_a_hit_checks_its_arguments_like_any_get(ring):
     flags = copied(ring, ring[1], "k")
     with pytest.raises(dynamokv.UsageError, match="timeout must be"):

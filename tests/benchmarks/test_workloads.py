@@ -109,6 +109,7 @@ def test_micro_reports_every_micro_benchmark(quick):
     [
         ("encrypted", ()),
         ("shared", ()),
+        ("copies", (".before", ".member", ".client")),
         ("limited", (".wait",)),
         ("switching", ()),
         ("many", (".failed",)),

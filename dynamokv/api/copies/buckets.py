@@ -100,9 +100,10 @@ class AsyncCopiedBucket(AsyncBucket):
         if consistency is not None:
             return await self._run(_get(self, copies, key, default, consistency, timeout))
         state = copies.find(scope.name(key), self._max_stale)
-        if state is None:
-            state = await super()._run(copies.read(scope, key, self._max_stale, timeout))
-        return state.value(scope, default)
+        if state is not None:
+            return state.value(scope, default)
+        found = await super()._run(copies.read(scope, key, self._max_stale, timeout))
+        return found.value(scope, default)
 
     async def _run(self, call: Call[T]) -> T:
         return await super()._run(_noting_reads(self, call))

@@ -17,6 +17,7 @@ import contextlib
 from functools import partial
 from math import inf
 from typing import Final
+from weakref import ref
 
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, Key, Scope
@@ -58,6 +59,8 @@ class LocalCopies:
         self.hits = self.misses = self.size_bytes = 0
         self._scheduler = scheduler
         self._registry = scope.copies
+        # Weak, because a handle whose event loop has ended is never closed.
+        self._reference: ref[calls.Copies] = ref(self, lambda it: scope.copies.pop(it, None))
         self._count_max, self._bytes_max = scope.copy_limits
         self._now, self._wall_ms = scope.clock.monotonic, scope.clock.wall_ms
         self._copies: dict[bytes, Copy] = {}
@@ -147,7 +150,7 @@ class LocalCopies:
         so there is a bound for the time in which that is blocked."""
         copy, now = self._copies.get(name), self._now()
         if copy is None and now >= self._adds_from and len(self._copies) < 2 * self._count_max:
-            self._registry[self] = None
+            self._registry[self._reference] = None
             copy = self._copies.setdefault(name, Copy(name, now))
         return copy
 
@@ -227,7 +230,7 @@ class LocalCopies:
 
     def _close(self) -> None:
         self._adds_from = inf
-        self._registry.pop(self, None)
+        self._registry.pop(self._reference, None)
         for copy in self._copies.copy().values():
             self._remove(copy)
 
