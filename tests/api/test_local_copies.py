@@ -398,6 +398,13 @@ def test_a_scan_starts_few_watches_and_spares_the_copies_in_use(monkeypatch):
         assert len(kv._session.parts()[cache.LocalCopies]._copies) == 20
 
 
+def test_the_watches_of_many_gets_begin_together(ring):
+    kv = ring[1]
+    flags = copied(ring, kv, *map(str, range(100)))
+    assert all(is_hit(ring, flags, str(number)) for number in range(100))
+    assert kv._session.parts()[cache.WatchedKeys].subscriptions._poller._number < 25
+
+
 def test_failed_reads_leave_no_copies(ring):
     ring.partition([ring[1]], [ring[0], ring[2]])
     with pytest.raises(dynamokv.QuorumError):

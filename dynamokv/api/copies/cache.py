@@ -36,6 +36,12 @@ log = get_logger("dynamokv.copies")
 CLOCK_STEP_SECONDS: Final = 0.01
 """The two clocks may move apart by this much without notice, so copies count as older by it."""
 
+BATCH_SECONDS: Final = 0.025
+"""Watches begin at most this often, together. One that begins alone costs as much as four gets."""
+
+WAITING_MAX: Final = 1000
+"""Copies beyond the limit that may wait for their watches, and for the evictions that follow."""
+
 EVICTIONS_PER_SECOND: Final = 250
 """Beyond this, no copies are added for the rest of the second. So a scan starts few watches, and
 needs 40 s to replace 10,000 copies: those that are in use survive it."""
@@ -66,7 +72,10 @@ class LocalCopies:
         self._copies: dict[bytes, Copy] = {}
         self._listeners: dict[Copy, _Listener] = {}
         self._clock_offset = self._wall_ms() / 1000 - self._now()
-        self._trusted_from = self._adds_from = -inf
+        self._trusted_from = -inf
+        self._adds_from = -inf if self._count_max else inf
+        # The copies of the next batch of watches, with their hold times. None: it may begin now.
+        self._batch: dict[Copy, float] | None = None
         # The next copies to evict, the least recently used last: when each was used, and its name.
         self._victims: list[tuple[float, bytes]] = []
         self._evictions, self._evictions_until = 0, -inf
@@ -146,10 +155,10 @@ class LocalCopies:
                 copy.doubt()
 
     def _copy_of(self, name: bytes) -> Copy | None:
-        """The copy of a key, which is added if that is allowed. Evictions follow on the scheduler,
-        so there is a bound for the time in which that is blocked."""
+        """The copy of a key, which is added if that is allowed."""
         copy, now = self._copies.get(name), self._now()
-        if copy is None and now >= self._adds_from and len(self._copies) < 2 * self._count_max:
+        has_room = len(self._copies) < self._count_max + WAITING_MAX
+        if copy is None and has_room and now >= self._adds_from:
             self._registry[self._reference] = None
             copy = self._copies.setdefault(name, Copy(name, now))
         return copy
@@ -170,6 +179,21 @@ class LocalCopies:
         self._scheduler.on_close[self._close] = None
         if self._scheduler.closed:
             self._close()
+        elif self._batch is None:
+            self._batch = {copy: hold}
+            self._begin_batch()
+        else:
+            self._batch[copy] = min(hold, self._batch.get(copy, inf))
+
+    def _begin_batch(self) -> None:
+        batch, self._batch = self._batch, None
+        if batch:
+            self._batch = {}
+            self._scheduler.call_later(BATCH_SECONDS, self._begin_batch)
+            for copy, hold in batch.items():
+                self._begin(copy, hold)
+
+    def _begin(self, copy: Copy, hold: float) -> None:
         if self._copies.get(copy.name) is not copy:
             return
         if hold < copy.hold and self._now() >= self._adds_from:
