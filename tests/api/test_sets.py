@@ -14,10 +14,12 @@ import pytest
 
 import dynamokv
 from dynamokv.api.sets import stored
-from dynamokv.api.sets.calls import SET_BYTES_MAX, items_of
+from dynamokv.api.sets.calls import SET_BYTES_MAX, Change, items_of
 from dynamokv.api.values import CBOR, decode_value
 from dynamokv.causality.vector_clock import Dot, Version
 from dynamokv.testing.ring import Ring
+from dynamokv.wire.messages import Failed
+from tests.api.shared_workers import runner, sharing
 from tests.api.simulated_stores import FACES, Face, face_of
 
 
@@ -225,7 +227,7 @@ def test_full_sets_refuse_adds_and_still_shrink(simulated, carts, key):
     carts.delete(key)
 
 
-def test_an_add_needs_a_strict_quorum_of_owners(simulated, carts, key):
+def test_an_add_without_a_majority_writes_nothing(simulated, carts, key):
     sides_of(simulated)
     with pytest.raises(dynamokv.QuorumError):
         carts.add(key, "tea", timeout=0.5)
@@ -233,13 +235,11 @@ def test_an_add_needs_a_strict_quorum_of_owners(simulated, carts, key):
 
 
 def test_more_writers_than_the_sibling_cap_lose_nothing(key):
-    async def add_all(ring):
-        clients = [ring.client().asynchronous.sets("carts") for _ in range(8)]
-        await asyncio.gather(*[it.add(key, number) for number, it in enumerate(clients)])
-
     with Ring(3, sibling_cap=2) as ring:
-        asyncio.run(add_all(ring))
-        assert ring[0].sets("carts").get(key) == set(range(8))
+        clients = [ring.client().asynchronous.sets("carts") for _ in range(8)]
+        adds = [clients[number % 8].add(key, number) for number in range(32)]
+        assert {*together(*adds)} == {None}
+        assert ring[0].sets("carts").get(key) == set(range(32))
         assert "sibling_cap_refused" in str([node.metrics() for node in ring])
 
 
@@ -265,6 +265,97 @@ def test_tasks_and_threads_of_an_asyncio_client_share_a_set(node, key):
             return [item async for item in carts.items()]
 
     assert asyncio.run(main()) == [(key, {*range(1, 99), "thread"})]
+
+
+def together(*calls):
+    async def gather():
+        return await asyncio.gather(*calls, return_exceptions=True)
+
+    return asyncio.run(gather())
+
+
+def test_waiting_changes_share_a_write(simulated, key):
+    carts = simulated.client().asynchronous.sets("carts")
+    together(carts.add(key, "tea"))
+    began = simulated.seconds
+    together(carts.add(key, "milk"))
+    one_change, began = simulated.seconds - began, simulated.seconds
+    adds = [carts.add(key, number) for number in range(500)]
+    assert {*together(*adds, carts.discard(key, "tea"))} == {None}
+    assert simulated.seconds - began < 20 * one_change
+    assert merged(simulated, key) == {"milk", *range(500)}
+
+
+def test_a_change_that_is_too_large_fails_alone(simulated, key):
+    carts = simulated.client().asynchronous.sets("carts")
+    outcomes = together(*[carts.add(key, it) for it in (1, 2, "x" * SET_BYTES_MAX, 3)])
+    assert [it and type(it) for it in outcomes] == [None, None, dynamokv.ValueTooLarge, None]
+    assert merged(simulated, key) == {1, 2, 3}
+
+
+class SharedWrite:
+    """Two adds, driven by hand up to the put of the first, which includes the second."""
+
+    def __init__(self, store, key):
+        self.session = store._session
+        scope = store.sets("carts")._scope
+        self.changes = [Change(scope, key, [item], (), None, None, None) for item in "ab"]
+        self.first, self.second = [change.in_turn(self.session) for change in self.changes]
+        self.call = next(self.first)
+        next(self.second)
+        self.put = self.call.send(self.session.call(next(self.call)))
+
+
+def test_a_change_is_not_acknowledged_by_fallback_replicas(key):
+    with Ring(5) as ring:
+        shared = SharedWrite(ring[0], key)
+        owners = ring[0].bucket("carts").read(key, consistency="ALL").receipt.replicas
+        for node in [it for it in ring if it.node_id in owners and it is not ring[0]][:2]:
+            ring.crash(node)
+        ring.advance(10)
+        assert type(shared.session.call(shared.put)) is Failed
+        assert ring[0].bucket("carts").put(key, "ordinary").sloppy
+        shared.first.close()
+        shared.second.close()
+
+
+def test_the_write_of_a_cancelled_caller_is_repeated_and_counts_once(simulated, carts, key):
+    shared = SharedWrite(simulated[0], key)
+    shared.first.close()
+    simulated[0]._run(next(shared.second))
+    shared.second.close()
+    assert carts.get(key) == {"a", "b"}
+    carts.discard(key, "b")
+    shared.session.call(shared.put)
+    assert merged(simulated, key) == {"a"}
+
+
+def test_a_caller_whose_change_may_be_written_by_another_gets_indeterminate(simulated, key):
+    shared = SharedWrite(simulated[0], key)
+    simulated.advance(10)
+    with pytest.raises(dynamokv.Indeterminate, match="may take effect"), shared.changes[1]:
+        simulated[0]._run(next(shared.second))
+    shared.first.close()
+    shared.second.close()
+
+
+def test_a_worker_loses_no_change_when_its_member_is_killed(tmp_path):
+    with sharing(2, data_dir=str(tmp_path)) as workers:
+        running = runner(workers)
+        [worker] = [it for it in workers if it is not running]
+        loop = "for c in [kv.sets('c', timeout=30)] for n in range(50)"
+        worker.begin(f"len([(c.add('k', n), c.discard('k', n - 2)) {loop}])")
+        running.kill()
+        assert worker.answer() == 50
+        assert worker.ask("sorted(kv.sets('c').get('k'))") == [48, 49]
+
+
+def test_a_lazy_handle_connects_at_the_first_change(node, key):
+    with dynamokv.from_url(f"dynamokv://{node.address}") as kv:
+        kv.sets("carts").add(key, "tea")
+    assert node.sets("carts").get(key) == {"tea"}
+    with pytest.raises(dynamokv.ClosedError):
+        kv.sets("carts").add(key, "milk")
 
 
 GOLDEN = (Path(__file__).parents[1] / "golden" / "sets.txt").read_text("utf-8").splitlines()[1:]

@@ -57,8 +57,8 @@ class SetBucket(Handle):
             ValueTooLarge: the set would exceed 500 KiB. Nothing was added.
             ReadFailed, Unavailable, Overloaded, UsageError: nothing was added.
         """
-        change = calls.Change(self._scope, key, items, (), ttl, consistency, timeout)
-        run_steps(change.in_turn(self._session.connection), self._run, self._session)
+        with calls.Change(self._scope, key, items, (), ttl, consistency, timeout) as change:
+            run_steps(change.in_turn(self._session), self._run, self._session)
 
     def discard(
         self,
@@ -70,16 +70,16 @@ class SetBucket(Handle):
     ) -> None:
         """Remove items from the set ``key``. A missing item is not an error, and an item that is
         added concurrently stays. Options and errors are those of ``add``."""
-        change = calls.Change(self._scope, key, (), items, ttl, consistency, timeout)
-        run_steps(change.in_turn(self._session.connection), self._run, self._session)
+        with calls.Change(self._scope, key, (), items, ttl, consistency, timeout) as change:
+            run_steps(change.in_turn(self._session), self._run, self._session)
 
     def delete(
         self, key: Key, *, consistency: Level | None = None, timeout: float | None = None
     ) -> None:
         """Remove all items from the set ``key``. A missing key is not an error, and items that are
         added concurrently stay. Options and errors are those of ``add``."""
-        change = calls.Change(self._scope, key, (), None, None, consistency, timeout)
-        run_steps(change.in_turn(self._session.connection), self._run, self._session)
+        with calls.Change(self._scope, key, (), None, None, consistency, timeout) as change:
+            run_steps(change.in_turn(self._session), self._run, self._session)
 
     def keys(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[Key]:
         """Iterate over the keys that start with ``prefix`` and have items, in a fixed but unsorted

@@ -12,15 +12,19 @@ Rules:
       miss an add that had a sloppy one.
     - One deadline covers the whole change. So its write does not carry items whose removal is so
       old that it was collected.
-    - The changes of one handle to one key take turns, because each sibling is a whole set.
+    - The changes of one handle to one key take turns, because each sibling is a whole set. A write
+      includes the changes that wait (group commit).
+    - If that write fails or its caller is cancelled, the next caller sends the same request again.
+      Its add has one id, so it counts once. Any caller that gives up then raises ``Indeterminate``.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Hashable, Iterable
+import threading
+from collections.abc import Callable, Collection, Hashable, Iterable
 from math import ceil
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from dynamokv import errors, limits
 from dynamokv.api import calls
@@ -46,6 +50,17 @@ BUDGET_STEPS: Final = 50
 
 LONG_AGO_MS: Final = 1
 """The expiry time of an empty set, which has passed on every clock."""
+
+_sharing = threading.RLock()
+"""Held while changes become part of a write. Reentrant, for calls of signal handlers."""
+
+
+def _note_fork() -> None:
+    global _sharing
+    _sharing = threading.RLock()
+
+
+os.register_at_fork(after_in_child=_note_fork)
 
 
 def get(scope: Scope, key: Key, consistency: Level | None, timeout: float | None) -> Call[set[Any]]:
@@ -92,8 +107,35 @@ def encode_items(items: Iterable[Any], serializer: Serializer) -> dict[Hashable,
     return encoded
 
 
+class _Put:
+    """The put of one or more changes. Each of their callers may send it.
+
+    Attributes:
+        is_done: it was acknowledged.
+        is_refused: the key has too many siblings for it.
+    """
+
+    def __init__(self, request: m.PutRequest) -> None:
+        self.request = request
+        self.is_done = self.is_refused = False
+
+
+class _Turn(Turn):
+    """The place of a change in the queue of its key."""
+
+    __slots__ = ("change",)
+
+    def __init__(self, connection: object, name: bytes, change: Change) -> None:
+        super().__init__(connection, name)
+        self.change = change
+
+    def others(self) -> list[Change]:
+        """The other changes in the queue."""
+        return [it.change for it in self._queue[:] if isinstance(it, _Turn) and it is not self]
+
+
 class Change:
-    """One ``add``, ``discard`` or ``delete``, with checked arguments.
+    """One ``add``, ``discard`` or ``delete``, with checked arguments. Run it inside ``with``.
 
     Args:
         added: the items to add.
@@ -117,71 +159,134 @@ class Change:
         self._added = encode_items(added, scope.serializer)
         self._removed = None if removed is None else _distinct(removed)
         self._deadline: float | None = None
+        self._put: _Put | None = None
+        self._was_shared = self._has_ended = False
 
-    def in_turn(self, connection: object) -> Steps:
-        """``run``, after the earlier changes of this key through the same connection."""
-        turn = Turn(connection, self._name)
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        """End the call, so that no later write includes it. An error must not say that nothing was
+        written if another caller may have sent this change."""
+        with _sharing:
+            self._has_ended = True
+        if self._was_shared and isinstance(error, errors.DynamoKVError):
+            detail = f"the change is part of a write that may take effect; its call ended: {error}"
+            if isinstance(error, errors.ClosedError):
+                raise errors.ClosedDuringWrite(1, 0, (), detail) from error
+            if not isinstance(error, errors.Indeterminate):
+                raise errors.Indeterminate(1, 0, (), detail) from error
+
+    def in_turn(self, session: Access) -> Steps:
+        """``run``, after the earlier changes of this key through the same connection, or as a part
+        of their write."""
+        turn = _Turn(session.connection, self._name, self)
         try:
             turn.enter()
-            while (ahead := turn.ahead) is not None:
-                waited = 0.0
-                while turn.ahead is ahead and waited < TURN_SECONDS:
-                    seconds = min(TURN_SECONDS, self._seconds_left() / 2)
-                    yield Wait(seconds, turn)
-                    waited += seconds
-                if turn.ahead is ahead:
-                    ahead.leave()
-            yield self.run()
+            yield from self._wait_for(turn)
+            yield self.run(turn.others)
         finally:
             turn.leave()
 
-    def run(self) -> Call[None]:
-        """Read and write, again if the key has too many siblings: the next write replaces them."""
+    def run(self, waiting: Callable[[], list[Change]] = list) -> Call[None]:
+        """Read and write, again if the key has too many siblings: the next write replaces them.
+        ``waiting`` returns other changes of the key, which the write may include."""
         if not self._added and self._removed is not None and not self._removed:
             return
-        while True:
-            request = m.GetRequest(0, 0, self._budget_ms(), self._options.level, True, [self._name])
-            reply = yield request
-            if type(reply) is not m.GetDone:
-                raise error_of(reply)
-            record, seal = reply.records[0], reply.seals[0]
-            if not record and not self._added:
-                return
-            reply = yield self._write(record, token_of(record, seal))
-            if type(reply) is not m.PutDone or reply.errors != [m.PutError.SIBLINGS]:
+        while not self._is_written:
+            put = self._put
+            if put is None or put.is_refused:
+                # Before the read, which has to see all that was acknowledged before they began.
+                others = waiting()
+                level = self._options.level
+                reply = yield m.GetRequest(0, 0, self._budget_ms(), level, True, [self._name])
+                if type(reply) is not m.GetDone:
+                    raise error_of(reply)
+                if not reply.records[0] and not self._added:
+                    return
+                self._prepare(reply.records[0], reply.seals[0], others)
+                continue
+            reply = yield put.request._replace(budget_ms=self._budget_ms())
+            if type(reply) is m.PutDone and reply.errors == [m.PutError.SIBLINGS]:
+                put.is_refused = True
+            else:
                 receipt_in(reply, 0.0)  # raises for a failure
-                return
+                put.is_done = True
 
-    def _write(self, record: bytes, context: bytes) -> m.PutRequest:
-        before, expires_ms, _ = _set_of(self._scope, self._key, record)
-        after = self._applied(before)
-        value = stored.encode(after)
-        self._check_size(len(value))
-        options = self._options._replace(budget_ms=self._budget_ms())
+    @property
+    def _is_written(self) -> bool:
+        return self._put is not None and self._put.is_done
+
+    @property
+    def _needs_write(self) -> bool:
+        put = self._put
+        return not self._has_ended and (put is None or (put.is_refused and not put.is_done))
+
+    def _wait_for(self, turn: Turn) -> Steps:
+        """A caller that keeps the others waiting loses its turn, as for atomic keys."""
+        while (ahead := turn.ahead) is not None and not self._is_written:
+            waited = 0.0
+            while turn.ahead is ahead and waited < TURN_SECONDS:
+                seconds = min(TURN_SECONDS, self._seconds_left() / 2)
+                yield Wait(seconds, turn)
+                waited += seconds
+            if turn.ahead is ahead:
+                ahead.leave()
+
+    def _prepare(self, record: bytes, seal: bytes, others: list[Change]) -> None:
+        """Make the write of this change, with as many of the others as possible."""
+        found, context = _set_of(self._scope, self._key, record), token_of(record, seal)
+        changes = [self, *filter(self._can_include, others)]
+        while self._needs_write:
+            changes = [change for change in changes if change._needs_write]
+            try:
+                put = _Put(self._write(found, context, changes))
+            except errors.ValueTooLarge:
+                if len(changes) == 1:
+                    raise
+                del changes[len(changes) // 2 :]
+                continue
+            with _sharing:
+                if all(change._needs_write for change in changes):
+                    for change in changes:
+                        change._put = put
+                        change._was_shared |= len(changes) > 1
+
+    def _can_include(self, other: Change) -> bool:
+        ours, theirs = self._options, other._options
+        is_alike = (ours.ttl_ms, ours.level) == (theirs.ttl_ms, theirs.level)
+        return is_alike and self._scope.serializer is other._scope.serializer
+
+    def _write(self, found: stored.Found, context: bytes, changes: list[Change]) -> m.PutRequest:
+        after = self._applied(found.state, changes)
+        value, options = stored.encode(after), self._options
+        self._check_size(len(value), grows=any(change._added for change in changes))
         if not after.adds:
             options = options._replace(ttl_ms=0, expires_ms=LONG_AGO_MS)
         elif not options.ttl_ms:
-            options = options._replace(expires_ms=expires_ms)
+            options = options._replace(expires_ms=found.expires_ms)
         return options.request([self._name], [value], [context])
 
-    def _applied(self, state: SetState) -> SetState:
-        if self._removed is None:
-            return state._replace(adds={})
-        added, serializer = dict(self._added), self._scope.serializer
+    def _applied(self, state: SetState, changes: list[Change]) -> SetState:
+        """The state after these changes. They are concurrent, so their adds win."""
+        if any(change._removed is None for change in changes):
+            state = state._replace(adds={})
+        added = {item: data for it in reversed(changes) for item, data in it._added.items()}
+        removed = {item for change in changes for item in change._removed or ()}
         replaced = set()
         for data in reversed(state.items):
-            item = decode_value(data, serializer)
+            item = decode_value(data, self._scope.serializer)
             if item in added:
                 added[item] = data  # as in a Python set, True does not take the place of 1
                 replaced.add(data)
-            elif item in self._removed:
+            elif item in removed:
                 replaced.add(data)
         if replaced:
             state = state.without(replaced)
         return state.adding(os.urandom(stored.ID_BYTES), [*added.values()])
 
-    def _check_size(self, size: int) -> None:
-        if self._added and size > SET_BYTES_MAX:
+    def _check_size(self, size: int, *, grows: bool) -> None:
+        if grows and size > SET_BYTES_MAX:
             raise errors.ValueTooLarge(
                 f"the set {self._key!r} would have {size:,} bytes encoded, the limit is "
                 f"{SET_BYTES_MAX:,}: discard some items, or spread them over several keys"
