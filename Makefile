@@ -57,8 +57,8 @@ help: ## this list
 demo: $(READY) ## start a small ring on this machine and show what it does
 	@$(PY) -m dynamokv demo
 
-examples: $(READY_DEV) ## four small web services whose instances are members, under faults and restarts
-	@for service in cart sessions flags django_site; do \
+examples: $(READY_DEV) ## five small web services whose instances are members, under faults and restarts
+	@for service in cart sessions flags chat django_site; do \
 	    printf '\n%s\n' "examples/$$service"; $(PY) examples/$$service/demo.py || exit 1; \
 	done
 
@@ -120,8 +120,9 @@ fuzz: $(READY_DEV) ## look for input that breaks a parser, for hours: SECONDS=60
 bench: $(READY_BENCH) ## measure, also beside other stores where they are installed
 	@$(PY) -m benchmarks
 
-programs: $(READY_DEV) ## the tests that run the benchmarks, the demo, the example services and an upgrade
-	$(PY) -m pytest $(PARALLEL) $(CORES) -m program tests/benchmarks tests/cli tests/examples tests/upgrade
+programs: $(READY_DEV) ## the tests that run the benchmarks, the demo, the example services, websocket servers and an upgrade
+	$(PY) -m pytest $(PARALLEL) $(CORES) -m program \
+	    $(addprefix tests/,benchmarks cli contrib examples upgrade)
 
 scale: $(READY_DEV) ## what a ring costs its members as it grows, in virtual time
 	@$(PY) -m benchmarks scale --write-docs

@@ -1,1 +1,1 @@
-"""Optional integrations: Flask, FastAPI, Django, Prometheus, and probes for ASGI and WSGI."""
+"""Optional integrations: Flask, FastAPI, Django, Channels, Socket.IO, Prometheus, and probes."""

@@ -1,0 +1,283 @@
+"""One channel of a ring that all servers of a websocket service share. The manager for Socket.IO
+and the layer for Django Channels are built on it.
+
+Rules:
+    - A process has one subscription and at most two threads, however many sockets, rooms and event
+      loops it has. So the messages of a process arrive in order, whichever rooms they are for, and
+      an event loop that lives for one call opens no connection.
+    - A value on the channel is a list of payloads: those that were waiting to be sent.
+    - No payload is published twice, because a publication that failed may have been delivered.
+    - A gap is never silent: the receiver gets ``MISSED`` where payloads may have been lost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+import os
+import threading
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Any, Final, Generic, TypeAlias, TypeVar
+
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.errors import ClosedError, HandleError, Overloaded, SerializationError
+from dynamokv.logs import get_logger
+
+log = get_logger("dynamokv.websockets")
+
+T = TypeVar("T")
+
+BATCH_LENGTH: Final = 64 * 1024
+"""Payloads are published together up to this total length. It is far below the limit of a value, so
+only a payload that is published alone can be too large."""
+
+UNSENT_MAX: Final = 10_000
+"""Payloads that wait to be published. More pile up only during an outage."""
+
+IDLE_SECONDS: Final = 1.0
+"""How long a thread waits for a message before it checks whether it is still needed."""
+
+BACKOFF_SECONDS: Final = (0.05, 0.5)
+"""The first and the longest pause before another attempt to subscribe."""
+
+
+class Gap(enum.Enum):
+    """Stands in a stream of payloads where some may have been lost."""
+
+    MISSED = enum.auto()
+
+
+MISSED: Final = Gap.MISSED
+
+Payload: TypeAlias = str | bytes
+StoreGetter: TypeAlias = Callable[[], BlockingStore]
+
+
+class PerProcess(Generic[T]):
+    """An object of which a forked child makes its own. Making one must start nothing."""
+
+    def __init__(self, make: Callable[[], T]) -> None:
+        self._make = make
+        self._by_pid: dict[int, T] = {}
+
+    def get(self) -> T:
+        """The object of this process."""
+        pid = os.getpid()
+        return self._by_pid.get(pid) or self._by_pid.setdefault(pid, self._make())
+
+    def pop(self) -> T | None:
+        """Forget the object of this process, and return it if there was one."""
+        return self._by_pid.pop(os.getpid(), None)
+
+
+class Publisher:
+    """Publishes for the tasks of any event loop, in the order of their calls."""
+
+    def __init__(self, store: StoreGetter, channel: str) -> None:
+        self._store = store
+        self._channel = channel
+        self._unsent: deque[tuple[Payload, Future[None]]] = deque()
+        self._changed = threading.Condition()
+        self._has_thread = False
+
+    def publish_blocking(self, *payloads: Payload) -> None:
+        """Publish in the calling thread. Raises the errors of ``kv.publish``."""
+        self._store().publish(self._channel, list(payloads))
+
+    async def publish(self, payload: Payload) -> None:
+        """Publish on a background thread, and wait for that. Raises as ``kv.publish`` does."""
+        sent: Future[None] = Future()
+        with self._changed:
+            if len(self._unsent) >= UNSENT_MAX:
+                raise Overloaded(
+                    f"{UNSENT_MAX:,} messages of this process are waiting for the ring, so this "
+                    "one was not sent: await each message before you send the next"
+                )
+            if not self._has_thread:
+                threading.Thread(target=self._run, name="dynamokv-publish", daemon=True).start()
+                self._has_thread = True
+            self._unsent.append((payload, sent))
+            self._changed.notify()
+        await asyncio.wrap_future(sent)
+
+    def _run(self) -> None:
+        while (batch := self._next_batch()) is not None:
+            try:
+                if batch:
+                    self.publish_blocking(*batch.values())
+            except Exception as error:  # for the callers
+                for sent in batch:
+                    sent.set_exception(error)
+            else:
+                for sent in batch:
+                    sent.set_result(None)
+
+    def _next_batch(self) -> dict[Future[None], Payload] | None:
+        """The oldest payloads whose callers still wait. None ends an idle thread."""
+        with self._changed:
+            if not self._changed.wait_for(lambda: self._unsent, IDLE_SECONDS):
+                self._has_thread = False
+                return None
+            batch: dict[Future[None], Payload] = {}
+            length = 0
+            while self._unsent:
+                length += len(self._unsent[0][0])
+                if batch and length > BATCH_LENGTH:
+                    break
+                payload, sent = self._unsent.popleft()
+                if sent.set_running_or_notify_cancel():
+                    batch[sent] = payload
+            return batch
+
+
+class Listener:
+    """Subscribes on a background thread, and again after each fault, until the store is closed.
+
+    Args:
+        deliver: gets each payload, and ``MISSED``, on that thread.
+    """
+
+    def __init__(self, store: StoreGetter, channel: str, deliver: Callable[[Any], None]) -> None:
+        self._store = store
+        self._channel = channel
+        self._deliver = deliver
+        self._lock = threading.Lock()
+        self._first_attempt: Future[None] | None = None
+        self._stopped = threading.Event()
+        self._has_subscribed = False
+        self._error: Exception | None = None
+
+    def start(self) -> Future[None]:
+        """Listen, unless it does. The future is done when the first attempt to subscribe has
+        succeeded or failed."""
+        with self._lock:
+            if self._first_attempt is None:
+                attempt: Future[None] = Future()
+                attempt.set_running_or_notify_cancel()  # so that no waiter can cancel it
+                name = "dynamokv-listen"
+                threading.Thread(target=self._run, args=[attempt], name=name, daemon=True).start()
+                self._first_attempt = attempt
+            return self._first_attempt
+
+    async def started(self) -> None:
+        """``start``, and wait for the first attempt."""
+        if not (attempt := self.start()).done():
+            await asyncio.wrap_future(attempt)
+
+    def check(self) -> None:
+        """Raise the last error, if no attempt has ever succeeded, or the store is closed."""
+        error = self._error
+        if error is not None and (isinstance(error, HandleError) or not self._has_subscribed):
+            # Many calls raise one error, whose traceback would grow with each.
+            raise error.with_traceback(None)
+
+    def stop(self) -> None:
+        """End the subscription soon, and for good."""
+        self._stopped.set()
+
+    def _run(self, first_attempt: Future[None]) -> None:
+        pause = BACKOFF_SECONDS[0]
+        while not self._stopped.is_set():
+            try:
+                self._listen(first_attempt)
+            except Exception as error:  # logged, and the next attempt may succeed
+                last, self._error = self._error, error
+                is_final = isinstance(error, HandleError)
+                # A store that is closed after use is how every process ends.
+                is_shutdown = isinstance(error, ClosedError) and self._has_subscribed
+                if type(error) is not type(last) and not is_shutdown:
+                    log.error("cannot receive messages on %r: %s", self._channel, error)
+                if is_final:
+                    with self._lock:
+                        self._first_attempt = None  # the next use may find an open store
+                _settle(first_attempt)
+                if is_final:
+                    return
+                pause = BACKOFF_SECONDS[0] if last is None else min(2 * pause, BACKOFF_SECONDS[1])
+                self._stopped.wait(pause)
+        _settle(first_attempt)
+
+    def _listen(self, first_attempt: Future[None]) -> None:
+        with self._store().subscribe(self._channel) as messages:
+            was_interrupted = self._error is not None
+            self._has_subscribed, self._error = True, None
+            _settle(first_attempt)
+            if was_interrupted:
+                self._report_gap()
+            while not self._stopped.is_set():
+                try:
+                    message = messages.get(timeout=IDLE_SECONDS)
+                except SerializationError as error:
+                    log.error("ignoring a message on %r: %s", self._channel, error)
+                    continue
+                if message is not None and not self._stopped.is_set():
+                    if message.missed:
+                        self._report_gap()
+                    self._deliver_all(message.value)
+
+    def _report_gap(self) -> None:
+        log.warning("messages on %r may have been missed", self._channel)
+        self._deliver(MISSED)
+
+    def _deliver_all(self, payloads: Any) -> None:
+        if not isinstance(payloads, list):
+            log.error("ignoring a message of another program on %r", self._channel)
+            return
+        for payload in payloads:
+            self._deliver(payload)
+
+
+def _settle(future: Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)
+
+
+class Mailbox:
+    """A bounded queue that any thread fills, and that tasks of any event loop read."""
+
+    def __init__(self, capacity: int) -> None:
+        self._capacity = capacity
+        self._items: deque[Payload | Gap] = deque()
+        self._waiters: set[asyncio.Future[None]] = set()
+        self._lock = threading.Lock()
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether a task waits in ``get``."""
+        return bool(self._waiters)
+
+    def put(self, item: Payload | Gap) -> bool:
+        """Append an item, or ``MISSED`` if the queue is full. Returns whether an overflow began."""
+        with self._lock:
+            overflows = item is not MISSED and len(self._items) >= self._capacity
+            item = MISSED if overflows else item
+            if item is MISSED and self._items and self._items[-1] is MISSED:
+                return False
+            self._items.append(item)
+            # Tasks wait only for an empty queue, so the first item has woken all of them.
+            waiters = list(self._waiters) if len(self._items) == 1 else []
+        for waiter in waiters:
+            with suppress(RuntimeError):  # its loop is closed
+                waiter.get_loop().call_soon_threadsafe(_wake, waiter)
+        return overflows
+
+    async def get(self) -> Any:
+        """Remove and return the oldest item. A call that is cancelled removes nothing."""
+        while True:
+            with self._lock:
+                if self._items:
+                    return self._items.popleft()
+                waiter = asyncio.get_running_loop().create_future()
+                self._waiters.add(waiter)
+            try:
+                await waiter
+            finally:
+                self._waiters.discard(waiter)
+
+
+def _wake(waiter: asyncio.Future[None]) -> None:
+    if not waiter.done():
+        waiter.set_result(None)

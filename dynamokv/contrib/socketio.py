@@ -1,0 +1,223 @@
+"""Client managers for python-socketio, which pass events between servers through a ring.
+
+::
+
+    manager = AsyncDynamoManager("dynamokv://10.0.0.1:7401,10.0.0.2:7401")
+    sio = socketio.AsyncServer(client_manager=manager)
+
+Rules:
+    - They behave as ``RedisManager`` and ``AsyncRedisManager``: messages are JSON, and an event
+      that cannot be published during an outage is logged. Mistakes of the caller raise.
+    - Each process has its own host id. Servers ignore messages with their own id, so workers that
+      inherited one id through a fork would ignore each other.
+    - The first client of a process is accepted when the process listens, so it misses no event.
+"""
+
+from __future__ import annotations
+
+import queue
+import uuid
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import contextmanager
+from importlib import import_module
+from typing import Any, Final, TypeAlias
+
+from socketio.async_pubsub_manager import AsyncPubSubManager
+from socketio.pubsub_manager import PubSubManager
+
+import dynamokv
+from dynamokv.api.asynchronous import AsyncStore
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.contrib.broadcast import (
+    MISSED,
+    Listener,
+    Mailbox,
+    PerProcess,
+    Publisher,
+    StoreGetter,
+    log,
+)
+from dynamokv.errors import ConfigError, DynamoKVError, HandleError, UsageError
+
+__all__ = ["AsyncDynamoManager", "DynamoManager"]
+
+Store: TypeAlias = BlockingStore | AsyncStore
+
+INBOX_MAX: Final = 10_000
+"""Messages from other servers that wait for this one: some seconds of its work."""
+
+
+class _Host:
+    """What each process has of its own. ``inbox`` holds the messages of the other servers."""
+
+    def __init__(self, store: StoreGetter, channel: str, inbox: Any) -> None:
+        self.id = uuid.uuid4().hex
+        self.inbox = inbox
+        self.publisher = Publisher(store, channel)
+        self.listener = Listener(store, channel, self._deliver)
+        self.is_initialized = False
+
+    def _deliver(self, item: object) -> None:
+        if self.inbox.put(item):  # A blocking inbox waits instead, so the subscription overflows.
+            log.warning("this server is %d messages behind, and drops new ones", INBOX_MAX)
+
+
+class _Manager:
+    """What the blocking manager and the one for asyncio share."""
+
+    name = "dynamokv"
+    _new_inbox: Callable[[int], Any]
+
+    def __init__(
+        self,
+        store: str | Store | Callable[[], Store],
+        channel: str = "socketio",
+        write_only: bool = False,
+        logger: Any = None,
+        json: Any = None,
+        *,
+        missed_event: str | None = None,
+    ) -> None:
+        if not isinstance(channel, str) or not channel:
+            raise ConfigError(f"channel must be a name, such as 'socketio', not {channel!r}")
+        base: Any = super()
+        base.__init__(channel=channel, write_only=write_only, logger=logger, json=json)
+        self._missed_event = missed_event
+        self._own = dynamokv.from_url(store) if isinstance(store, str) else None
+        get = _getter(store if self._own is None else self._own)
+        self._host = PerProcess(lambda: _Host(get, channel, self._new_inbox(INBOX_MAX)))
+
+    @property
+    def host_id(self) -> str:
+        """The id of this process among the servers."""
+        return self._host.get().id
+
+    @host_id.setter
+    def host_id(self, _: str) -> None:
+        """The base class sets an id that a forked child would inherit."""
+
+    def initialize(self) -> None:
+        """Start the task that handles messages, once in each process. The server calls this."""
+        host = self._host.get()
+        if not host.is_initialized:
+            host.is_initialized = True
+            base: Any = super()
+            base.initialize()
+
+    def close(self) -> None:
+        """Stop listening, and close the store if it was given as a URL. A process that exits need
+        not call this."""
+        self._host.get().listener.stop()
+        if self._own is not None:
+            self._own.close()
+
+    @contextmanager
+    def _logging_outages(self: Any) -> Iterator[None]:
+        try:
+            yield
+        except (UsageError, HandleError):
+            raise
+        except DynamoKVError as error:
+            self._get_logger().error("Cannot publish to dynamokv: %s", error)
+
+    def _messages(self: Any, item: Any) -> list[Any]:
+        """What the base class shall handle for an item of the inbox."""
+        if item is not MISSED:
+            return [item]
+        event = {"method": "emit", "event": self._missed_event, "data": []}
+        namespaces = list(self.get_namespaces()) if self._missed_event else []
+        return [event | {"namespace": namespace} for namespace in namespaces]
+
+
+class DynamoManager(_Manager, PubSubManager):  # type: ignore[misc]  # it has no annotations
+    """The ``client_manager`` of a ``socketio.Server``, in place of ``socketio.RedisManager``.
+
+    Args:
+        store: a URL as for ``dynamokv.from_url``; or an open member or client, blocking or for
+            asyncio; or a function that returns one, if it is opened later.
+        channel: the name of the channel, which is the same in all servers of a service.
+        write_only: True in a process that only emits, such as a Celery worker.
+        logger, json: as for ``RedisManager``.
+        missed_event: an event that this server emits to its clients when it may have missed events
+            of other servers. None: that is only logged.
+
+    Raises:
+        ConfigError: the URL, the store or the channel is invalid.
+    """
+
+    _new_inbox = queue.Queue
+
+    def initialize(self) -> None:
+        """Start the task that handles messages. Raises ``RuntimeError`` under gevent or eventlet
+        without monkey-patching, where waiting for a message would block all clients."""
+        mode = self.server.async_mode
+        if mode != "threading" and not _is_patched(mode):
+            raise RuntimeError(f"monkey-patch for {mode} before you import dynamokv")
+        super().initialize()
+
+    def pre_connect(self, eio_sid: str, namespace: str) -> Any:
+        """Register a client, once this process listens or has failed to. The server calls this."""
+        if not self.write_only:
+            self.initialize()
+            self._host.get().listener.start().result()
+        return super().pre_connect(eio_sid, namespace)
+
+    def _publish(self, data: dict[str, Any]) -> None:
+        with self._logging_outages():
+            self._host.get().publisher.publish_blocking(self.json.dumps(data))
+
+    def _listen(self) -> Iterator[Any]:
+        host = self._host.get()
+        host.listener.start()
+        while True:
+            yield from self._messages(host.inbox.get())
+
+
+class AsyncDynamoManager(_Manager, AsyncPubSubManager):  # type: ignore[misc]  # no annotations
+    """The ``client_manager`` of a ``socketio.AsyncServer``, in place of
+    ``socketio.AsyncRedisManager``. The arguments are those of ``DynamoManager``."""
+
+    _new_inbox = Mailbox
+
+    async def pre_connect(self, eio_sid: str, namespace: str) -> Any:
+        """Register a client, once this process listens or has failed to. The server calls this."""
+        if not self.write_only:
+            self.initialize()
+            await self._host.get().listener.started()
+        return await super().pre_connect(eio_sid, namespace)
+
+    async def _publish(self, data: dict[str, Any]) -> None:
+        with self._logging_outages():
+            await self._host.get().publisher.publish(self.json.dumps(data))
+
+    async def _listen(self) -> AsyncIterator[Any]:
+        host = self._host.get()
+        host.listener.start()
+        while True:
+            for message in self._messages(await host.inbox.get()):
+                yield message
+
+
+def _getter(store: object) -> StoreGetter:
+    if callable(store):
+        return lambda: _blocking(store())
+    blocking = _blocking(store)
+    return lambda: blocking
+
+
+def _blocking(store: object) -> BlockingStore:
+    if isinstance(store, AsyncStore):
+        return store.blocking
+    if isinstance(store, BlockingStore):
+        return store
+    raise ConfigError(
+        "store must be a dynamokv:// URL, an open member or client, or a function that returns "
+        f"one, not {type(store).__name__}"
+    )
+
+
+def _is_patched(async_mode: str) -> bool:
+    """Whether threads are greenlets of gevent or eventlet."""
+    if async_mode == "eventlet":
+        return bool(import_module("eventlet.patcher").is_monkey_patched("thread"))
+    return bool(import_module("gevent.monkey").is_module_patched("threading"))
