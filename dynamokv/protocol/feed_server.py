@@ -68,6 +68,8 @@ class FeedServer:
             Feed.CHANNELS: self.channels,
         }
         self._feeds = self._for_members | self._for_applications
+        # The feeds that have sessions or deadlines. Only a poll gives a feed its first.
+        self._in_use: list[Sessions[Any]] = []
         self._own_messages: deque[Any] = deque()
 
     def on_poll(self, origin: Origin, poll: Poll) -> list[Effect]:
@@ -79,6 +81,8 @@ class FeedServer:
             text = self._why_not() or "this member does not serve that feed to the sender"
             return [answer(origin, m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text))]
         self.active = True
+        if sessions not in self._in_use:
+            self._in_use = [it for it in self._feeds.values() if it in (sessions, *self._in_use)]
         effects = sessions.on_poll(origin, poll)
         if is_member and poll.epoch < state.version and origin.peer != state.node_id:
             effects.append(Send(origin.peer, m.KnownEpoch(state.epoch)))
@@ -102,14 +106,17 @@ class FeedServer:
         effects = self._for_others(effects + self._check_ring(now) + self.publisher.flush(now))
         left = OWN_MESSAGES_PER_STEP
         while True:
-            for sessions in self._feeds.values():
-                effects += self._for_others(sessions.flush(now))
+            for sessions in self._in_use:
+                if more := sessions.flush(now):
+                    effects += self._for_others(more)
             if not self._own_messages or not left:
                 break
             left -= 1
             effects += self._for_others(self._deliver(self._own_messages.popleft()))
-        deadlines = [sessions.next_deadline for sessions in self._feeds.values()]
-        self.due = now if self._own_messages else min(*deadlines, self.publisher.due)
+        deadlines = [sessions.next_deadline for sessions in self._in_use]
+        if inf in deadlines:
+            self._in_use = [it for it in self._in_use if it.next_deadline < inf]
+        self.due = now if self._own_messages else min([self.publisher.due, *deadlines])
         self.active = self.due < inf
         return effects
 
@@ -119,14 +126,13 @@ class FeedServer:
         if why_not := self._why_not():
             failed = m.Failed.because(0, m.FailedCode.UNAVAILABLE, why_not)
             return [it for sessions in self._feeds.values() for it in sessions.end_all(failed)]
-        if not any(sessions.sessions for sessions in self._for_applications.values()):
+        if not (self.keys.sessions or self.channels.sessions):
             return []
         if outdated := self._outdated():
             feeds = self._for_applications.values()
             return [it for sessions in feeds for it in sessions.end_all(outdated)]
-        return self.features.ask(
-            sorted(state.up.difference(self.features.levels, [state.node_id])), now
-        )
+        unknown = state.up.difference(self.features.levels, [state.node_id])
+        return self.features.ask(sorted(unknown), now) if unknown else []
 
     def _outdated(self) -> m.Failed | None:
         """The failure of every request, if a member is known to be of an earlier release."""

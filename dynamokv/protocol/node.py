@@ -67,6 +67,8 @@ _new: Final = tuple.__new__
 
 _MessageHandler = Callable[[bytes, Any], list[Effect]]
 
+_OF_FEEDS: Final = frozenset({m.Poll, m.News, m.Publish, m.Published})
+
 
 class Node:
     """The core of one member. Pass it events, and carry out the effects that it returns.
@@ -126,7 +128,6 @@ class Node:
             e.Undelivered: self._on_undelivered,
             e.Written: lambda event: pending.reply(event.id, state.node_id, m.Replicated(event.id)),
             e.WriteFailed: self._on_write_failed,
-            e.Changed: self._on_changed,
             e.TopologyStored: life.on_topology_stored,
             e.BallotStored: life.ballots.on_ballot_stored,
             e.Voted: lambda event: life.on_vote_answer(state.node_id, event.answer),
@@ -218,10 +219,13 @@ class Node:
             return self.receive(*event)
         if type(event) is e.Request:
             return self.request(*event)
-        if type(event) is e.Written and self._steady:
-            effects = self.fast_path.written(event.id)
-            if effects is not None:
-                return effects
+        if type(event) is e.Written:
+            if self._steady:
+                effects = self.fast_path.written(event.id)
+                if effects is not None:
+                    return effects
+        elif type(event) is e.Changed:
+            return self._after_feed_event(self._on_changed(event))
         return self._after_event(self._handlers[type(event)](event))
 
     def request(self, ticket: int, message: Any) -> list[Effect]:
@@ -232,6 +236,8 @@ class Node:
             effects = self._coordinate(origin, message)
             if self._steady and type(message) in REQUESTS and not self.state.amnesia:
                 return effects
+            if type(message) in _OF_FEEDS:
+                return self._after_feed_event(effects)
         elif not self.state.amnesia:
             return effects
         return self._after_event(effects)
@@ -246,7 +252,22 @@ class Node:
                 if state.amnesia or state.horizons.doubtful:
                     return self._after_event(effects)
                 return effects
+        if type(message) in _OF_FEEDS:
+            return self._after_feed_event(self._on_received(peer, message))
         return self._after_event(self._on_received(peer, message))
+
+    def _after_feed_event(self, effects: list[Effect]) -> list[Effect]:
+        """``_after_event`` for an event that concerns only watches and channels. Unless it has met
+        with trouble, the fast path and the other background deadlines stay as they are."""
+        state = self.state
+        if not self._steady or self.gate.parked:
+            return self._after_event(effects)
+        effects = self.feeds.flush(effects)
+        if state.amnesia or state.horizons.doubtful:
+            return self._after_event(effects)
+        if self._background_due is not None:
+            self._background_due = min(self._background_due, self.feeds.due)
+        return effects
 
     def _after_event(self, effects: list[Effect]) -> list[Effect]:
         """Add what follows from the node's new state, and decide whether the fast path may be

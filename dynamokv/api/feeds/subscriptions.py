@@ -191,7 +191,8 @@ class Subscriptions:
             self._restart("an answer of the member was lost")
         else:
             self._on_news(answer, confirmed)
-            self._poll_after(0.0)
+            # One round of the loop later, so that the callers who were woken go first.
+            self._scheduler.call_later(0.0, partial(self._poll_after, 0.0))
 
     def _on_news(self, news: m.News, confirmed: float) -> None:
         self.why_silent, self._backoff = "", BACKOFF_SECONDS[0]

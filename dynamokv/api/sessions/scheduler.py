@@ -196,6 +196,8 @@ class LoopScheduler(Scheduler):
                 self._loop.call_soon_threadsafe(action)
 
     def call_later(self, seconds: float, action: Action) -> Timer:
+        if seconds <= 0:
+            return self._loop.call_soon(action)
         return self._loop.call_later(seconds, action)
 
     def submit(self, request: m.Message, task: Task) -> None:

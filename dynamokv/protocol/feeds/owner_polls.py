@@ -77,12 +77,15 @@ class OwnerPolls:
         self._features = features
         self._listener = listener
         self._links: dict[NodeId, _Link] = {}
+        # Whether each link has a poll under way, and nothing has happened to any since ``flush``.
+        self._all_wait = True
 
     def add(self, owner: NodeId, handle: int, name: bytes) -> None:
         """Subscribe at an owner, or have it report again."""
         if owner not in self._links:
             self._links[owner] = _Link(Poller(self._feed, self._state.rng))
         self._links[owner].poller.add(handle, name)
+        self._all_wait = False
 
     def drop(self, owner: NodeId, handle: int) -> None:
         """End a subscription at an owner."""
@@ -97,6 +100,7 @@ class OwnerPolls:
         for link in self._links.values():
             self._abandon(link)
         self._links.clear()
+        self._all_wait = False
 
     def on_peer_down(self, peer: bytes) -> None:
         """The connection to a member broke."""
@@ -105,6 +109,8 @@ class OwnerPolls:
 
     def flush(self, now: float, hold: float) -> list[Effect]:
         """Fail the polls that are late, and send the next ones."""
+        if self._all_wait and now < self.due:
+            return []
         effects: list[Effect] = []
         state, self.due = self._state, inf
         is_early = self._features.expects_answers(now)
@@ -122,6 +128,7 @@ class OwnerPolls:
                 self.due = min(self.due, now + RETRY_SECONDS)
             else:
                 del self._links[owner]
+        self._all_wait = all(link.deadlines for link in self._links.values())
         return effects
 
     def _send(self, owner: NodeId, link: _Link, poll: Poll, now: float) -> Send:
@@ -133,7 +140,7 @@ class OwnerPolls:
     def _on_answer(self, owner: NodeId, poll: Poll, peer: bytes, message: Any) -> list[Effect]:
         if peer != owner:
             return []
-        link = self._links[owner]
+        link, self._all_wait = self._links[owner], False
         del link.deadlines[poll.id], self._state.calls[poll.id]
         confirmed = link.poller.answered(poll, message) if type(message) is News else None
         if confirmed is None:
@@ -148,7 +155,7 @@ class OwnerPolls:
         return []
 
     def _fail(self, owner: NodeId) -> None:
-        link = self._links[owner]
+        link, self._all_wait = self._links[owner], False
         self._abandon(link)
         link.poller.restart()
         link.retry_at = self._state.clock.monotonic() + RETRY_SECONDS

@@ -62,8 +62,8 @@ class Poller:
 
     def next_poll(self, now: float, hold: float) -> Poll | None:
         """The poll to send now, if any. The member may keep it waiting for ``hold`` seconds."""
-        waiting = [poll for poll, _ in self._unanswered.values()]
-        if waiting and (len(waiting) > 1 or waiting[0].names or not self._added):
+        waiting = self._unanswered.values()
+        if waiting and (not self._added or len(waiting) > 1 or next(iter(waiting))[0].names):
             return None
         if not self.names:
             if self._number:

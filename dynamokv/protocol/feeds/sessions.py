@@ -168,6 +168,8 @@ class Sessions(abc.ABC, Generic[T]):
     def flush(self, now: float) -> list[Effect]:
         """Answer the polls that have news or have waited long enough, and forget lapsed
         sessions."""
+        if not self._woken and now < self.due:
+            return []
         effects: list[Effect] = []
         woken, self._woken = self._woken, {}
         for session in woken:

@@ -19,9 +19,9 @@ does, and is shown once a majority has reported that it has all of that.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from functools import reduce
+from functools import lru_cache, reduce
 from math import inf
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
 from dynamokv.types import NodeId
@@ -29,6 +29,12 @@ from dynamokv.wire import record as records
 
 Groups: TypeAlias = tuple[tuple[NodeId, ...], ...]
 """The owners of a key. While its partition moves, the next owners are a second group."""
+
+CACHED_BYTES_MAX: Final = 32 * 1024
+"""Each report of an owner compares the same few records again. Up to this size of a pair, the last
+results are kept."""
+
+_join_small: Final = lru_cache(maxsize=8)(records.join_records)
 
 
 class Sample(NamedTuple):
@@ -42,12 +48,16 @@ def includes(record: bytes, other: bytes) -> bool:
     """Whether ``record`` is the same state as ``other``, or a later one."""
     if record == other or not other:
         return True
-    return bool(record) and records.join_records(record, other) == record
+    join = _join_small if len(record) + len(other) <= CACHED_BYTES_MAX else records.join_records
+    return bool(record) and join(record, other) == record
 
 
 def is_majority(owners: Collection[NodeId], groups: Groups) -> bool:
     """Whether these are more than half of each group."""
-    return all(2 * sum(owner in owners for owner in group) > len(group) for group in groups)
+    for group in groups:  # noqa: SIM110 (generators would take three times as long)
+        if 2 * sum(map(owners.__contains__, group)) <= len(group):
+            return False
+    return True
 
 
 def agreed(copies: Mapping[NodeId, bytes], groups: Groups) -> bytes | None:
