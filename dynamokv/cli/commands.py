@@ -19,7 +19,7 @@ from typing import Final, NoReturn
 
 from dynamokv import DynamoKVError, UsageError, __version__
 from dynamokv.classes import NamedTuple
-from dynamokv.cli import backups, data_files, demo, keygen, keys, member, members, status
+from dynamokv.cli import backups, data_files, demo, keygen, keys, member, members, status, watch
 from dynamokv.cli.text import printable
 from dynamokv.security.secret import masked
 
@@ -49,6 +49,8 @@ COMMANDS: Final = (
     Command("get", keys.get_arguments, keys.get,
             "print the value of a key; exit with status 3 if the key does not exist",
             add_json=False),
+    Command("watch", watch.add_arguments, watch.run,
+            "print the value of a key, and then each change, until Ctrl-C", add_json=False),
     Command("put", keys.put_arguments, keys.put,
             "store a value under a key", add_json=False),
     Command("delete", keys.delete_arguments, keys.delete,

@@ -1,0 +1,122 @@
+"""The command ``watch``: it prints the value of a key, and then each change.
+
+Rules:
+    - Each state is one line, which is flushed. So control characters are escaped also in a pipe.
+    - An outage is reported on stderr, once. Afterwards the present value is printed again.
+    - Ctrl-C and a closed pipe are its normal ends. It notices the latter without a change, so that
+      ``watch ... | head -1`` ends.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import json
+import select
+import sys
+import time
+from collections.abc import Generator, Iterator
+from os import fsencode
+from typing import Any, Final
+
+from dynamokv import Overloaded, QuorumError, SerializationError
+from dynamokv.api.values import Undecoded
+from dynamokv.backup.plain_values import JSON_TYPES, plain, stored
+from dynamokv.cli import connection
+from dynamokv.cli.keys import _ABSENT, _add_key, _bucket
+from dynamokv.cli.text import printable
+
+MISSING: Final = "(missing)"
+MISSING_JSON: Final = '{"$missing": true}'
+
+CHECK_SECONDS: Final = 0.5
+"""Time between two checks for a closed pipe, and between two attempts during an outage."""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_key(parser)
+    parser.add_argument(
+        "--json", action="store_true", help="print each value as JSON, even if it is a string"
+    )
+
+
+def run(arguments: argparse.Namespace) -> int:
+    with contextlib.suppress(KeyboardInterrupt), contextlib.closing(_lines(arguments)) as lines:
+        for line in lines:
+            print(line, flush=True)
+    return 0
+
+
+def _lines(arguments: argparse.Namespace) -> Generator[str, None, None]:
+    """The line of each state. A client reads either the values of the default serializer, or the
+    bytes of an application's own. So a value of the other kind needs another client."""
+    undecoded = has_just_failed = False
+    while True:
+        settings = {"serializer": Undecoded()} if undecoded else {}
+        try:
+            with connection.connected(arguments, [arguments.ring], **settings) as client:
+                for value in _values(client, arguments):
+                    has_just_failed = False
+                    yield _line(value, as_json=arguments.json, undecoded=undecoded)
+                return
+        except SerializationError:
+            if has_just_failed:
+                raise
+            undecoded, has_just_failed = not undecoded, True
+
+
+def _values(client: connection.Store, arguments: argparse.Namespace) -> Iterator[Any]:
+    """The value in each state of the key, until nobody reads the output."""
+    has_failed = False
+    while not _reader_is_gone():
+        try:
+            with _bucket(client, arguments).watch(fsencode(arguments.key), _ABSENT) as watch:
+                while not _reader_is_gone():
+                    values = _next_value(watch, client, arguments)
+                    if has_failed:
+                        _say("the watch is up to date again")
+                    has_failed = False
+                    yield from values
+        except (QuorumError, Overloaded) as error:
+            if not has_failed:
+                _say(f"changes may be missing, still trying: {error}")
+            has_failed = True
+            time.sleep(CHECK_SECONDS)
+
+
+def _next_value(watch: Any, client: connection.Store, arguments: argparse.Namespace) -> list[Any]:
+    """The next value, or none if the key has not changed for a moment."""
+    try:
+        entry = watch.get(CHECK_SECONDS)
+    except SerializationError:
+        if not arguments.bucket or arguments.atomic:
+            raise
+        # A watch cannot decode a set of ``kv.sets``, but has noticed its change.
+        return [client.sets(fsencode(arguments.bucket)).get(fsencode(arguments.key)) or _ABSENT]
+    return [] if entry is None else [entry.value]
+
+
+def _line(value: Any, *, as_json: bool, undecoded: bool) -> str:
+    if value is _ABSENT:
+        return MISSING_JSON if as_json else MISSING
+    if undecoded and isinstance(value, bytes):
+        return json.dumps(stored(value))
+    if undecoded and type(value) is set:
+        return json.dumps({"$set": [*map(stored, sorted(value))]})
+    if isinstance(value, str) and not as_json:
+        return printable(value)
+    return json.dumps(plain(value, JSON_TYPES, lenient=True))
+
+
+def _say(text: str) -> None:
+    print(f"dynamokv: {printable(text)}", file=sys.stderr, flush=True)
+
+
+def _reader_is_gone() -> bool:
+    """Whether stdout is a pipe or a terminal whose other end is closed."""
+    try:
+        poll = select.poll()
+        poll.register(sys.stdout, select.POLLERR | select.POLLHUP)
+    except (AttributeError, OSError):  # no poll on this system, or stdout is no file
+        return False
+    return any(events & (select.POLLERR | select.POLLHUP) for _, events in poll.poll(0))
