@@ -110,6 +110,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("encrypted", ()),
         ("shared", ()),
         ("copies", (".before", ".member", ".client")),
+        ("watch", ()),
         ("limited", (".wait",)),
         ("switching", ()),
         ("many", (".failed",)),
