@@ -87,6 +87,8 @@ STATES: Final[dict[str, str]] = {
     "watch without a majority": "a watch raises, and begins again",
     "gets from a local copy": "a get is answered without a message",
     "sets read": "the items of a set are judged",
+    "marked messages": "a subscriber is told that messages may have been lost",
+    "subscription without a majority": "a subscription raises, and goes on",
     "lock lost": "a holder loses a lock or an election, and is told",
 }
 """What each name means."""

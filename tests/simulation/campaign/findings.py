@@ -29,6 +29,8 @@ class Rule(Enum):
     """A local copy is never older than ``max_stale``, nor than a write of its own process."""
     SETS = "sets"
     """A set has the items of the adds that no discard had seen, and no others."""
+    CHANNELS = "channels"
+    """A message arrives at most once and in its publisher's order, or its loss is marked."""
     CONVERGENCE = "e"
     """After healing all replicas of a key are equal, and reads find nothing to repair."""
     TREES = "trees"

@@ -63,6 +63,7 @@ class Plan:
         watchers: users of ``watch`` and ``wait``.
         copy_readers: processes that read from local copies.
         set_users: users of sets.
+        subscribers: users of ``subscribe``. With any, all processes publish.
         listings: applications that list all keys, again and again.
         touches: applications that extend the expiry of values.
         both_paths: the chaos is played a second time without the short path of usual requests, and
@@ -103,6 +104,7 @@ class Plan:
     watchers: int = 0
     copy_readers: int = 0
     set_users: int = 0
+    subscribers: int = 0
     listings: int = 0
     touches: int = 0
     values_bytes: int = 32
@@ -141,6 +143,7 @@ class Plan:
             watchers=0,
             copy_readers=0,
             set_users=0,
+            subscribers=0,
             listings=0,
             touches=0,
             operations_per_second=ATOMIC_PER_SECOND,
@@ -207,6 +210,7 @@ def draw(
         watchers=Random(f"{seed} plan watchers").choice((0, 4)),
         copy_readers=Random(f"{seed} plan copies").choice((0, 0, 2)),
         set_users=Random(f"{seed} plan sets").choice((0, 0, 3)),
+        subscribers=Random(f"{seed} plan subscribers").choice((0, 0, 4)),
         listings=Random(f"{seed} plan listings").choice((0, 0, 1)),
         touches=Random(f"{seed} plan touches").choice((0, 0, 1)),
         values_bytes=random.choice((16, 64, 600)),

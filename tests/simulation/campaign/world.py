@@ -26,9 +26,11 @@ from tests.simulation.campaign.ring_changes import (
     RingChanges,
 )
 from tests.simulation.campaign.set_users import SetUsers
+from tests.simulation.campaign.subscribers import Subscribers
 from tests.simulation.campaign.watchers import Watchers
 
 APPLICATIONS: Final[tuple[type[Application], ...]] = (
+    Subscribers,
     Watchers,
     CopyReaders,
     SetUsers,

@@ -27,6 +27,7 @@ from tests.simulation.campaign.plan import draw
 from tests.simulation.campaign.run import play
 from tests.simulation.mutants.atomic import ATOMIC
 from tests.simulation.mutants.batches import BATCHES
+from tests.simulation.mutants.channels import CHANNELS
 from tests.simulation.mutants.collecting import COLLECTING
 from tests.simulation.mutants.hints import HINTS
 from tests.simulation.mutants.listing import LISTINGS
@@ -44,6 +45,7 @@ from tests.simulation.mutants.touch import TOUCHES
 
 KINDS: Final = (
     *(PROTOCOL, PUTS, LIVENESS, HINTS, REPAIR, RING),
+    CHANNELS,
     *(COLLECTING, STOPPING, STORAGE, LOAD, BATCHES, LISTINGS, TOUCHES, ATOMIC, LOCKS),
 )
 MUTANTS: Final[dict[str, Mutant]] = {mutant.name: mutant for kind in KINDS for mutant in kind}
