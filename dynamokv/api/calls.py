@@ -155,13 +155,15 @@ class Scope(NamedTuple):
         timeout: float | None,
     ) -> Scope:
         """The settings of a bucket. Values that are None are inherited."""
-        return self._replace(
-            prefix=row_keys.name_of(_bucket_bytes(name), b""),
-            resolver=self.resolver if resolver is None else resolver_of(resolver),
-            ttl_ms=self.ttl_ms if ttl is None else milliseconds("ttl", ttl),
-            level=self.level_of(consistency),
-            budget_ms=self.budget_of(timeout),
+        # The first fields, without ``_replace``: that would cost more than a hit of a local copy.
+        changed = (
+            row_keys.name_of(_bucket_bytes(name), b""),
+            self.resolver if resolver is None else resolver_of(resolver),
+            self.ttl_ms if ttl is None else milliseconds("ttl", ttl),
+            self.level if consistency is None else self.level_of(consistency),
+            self.budget_ms if timeout is None else self.budget_of(timeout),
         )
+        return _new(Scope, changed + self[len(changed) :])
 
     def atomic(self, name: Key, ttl: float | None, timeout: float | None) -> Scope:
         """The settings of an atomic bucket; the one without a name is ``""``."""

@@ -14,6 +14,7 @@ Rules:
 from __future__ import annotations
 
 import contextlib
+import time
 from functools import partial
 from math import inf
 from typing import Final
@@ -68,10 +69,13 @@ class LocalCopies:
         # Weak, because a handle whose event loop has ended is never closed.
         self._reference: ref[calls.Copies] = ref(self, lambda it: scope.copies.pop(it, None))
         self._count_max, self._bytes_max = scope.copy_limits
-        self._now, self._wall_ms = scope.clock.monotonic, scope.clock.wall_ms
+        clock = scope.clock
+        self._now = clock.monotonic
+        # The bare function, because ``wall_ms`` would be a tenth of a hit.
+        self._wall = time.time if clock is calls.SYSTEM_CLOCK else lambda: clock.wall_ms() / 1000
         self._copies: dict[bytes, Copy] = {}
         self._listeners: dict[Copy, _Listener] = {}
-        self._clock_offset = self._wall_ms() / 1000 - self._now()
+        self._clock_offset = self._wall() - self._now()
         self._trusted_from = -inf
         self._adds_from = -inf if self._count_max else inf
         # The copies of the next batch of watches, with their hold times. None: it may begin now.
@@ -102,7 +106,7 @@ class LocalCopies:
         if copy is None:
             return None
         copy.used = now = self._now()
-        step = self._wall_ms() / 1000 - now - self._clock_offset
+        step = self._wall() - now - self._clock_offset
         if not -CLOCK_STEP_SECONDS < step < CLOCK_STEP_SECONDS:
             self._compare_clocks()
         subscription = copy.subscription
@@ -165,7 +169,7 @@ class LocalCopies:
 
     def _compare_clocks(self) -> None:
         """Measure again, because the thread may only have been interrupted between two readings."""
-        before, wall, after = self._now(), self._wall_ms() / 1000, self._now()
+        before, wall, after = self._now(), self._wall(), self._now()
         offset = self._clock_offset
         if not wall - after - CLOCK_STEP_SECONDS < offset < wall - before + CLOCK_STEP_SECONDS:
             # An answer that has waited in a socket seems newer by up to its hold time.

@@ -265,6 +265,14 @@ class Session(BlockingAccess):
     def parts(self) -> dict[type[Any], Any]:
         return {} if self._scheduler is None else self._scheduler.parts
 
+    def serves_this_thread(self) -> bool:
+        """Whether it is open, and its event loop runs on another thread. This takes no system call,
+        so it is quick enough for a hit of a local copy."""
+        runtime = self._runtime
+        if runtime is None or _pid != self._pid:
+            return False
+        return runtime.loop.is_running() and not runtime.calls.runs_here()
+
     def scheduler_for_threads(self) -> Scheduler:
         """``scheduler`` for a caller that is not on the event loop."""
         self.running()
@@ -570,7 +578,8 @@ class ViewSession(ViewAccess):
         return self._session.running()
 
     def scheduler(self) -> Scheduler:
-        self._loop()
+        if not self._session.serves_this_thread():
+            self._loop()
         return self._session.scheduler_for_threads()
 
     def call_all(self, messages: list[Any]) -> list[Any]:
