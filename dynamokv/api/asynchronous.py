@@ -6,8 +6,9 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from dynamokv.api import batches, calls, listing, updates
-from dynamokv.api.blocking import BlockingStore, Bucket
+from dynamokv.api.blocking import BlockingStore, Bucket, CopiedBucket
 from dynamokv.api.calls import Call, Items, Key, Level, Scope
+from dynamokv.api.copies import copied
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
@@ -348,8 +349,6 @@ class AsyncStore(Handle):
         scope = self._scope.within(name, resolver, ttl, consistency, timeout)
         if max_stale is None:
             return AsyncBucket(self, scope)
-        from dynamokv.api.copies.buckets import AsyncCopiedBucket
-
         return AsyncCopiedBucket(self, scope, max_stale)
 
     def atomic(
@@ -464,3 +463,44 @@ class AsyncBucket(AsyncStore):
 
     async def _open(self) -> None:
         await self._parent._open()
+
+
+class AsyncCopiedBucket(AsyncBucket):
+    """A bucket of the asyncio API whose ``get`` uses local copies."""
+
+    def __init__(self, parent: AsyncStore, scope: Scope, max_stale: float) -> None:
+        super().__init__(parent, scope)
+        self._max_stale = copied.checked(max_stale)
+
+    @property
+    def blocking(self) -> Bucket:
+        """A blocking version of this object, for ``def`` handlers and other threads. It uses the
+        same local copies. Its methods raise ``UsageError`` on the event loop's own thread."""
+        return CopiedBucket(self._session.for_threads(), self._scope, self._max_stale)
+
+    async def get(
+        self,
+        key: Key,
+        default: Any = None,
+        *,
+        consistency: Level | None = None,
+        timeout: float | None = None,
+    ) -> Any:
+        """Return the value of ``key``, or ``default``, from its local copy if that is recent
+        enough. With ``consistency``, the ring is always asked. Otherwise like any ``get``."""
+        if not self._session.opened:
+            await self._open()
+        session, scope = self._session, self._scope
+        copies = copied.copies_of(session, scope)
+        if timeout is not None:
+            scope.budget_of(timeout)
+        if consistency is not None:
+            return await self._run(copied.get(session, scope, key, default, consistency, timeout))
+        state = copies.find(scope.name(key), self._max_stale)
+        if state is not None:
+            return state.value(scope, default)
+        found = await super()._run(copies.read(scope, key, self._max_stale, timeout))
+        return found.value(scope, default)
+
+    async def _run(self, call: Call[T]) -> T:
+        return await super()._run(copied.noting_reads(self._session, self._scope, call))

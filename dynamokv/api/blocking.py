@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from dynamokv.api import batches, calls, listing, updates
 from dynamokv.api.calls import Call, Items, Key, Level, Scope
+from dynamokv.api.copies import copied
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
@@ -326,8 +327,6 @@ class BlockingStore(Handle):
         scope = self._scope.within(name, resolver, ttl, consistency, timeout)
         if max_stale is None:
             return Bucket(self._session, scope)
-        from dynamokv.api.copies.buckets import CopiedBucket
-
         return CopiedBucket(self._session, scope, max_stale)
 
     def atomic(
@@ -444,3 +443,44 @@ class Bucket(BlockingStore):
     def __init__(self, session: Access, scope: Scope) -> None:
         self._session = session
         self._scope = scope
+
+
+class CopiedBucket(Bucket):
+    """A bucket of the blocking API whose ``get`` uses local copies."""
+
+    def __init__(self, session: Access, scope: Scope, max_stale: float) -> None:
+        self._session = session
+        self._scope = scope
+        self._max_stale = copied.checked(max_stale)
+
+    def get(
+        self,
+        key: Key,
+        default: Any = None,
+        *,
+        consistency: Level | None = None,
+        timeout: float | None = None,
+    ) -> Any:
+        """Return the value of ``key``, or ``default``, from its local copy if that is recent
+        enough. With ``consistency``, the ring is always asked. Otherwise like any ``get``."""
+        session, scope = self._session, self._scope
+        copies = copied.copies_of(session, scope)
+        if timeout is not None:
+            scope.budget_of(timeout)
+        if consistency is not None:
+            return self._run(copied.get(session, scope, key, default, consistency, timeout))
+        state = copies.find(scope.name(key), self._max_stale)
+        if state is None:
+            state = super()._run(copies.read(scope, key, self._max_stale, timeout))
+        return state.value(scope, default)
+
+    def __contains__(self, key: Key) -> bool:
+        scope = self._scope
+        copies = copied.copies_of(self._session, scope)
+        state = copies.find(scope.name(key), self._max_stale)
+        if state is None:
+            state = super()._run(copies.read(scope, key, self._max_stale, None))
+        return calls.is_shown(scope, state.record)
+
+    def _run(self, call: Call[T]) -> T:
+        return super()._run(copied.noting_reads(self._session, self._scope, call))

@@ -230,8 +230,8 @@ class NodeConfig(ByFields):
     most 50,000. Above the limit, the least recently used copy is evicted. 0 turns copies off."""
 
     local_copies_bytes_max: int = limits.LOCAL_COPIES_BYTES_MAX
-    """Maximum total bytes of the local copies, as they are stored. Their decoded values take about
-    as much memory again."""
+    """Maximum total bytes of the local copies, as they are stored. The decoded values take extra
+    memory: as much again for text and bytes, several times as much for lists and dicts."""
 
     switch_interval: float | None = SWITCH_SECONDS
     """While the handle is open, Python's switch interval (``sys.setswitchinterval``) is lowered to
@@ -308,8 +308,8 @@ class ClientConfig(ByFields):
     most 50,000. Above the limit, the least recently used copy is evicted. 0 turns copies off."""
 
     local_copies_bytes_max: int = limits.LOCAL_COPIES_BYTES_MAX
-    """Maximum total bytes of the local copies, as they are stored. Their decoded values take about
-    as much memory again."""
+    """Maximum total bytes of the local copies, as they are stored. The decoded values take extra
+    memory: as much again for text and bytes, several times as much for lists and dicts."""
 
     switch_interval: float | None = SWITCH_SECONDS
     """While the handle is open, Python's switch interval (``sys.setswitchinterval``) is lowered to

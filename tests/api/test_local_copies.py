@@ -10,6 +10,7 @@ import math
 import pytest
 
 import dynamokv
+from dynamokv.api.calls import Copies
 from dynamokv.api.copies import cache
 from dynamokv.testing import Ring
 from tests.api.simulated_stores import FACES, face_of
@@ -277,11 +278,22 @@ def test_a_copy_expires_with_its_value(ring, kv):
     assert "k" not in flags
 
 
+def spoil(value):
+    """Empty each container in a value."""
+    if isinstance(value, (dict, list, tuple)):
+        for item in value.values() if isinstance(value, dict) else value:
+            spoil(item)
+    if isinstance(value, (dict, list, set)):
+        value.clear()
+
+
 def test_a_caller_that_changes_a_value_does_not_change_the_copy(ring):
     kv = ring[1]
     values = {
         "nested": [{"on": [1, (2, [3])], 4: {5.0, b"6"}}, 2**70, None, True],
         "dated": [[datetime.date(2030, 1, 2)]],
+        "flat": {"on": True},
+        "tuple": (1, (2, {3})),
     }
     kv.bucket("flags").batch_put(values)
     flags = copied(ring, kv, *values)
@@ -289,7 +301,7 @@ def test_a_caller_that_changes_a_value_does_not_change_the_copy(ring):
         found = hit(ring, flags, key)
         assert repr(found) == repr(kv.bucket("flags").get(key))
         assert found == value
-        found[0].clear()
+        spoil(found)
 
 
 def test_each_bucket_resolves_the_siblings_of_a_copy_in_its_own_way(ring, kv):
@@ -395,7 +407,7 @@ def test_a_scan_starts_few_watches_and_spares_the_copies_in_use(monkeypatch):
         assert started <= 20 + 6 * math.ceil(ring.seconds - began)
         ring.advance(1)
         assert figures(kv)[2:] == [20, 20]
-        assert len(kv._session.parts()[cache.LocalCopies]._copies) == 20
+        assert len(kv._session.parts()[Copies]._copies) == 20
 
 
 def test_the_watches_of_many_gets_begin_together(ring):
@@ -410,7 +422,7 @@ def test_failed_reads_leave_no_copies(ring):
     with pytest.raises(dynamokv.QuorumError):
         ring[1].bucket("flags", max_stale=1, timeout=0.1).get("k")
     ring.advance(0.1)
-    assert not ring[1]._session.parts()[cache.LocalCopies]._copies
+    assert not ring[1]._session.parts()[Copies]._copies
 
 
 def test_a_watch_over_a_rate_limit_is_not_asked_for_at_every_get(ring, caplog):

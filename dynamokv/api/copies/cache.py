@@ -87,10 +87,11 @@ class LocalCopies:
 
     @classmethod
     def of(cls, scheduler: Scheduler, scope: Scope) -> LocalCopies:
-        """Those of the handle that this scheduler runs."""
-        if cls not in scheduler.parts:
-            scheduler.parts.setdefault(cls, cls(scheduler, scope))
-        copies: LocalCopies = scheduler.parts[cls]
+        """Those of the handle that this scheduler runs. They are listed under their protocol, so
+        that they can be looked for without loading this module."""
+        if calls.Copies not in scheduler.parts:
+            scheduler.parts.setdefault(calls.Copies, cls(scheduler, scope))
+        copies: LocalCopies = scheduler.parts[calls.Copies]
         return copies
 
     @property

@@ -12,8 +12,7 @@ Rules:
 
 from __future__ import annotations
 
-import marshal
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from math import inf
 from typing import Any, Final
 
@@ -21,26 +20,25 @@ from dynamokv.api import calls
 from dynamokv.api.calls import Scope
 from dynamokv.api.feeds.subscriptions import Subscription
 from dynamokv.api.resolvers import latest
-from dynamokv.api.values import CBOR, PLAIN, decode_value
+from dynamokv.api.values import CBOR, decode_value
 from dynamokv.protocol.watch.agreement import includes
 from dynamokv.wire import record as records
 
 _UNKNOWN: Final = object()
 _ABSENT: Final = object()
-_MUTABLE: Final = object()
 
 
 class State:
     """A record with the checksum of its context. It keeps the newest value ready to return, because
     decoding costs more than all the rest of a hit."""
 
-    __slots__ = ("_expires_ms", "_has_siblings", "_image", "_value", "record", "seal")
+    __slots__ = ("_copier", "_expires_ms", "_has_siblings", "_value", "record", "seal")
 
     def __init__(self, record: bytes, seal: bytes) -> None:
         self.record = record
         self.seal = seal
         self._value: Any = _UNKNOWN
-        self._image = b""
+        self._copier: Callable[[], Any] | None = None
         self._expires_ms = 0
         self._has_siblings = bool(record) and len(records.dots_of(record)) > 1
 
@@ -53,15 +51,11 @@ class State:
                 value = self._prepare(scope)
             if value is _ABSENT or (self._expires_ms and scope.clock.wall_ms() >= self._expires_ms):
                 return default
-            if value is not _MUTABLE:
-                return value
-            if self._image:
-                return marshal.loads(self._image)  # noqa: S302
+            return value if self._copier is None else self._copier()
         return calls.value_of(scope, self.record, default, self.seal)
 
     def _prepare(self, scope: Scope) -> Any:
-        """Decode the newest value. A container is kept as an image made by ``marshal``, from which
-        a deep copy is made several times as fast as by CBOR. Images never leave the process."""
+        """Decode the newest value, unless it is deleted or has expired."""
         versions = records.newest_first(self.record) if self.record else []
         if not versions or versions[0].tombstone:
             self._value = _ABSENT
@@ -69,12 +63,7 @@ class State:
         if not versions[0].alive(scope.clock.wall_ms()):
             return _ABSENT
         value, self._expires_ms = decode_value(versions[0].value, CBOR), versions[0].expires_ms
-        if type(value) not in PLAIN:
-            try:
-                self._image = marshal.dumps(value)
-            except ValueError:  # it has a date, a Decimal or a UUID
-                self._image = b""
-            value = _MUTABLE
+        self._copier = _copier_of(value)
         self._value = value  # last, because other threads read it first
         return value
 
@@ -128,6 +117,27 @@ class Copy:
         self.doubts[object()] = record
         for doubt in earlier:
             self.doubts.pop(doubt, None)
+
+
+def _copier_of(value: Any) -> Callable[[], Any] | None:
+    """A function that returns deep copies of a decoded value; None if the value is immutable. It
+    visits only the mutable parts, so it is many times as fast as decoding or ``deepcopy``."""
+    kind = type(value)
+    if kind not in (dict, list, tuple):
+        return value.copy if kind is set else None
+    items = value.items() if kind is dict else enumerate(value)
+    nested = [(at, copier) for at, item in items if (copier := _copier_of(item))]
+    if not nested:
+        return None if kind is tuple else value.copy
+    shallow = (list(value) if kind is tuple else value).copy
+
+    def deep() -> Any:
+        made = shallow()
+        for at, copier in nested:
+            made[at] = copier()
+        return tuple(made) if kind is tuple else made
+
+    return deep
 
 
 def _stripped(record: bytes) -> bytes:

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from typing import Any
 
+from dynamokv.api.calls import Copies
 from dynamokv.api.sessions.session import Access
 
 
 def with_own_metrics(metrics: dict[str, Any], session: Access) -> dict[str, Any]:
     """A member's metrics, with the local copies and watches of this handle. Any thread may call."""
-    parts, copies, keys = session.parts(), None, ()
-    if parts:  # otherwise these modules need not be loaded
-        from dynamokv.api.copies.cache import LocalCopies
+    parts = session.parts()
+    copies, keys = parts.get(Copies), ()
+    if parts:  # otherwise this module need not be loaded
         from dynamokv.api.feeds.keys import WatchedKeys
 
-        copies, keys = parts.get(LocalCopies), parts.get(WatchedKeys, ())
+        keys = parts.get(WatchedKeys, ())
     return {
         **metrics,
         "local_copy_hits": copies.hits if copies else 0,
