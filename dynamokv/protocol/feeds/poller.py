@@ -5,6 +5,8 @@ Rules:
       begins a new session with all its names, so nothing can be missed without notice.
     - One poll waits at the member. A second one is sent only to add names, and only past a poll
       that adds none. So a poll that is refused is always the latest, and can be taken back.
+    - The end of the last subscription is sent too, and that poll keeps the session for a next one.
+      Otherwise each short wait would leave a session behind that is marked at every change.
     - Times are those of the subscriber's own monotonic clock. The member reports only durations,
       which are corrected for a clock that runs at another rate.
 """
@@ -65,7 +67,7 @@ class Poller:
         waiting = self._unanswered.values()
         if waiting and (not self._added or len(waiting) > 1 or next(iter(waiting))[0].names):
             return None
-        if not self.names:
+        if not (self.names or self._dropped):
             if self._number:
                 self.restart()  # the member forgets a session that is not polled
             return None

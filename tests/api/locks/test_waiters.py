@@ -92,6 +92,16 @@ def test_a_waiter_that_gives_up_leaves_no_watch(ring):
         assert watched_keys(ring[1]) == 0
 
 
+def test_a_waiter_keeps_one_session_at_its_member_for_many_waits(ring):
+    for _ in range(5):
+        with ring[0].lock("job"):
+            waiting = Waiting(ring[1].lock("job"), then=lambda lease: lease.release())
+            ring.advance(0.02)
+        ring.advance(0.05)
+        assert waiting.done()
+    assert len(ring[1].session.process.core.feeds.keys.sessions) == 1
+
+
 def test_the_lock_of_a_crashed_holder_is_taken_when_it_expires(ring):
     holder = ring.client()
     holder.lock("job", ttl=5).acquire()

@@ -64,8 +64,11 @@ def test_a_new_session_has_all_names_and_ignores_earlier_polls(poller):
     assert not poller.awaits(earlier)
 
 
-def test_a_session_without_names_is_not_polled_again(poller):
+def test_a_session_is_not_polled_again_once_its_last_name_is_dropped(poller):
     poller.drop(1)
+    last = poller.next_poll(0.0, 1.0)
+    assert last.dropped == [1]
+    poller.answered(last, news())
     assert poller.next_poll(0.0, 1.0) is None
     assert poller.next_poll(0.0, 1.0) is None
     poller.add(2, b"b")

@@ -260,6 +260,8 @@ def test_new_owners_of_partitions_begin_all_sessions_again(node):
 def test_nothing_is_left_of_a_key_without_subscribers(node):
     node.poll(dropped=[1])
     node.report(node.a, V2)
+    assert [len(poll.dropped) for poll in node.polls[node.a]] == [1]
+    node.report(node.a)
     assert not node.polls[node.a]
     for _ in range(3):
         node.after(3.0)
