@@ -14,6 +14,10 @@ def news(held_ms=0, age_ms=0):
 
 @pytest.fixture
 def poller():
+    return subscribed()
+
+
+def subscribed():
     """A poller whose first name is subscribed."""
     poller = Poller(Feed.KEYS, Random(0))
     poller.add(1, b"a")

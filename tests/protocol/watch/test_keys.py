@@ -73,6 +73,10 @@ class Watching(SingleNode):
 
 @pytest.fixture
 def node():
+    return watching()
+
+
+def watching():
     """Two of three owners have reported ``V1``, and the application has got it."""
     node = Watching()
     node.poll({1: node.key})

@@ -31,9 +31,12 @@ if TYPE_CHECKING:
 KEY: Final = "flag"
 MAX_STALES: Final = (0.3, 1.0)
 READ_SECONDS: Final = 0.08
-WRITE_SECONDS: Final = (0.2, 0.7)
+WRITE_SECONDS: Final = (0.15, 0.5)
 TTLS: Final = (None, None, None, 0.2)
 DELETE_SHARE: Final = 0.3
+
+OWN_WRITE_SHARE: Final = 0.4
+"""A copy is not used after an own write, until a quorum answers. That would hide old copies."""
 
 SLOW_CLOCK: Final = 1.02
 """``max_stale`` is measured by the reader's clock, which may be this much slower."""
@@ -83,18 +86,25 @@ class CopyReaders(Application):
             self._readers.append(host)
         self._get(self.random.choice(self._readers))
 
-    def _get(self, host: Host) -> bool:
-        """The steps of ``get``. Returns whether the copy was used."""
+    def _get(self, host: Host, *, again: bool = False) -> bool:
+        """The steps of ``get``. Returns whether the copy was used. ``again``: a second one follows
+        at once if the ring had to be asked."""
         scope = self._scope(host)
         copies = LocalCopies.of(host.scheduler, scope)
         due_ns = self.world.now_ns - nanoseconds(self._max_stale * SLOW_CLOCK)
         judge = partial(self._on_state, host, due_ns, self._own_writes[host])
+
+        def on_read(state: Any) -> None:
+            judge(state)
+            if again:
+                self._get(host)
+
         state = copies.find(self._name, self._max_stale)
         if state is not None:
             self.world.happened["gets from a local copy"] += 1
             judge(state)
         elif not host.process.paused:
-            host.run(copies.read(scope, KEY, self._max_stale, None), judge)
+            host.run(copies.read(scope, KEY, self._max_stale, None), on_read)
         return state is not None
 
     def _on_state(self, host: Host, due_ns: int, own_writes: int, state: Any) -> None:
@@ -111,7 +121,10 @@ class CopyReaders(Application):
             self._report(host, f"is behind its own write: it {wrong}")
 
     def _write(self, host: Host) -> None:
-        host = self.random.choice([host, *self._running_readers()])
+        users = [self.host(it) for it in self.world.users() if it.ready and not it.paused]
+        others = [it for it in users if it not in self._readers]
+        if others and self.random.random() > OWN_WRITE_SHARE:
+            host = self.random.choice(others)
         options = calls.writing(self._scope(host), self.random.choice(TTLS), None, None, None)
         self._values += 1
         if self.random.random() < DELETE_SHARE:
@@ -125,7 +138,7 @@ class CopyReaders(Application):
             minted = self._judge.history.named_by(receipt.context)
             self._own_writes[host] |= minted.bit if minted else 0
         if host in self._readers:
-            self._get(host)
+            self._get(host, again=True)
 
     def _report(self, host: Host, wrong: str) -> None:
         if wrong:

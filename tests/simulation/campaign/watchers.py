@@ -6,6 +6,7 @@ and again for as long as the watcher waits for the next one.
 
 Rules:
     - The first entry includes all that was acknowledged before the watch began.
+    - A majority of the owners has each entry, so that no later read returns less.
     - A watcher that has waited for its ``patience`` without an error is not further behind than
       that, and a majority of the owners has answered polls in that time.
     - After healing, every watcher shows a new write soon, and the delete after it at once.
@@ -36,6 +37,7 @@ from tests.simulation.campaign.checkers.watches import (
     Versioned,
 )
 from tests.simulation.campaign.findings import Rule
+from tests.simulation.campaign.inspection import stored
 
 if TYPE_CHECKING:
     from tests.simulation.campaign.world import World
@@ -87,6 +89,23 @@ class Ordinary:
     def shown(self, entry: Any, before: Shown | None) -> Shown:
         return Shown(entry.values, context_in(entry.context))
 
+    def why_early(self, shown: Shown) -> str:
+        """Why a later read could return less than this entry, by what the owners have stored.
+        Only rings that keep their owners and their disks are judged."""
+        world, history = self._world, self.judge.history
+        is_lasting = not any(
+            it.changes_ring or it.spares_quorums or it.damages for it in world.plan.kinds
+        )
+        if (
+            not (is_lasting and world.plan.durable and world.is_settled() and world.members())
+            or world.lent
+        ):
+            return ""
+        known = history.known(shown.context or {}) & ~history.collected
+        owners = world.owners_of(self.name)[1]
+        lacking = [it.name for it in owners if known & ~history.seen(stored(it, self.row)).known]
+        return f"shows a state that {lacking} lack" if len(lacking) > world.plan.n // 2 else ""
+
     def write(self, host: Host) -> None:
         """Any write."""
         is_delete = self._random.random() < DELETE_SHARE
@@ -128,6 +147,10 @@ class Atomic:
     def shown(self, entry: Any, before: Versioned | None) -> Versioned:
         newest = before and (before.newest if before.value is None else before)
         return Versioned(entry.value, entry.version, None if entry.exists else newest)
+
+    def why_early(self, shown: Versioned) -> str:
+        """An atomic read returns only what is decided."""
+        return ""
 
     def write(self, host: Host) -> None:
         """Any write."""
@@ -224,6 +247,7 @@ class _User:
             self._report("shows one state twice")
         before, self._seen = self.shown, state.mark
         self.shown = self.key.shown(state.entry(None), before)
+        self._report(self.key.why_early(self.shown))
         is_again = self.shown == before  # the first entry of a new watch
         self._judge(self.shown, self._began_ns, None if is_again else before)
 

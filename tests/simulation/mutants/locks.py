@@ -6,15 +6,14 @@ others cost time and no safety, or need a reply to be lost at one moment: they h
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from dynamokv.api.locks.lease import Lease
-from dynamokv.testing import Ring
 from tests.api.locks import test_leases
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play
-from tests.simulation.mutants.patch import Edit, Mutant, Trial, shown_by
+from tests.simulation.mutants.applications import in_a_ring
+from tests.simulation.mutants.patch import Edit, Mutant
 
 
 def tenures(seed: int) -> tuple[str, list[str]]:
@@ -30,15 +29,6 @@ def tenures(seed: int) -> tuple[str, list[str]]:
     )
     outcome = play(plan)
     return f"{outcome.happened['locks granted']} grants", [*map(str, outcome.findings)]
-
-
-def _in_a_ring(test: Callable[..., None], *arguments: Any) -> Trial:
-    def run() -> None:
-        with Ring(3) as ring:
-            test(ring, *arguments)
-
-    run.__name__ = test.__name__
-    return shown_by(run)
 
 
 _END: Final = Lease.__dict__["_end"]
@@ -60,31 +50,31 @@ LOCKS: Final = (
         "a release deletes any lease",
         "no holder can free the lease of another",
         (Edit(Lease._give_back, "expected=version", "expected=atomic.ANY_VERSION"),),
-        trial=_in_a_ring(test_leases.test_release_of_a_lost_lock_spares_the_next_holder),
+        trial=in_a_ring(test_leases.test_release_of_a_lost_lock_spares_the_next_holder),
     ),
     Mutant(
         "a late renewal revives a lost lease",
         "a lease that has ended stays ended",
         (Edit(Lease._renew, "elif self.held:", "else:"),),
-        trial=_in_a_ring(test_leases.test_a_lost_lock_stays_lost_when_a_renewal_succeeds_late),
+        trial=in_a_ring(test_leases.test_a_lost_lock_stays_lost_when_a_renewal_succeeds_late),
     ),
     Mutant(
         "an uncertain renewal is forgotten",
         "a renewal with an unknown outcome is repeated under its request token",
         (Edit(Lease._renew, "self._uncertain = write", "pass"),),
-        trial=_in_a_ring(test_leases.test_a_lock_is_kept_after_uncertain_renewals),
+        trial=in_a_ring(test_leases.test_a_lock_is_kept_after_uncertain_renewals),
     ),
     Mutant(
         "a release ignores an uncertain renewal",
         "a release frees the lock, whatever version the last renewal made",
         (Edit(Lease._give_back, "if renewal is not None:", "if False:"),),
-        trial=_in_a_ring(test_leases.test_release_frees_the_lock_after_an_uncertain_renewal),
+        trial=in_a_ring(test_leases.test_release_frees_the_lock_after_an_uncertain_renewal),
     ),
     Mutant(
         "an uncertain attempt is not withdrawn",
         "an acquire that fails leaves nothing held",
         (Edit(Lease._take, "isinstance(error, TimeoutError)", "False"),),
-        trial=_in_a_ring(
+        trial=in_a_ring(
             test_leases.test_an_acquire_that_ends_with_an_uncertain_attempt_leaves_no_lock,
             "uncertain",
         ),
@@ -93,7 +83,7 @@ LOCKS: Final = (
         "a withdrawn attempt can still arrive",
         "an acquire that fails leaves nothing held",
         (Edit(Lease._withdraw, "again=True", "again=False"),),
-        trial=_in_a_ring(
+        trial=in_a_ring(
             test_leases.test_an_acquire_that_ends_with_an_uncertain_attempt_leaves_no_lock,
             "delayed",
         ),

@@ -29,6 +29,7 @@ from tests.simulation.mutants.atomic import ATOMIC
 from tests.simulation.mutants.batches import BATCHES
 from tests.simulation.mutants.channels import CHANNELS
 from tests.simulation.mutants.collecting import COLLECTING
+from tests.simulation.mutants.copies import COPIES
 from tests.simulation.mutants.hints import HINTS
 from tests.simulation.mutants.listing import LISTINGS
 from tests.simulation.mutants.liveness import LIVENESS
@@ -39,14 +40,17 @@ from tests.simulation.mutants.protocol import PROTOCOL
 from tests.simulation.mutants.puts import PUTS
 from tests.simulation.mutants.repair import REPAIR
 from tests.simulation.mutants.ring import RING
+from tests.simulation.mutants.sets import SETS
 from tests.simulation.mutants.stopping import STOPPING
 from tests.simulation.mutants.storage import STORAGE
 from tests.simulation.mutants.touch import TOUCHES
+from tests.simulation.mutants.watches import WATCHES
 
 KINDS: Final = (
     *(PROTOCOL, PUTS, LIVENESS, HINTS, REPAIR, RING),
     CHANNELS,
     *(COLLECTING, STOPPING, STORAGE, LOAD, BATCHES, LISTINGS, TOUCHES, ATOMIC, LOCKS),
+    *(WATCHES, COPIES, SETS),
 )
 MUTANTS: Final[dict[str, Mutant]] = {mutant.name: mutant for kind in KINDS for mutant in kind}
 
