@@ -81,6 +81,18 @@ def test_each_family_does_harm(name: str) -> None:
     assert outcome.writes > 10
 
 
+def test_applications_are_judged_and_repeat_themselves() -> None:
+    families = (("kill", 1.0), ("partition", 1.0))
+    users = {"watchers": 4, "copy_readers": 2, "set_users": 3, "operations_per_second": 4.0}
+    plan = Plan(seed=3, seconds=3.0, families=families, aftermath=False, **users)
+    outcome = play(plan)
+    assert outcome.findings == []
+    assert all(
+        outcome.happened[it] for it in ("watched states", "gets from a local copy", "sets read")
+    )
+    assert play(plan).fingerprint == outcome.fingerprint
+
+
 def test_every_family_is_among_the_seeds() -> None:
     drawn = {name for seed in range(300) for name, _ in draw(seed).families}
     assert drawn == set(FAMILIES)

@@ -127,6 +127,21 @@ def test_a_rule_of_the_ring_is_missed_by_its_test(name: str) -> None:
     assert (rule, fails_anyway) == ("trial", False)
 
 
+@pytest.mark.parametrize(
+    "name",
+    [
+        "a watch reads an atomic key only once",
+        "an own write leaves the copy in use",
+        "a set is the union of its siblings",
+    ],
+)
+def test_each_application_finds_a_mutant(name: str) -> None:
+    mutant = MUTANTS[name]
+    assert mutant.trial is not None
+    with mutant.applied():
+        assert any(mutant.trial(seed)[1] for seed in range(QUICK_SEEDS))
+
+
 def test_a_survivor_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
     harmless = Mutant("harmless", "nothing", (Edit(Quorum.failures, "[:8]", "[:9]"),))
     tried = []

@@ -22,6 +22,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire import votes as v
 from dynamokv.wire.messages import Message
+from dynamokv.wire.polls import Feed
 from dynamokv.wire.probes import PROBES
 from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.plan import Plan
@@ -300,6 +301,12 @@ class Trace:
                 for context in filter(None, message.contexts):
                     known = records.decode_context(context).items()
                     yield f"knows {' '.join(self._dot(actor, time) for actor, time in known)}"
+            case m.Poll():
+                yield f"{self.request(message.id)} {Feed(message.feed).name} {message.number}"
+                yield ", ".join(name[1:].decode(errors="replace") for name in message.names)
+            case m.News():
+                yield f"{self.request(message.id)} with {len(message.records)} records"
+                yield f"{len(message.behind)} behind" if message.behind else ""
             case m.Fetch():
                 yield ", ".join(map(self.key, message.keys))
             case m.Fetched() | m.GetDone():

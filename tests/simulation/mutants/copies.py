@@ -17,7 +17,9 @@ from tests.protocol.feeds import test_poller
 from tests.simulation.mutants.applications import in_a_ring, short_runs
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
-_CUTS: Final = short_runs(copy_readers=2, clients=0, families=(("partition", 1.0), ("one-way cut", 3.0)))
+_CUTS: Final = short_runs(
+    copy_readers=2, clients=0, families=(("partition", 1.0), ("one-way cut", 3.0))
+)
 
 
 def _after_a_suspension(ring: object) -> None:
