@@ -50,7 +50,10 @@ def main(arguments):
     FINDINGS.mkdir(exist_ok=True)
     folder = Path(tempfile.mkdtemp(prefix=f"seed-{plan.seed}-", dir=FINDINGS))
     folder.chmod(0o755)
-    print(f"seed {plan.seed}: {members} members and a client, {plan.seconds:g} s", flush=True)
+    print(
+        f"seed {plan.seed}: {members} members, a worker and a client, {plan.seconds:g} s",
+        flush=True,
+    )
     verdict = run(plan, hosts, folder)
     print(verdict.summary())
     if verdict.passed and not options.keep:

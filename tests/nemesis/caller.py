@@ -9,9 +9,13 @@ import logging
 
 import dynamokv
 from tests.nemesis.history import Outcome
+from tests.nemesis.threads import InThreads
 
 KEY_SECONDS = 40.0
 """How long a key is in use: through several faults, but with a history that can be checked."""
+
+THREAD_SHARE = 0.4
+"""Of the calls, which use the blocking API."""
 
 NOT_APPLIED = (
     dynamokv.Unavailable,
@@ -37,16 +41,28 @@ def outcome_of(error):
 
 
 class Caller:
-    """One workload in one process. ``kv`` is the member or the client of that process."""
+    """One workload in one process.
+
+    Attributes:
+        async_kv: the member, the worker or the client of that process.
+        is_closed: a call has found it closed.
+    """
 
     def __init__(self, kv, workload, process, recorder, random, stopping):
-        self.kv = kv
+        self.async_kv = kv
+        self.is_closed = False
         self.random = random
         self.now = recorder.now
         self._workload = workload
         self._recorder = recorder
         self._stopping = stopping
         self._values = (f"{process}:{number}" for number in itertools.count())
+
+    @property
+    def kv(self):
+        """The handle for the next call: that of asyncio, or the blocking one in a thread."""
+        in_thread = self.random.random() < THREAD_SHARE
+        return InThreads(self.async_kv.blocking) if in_thread else self.async_kv
 
     def unique(self):
         """A value that no other call of this workload writes."""
@@ -64,6 +80,7 @@ class Caller:
             result = await awaitable
         except Exception as error:
             outcome = outcome_of(error)
+            self.is_closed |= isinstance(error, dynamokv.ClosedError)
             if outcome is Outcome.BROKEN:
                 logging.getLogger(__name__).exception("%s of %s", action, key)
             self._recorder.end(number, outcome, f"{type(error).__name__}: {error}")

@@ -26,10 +26,6 @@ def _victims(ring, machines):
     return ring.random.sample(machines, min(count, len(machines)))
 
 
-def _member(ring, machines):
-    return ring.random.choice([machine for machine in machines if machine != ring.client])
-
-
 def _names(machines):
     return " ".join(machine.name for machine in machines)
 
@@ -49,7 +45,8 @@ def kill(ring, machines):
 
 
 def restart(ring, machines):
-    return _down(ring, [_member(ring, machines)], ring.stop)
+    servers = [machine for machine in machines if machine != ring.client]
+    return _down(ring, [ring.random.choice(servers)], ring.stop)
 
 
 @contextmanager
@@ -65,7 +62,8 @@ def pause(ring, machines):
 
 def _sides(ring):
     """Two groups of machines. Sometimes one more machine is in neither, and reaches both."""
-    machines = ring.random.sample(ring.machines, len(ring.machines))
+    machines = [machine for machine in ring.machines if machine != ring.worker]
+    ring.random.shuffle(machines)
     if ring.random.random() < 0.3:
         machines.pop()
     border = ring.random.randint(1, len(machines) - 1)
@@ -98,7 +96,7 @@ def one_way_cut(ring, machines):
 
 @contextmanager
 def full_disk(ring, machines):
-    machine = _member(ring, machines)
+    machine = ring.random.choice(ring.members)
     ring.note(f"fill the disk of {machine.name}")
     with filled(machine):
         yield
@@ -126,11 +124,14 @@ def far_clock(ring, machines):
 
 @contextmanager
 def lost_disk(ring, machines):
-    machine = _member(ring, machines)
-    ring.kill(machine)
+    machine = ring.random.choice(ring.members)
+    victims = (machine, ring.worker) if machine == ring.host else (machine,)
+    for victim in victims:
+        ring.kill(victim)
     ring.note(f"empty the disk of {machine.name}")
     shutil.rmtree(machine.data_dir)
-    ring.start(machine)
+    for victim in victims:
+        ring.start(victim)
     yield
 
 
@@ -144,7 +145,7 @@ def join(ring, machines):
 
 @contextmanager
 def leave(ring, machines):
-    machine = _member(ring, machines)
+    machine = ring.random.choice([member for member in ring.members if member != ring.host])
     ring.note(f"{machine.name} leaves")
     ring.running[machine].tell(["leave", {}])
     ring.members.remove(machine)

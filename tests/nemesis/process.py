@@ -1,4 +1,4 @@
-"""An application: a member or a client that runs the workloads, through the public API.
+"""An application: a member, a worker or a client that runs the workloads, through the public API.
 
 It reads lines of JSON from its input: first its settings, then commands. It writes lines of JSON to
 its output: its stage, and how it sees the ring. At the end of its input, it closes its handle in

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import itertools
 import json
 import os
@@ -55,7 +56,8 @@ class Process:
                 stdout=subprocess.PIPE,
                 stderr=log,
                 text=True,
-                process_group=0,
+                # Linux shares the cores among sessions. So each gets a share, like a machine.
+                start_new_session=True,
             )
         self._listener = threading.Thread(target=self._listen, daemon=True)
         self._listener.start()
@@ -95,9 +97,12 @@ class Process:
 
 
 class Ring:
-    """Members and one client.
+    """Members, one worker and one client.
 
     Attributes:
+        host: the machine of a shared member. It never leaves the ring.
+        worker: the same machine under another name, for a second process that shares the member.
+            Each of the two runs the member when the other one has ended.
         members: the machines that belong to the ring, whether their processes run or not.
         spare: the machines that may join.
         running: the process of each machine that has one.
@@ -106,6 +111,8 @@ class Ring:
     def __init__(self, machines, size, folder, random, workloads):
         *servers, self.client = machines
         self.members, self.spare = servers[:size], servers[size:]
+        self.host = self.members[0]
+        self.worker = dataclasses.replace(self.host, name="worker")
         self.running = {}
         self.random = random
         self._folder = folder
@@ -115,7 +122,7 @@ class Ring:
 
     @property
     def machines(self):
-        return [*self.members, self.client]
+        return [*self.members, self.worker, self.client]
 
     def now(self):
         return time.monotonic() - self._origin
@@ -126,19 +133,20 @@ class Ring:
 
     def found(self):
         seeds = [machine.address for machine in self.members]
-        for machine in self.members:
+        for machine in (*self.members, self.worker):
             self.start(machine, seeds=seeds, expect_members=len(seeds))
         self.start(self.client)
         self.wait_for_stage("working", self.machines)
 
     def start(self, machine, clock_offset=0.0, **options):
         """Start a process, and do not wait for it."""
-        others = [member.address for member in self.members if member != machine]
+        others = [member.address for member in self.members if member.address != machine.address]
         if machine == self.client:
             options = {**CLIENT_OPTIONS, "nodes": others}
         else:
             place = {"address": machine.address, "data_dir": str(machine.data_dir)}
             options = {**MEMBER_OPTIONS, **place, "seeds": others, **options}
+            options["shared"] = machine in (self.host, self.worker)
         settings = {
             "name": f"{machine.name}.{next(self._lives)}",
             "folder": str(self._folder),

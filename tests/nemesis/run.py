@@ -95,9 +95,10 @@ def _round(ring, plan, fault, injected):
 def _finish(ring, folder):
     """Each process has to be served again. The client is the last, and reads all keys."""
     ring.note("finish")
-    for machine in ring.members:
+    servers = [*ring.members, ring.worker]
+    for machine in servers:
         ring.running[machine].tell(["finish", {"keys": {}}])
-    ring.wait_for_stage("finished", ring.members)
+    ring.wait_for_stage("finished", servers)
     by_workload = history.grouped(history.load(folder), lambda call: call.workload)
     keys = {name: sorted({call.key for call in calls}) for name, calls in by_workload.items()}
     ring.running[ring.client].tell(["finish", {"keys": keys}])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -14,6 +15,7 @@ from tests.nemesis.caller import outcome_of
 from tests.nemesis.history import Call, Outcome, Recorder
 from tests.nemesis.verdict import Verdict
 from tests.nemesis.workloads import WORKLOADS
+from tests.nemesis.workloads.watches import QUIET_LOOKS
 
 REFUSED, UNKNOWN = Outcome.REFUSED, Outcome.UNKNOWN
 
@@ -172,6 +174,171 @@ LOCKS = {
 @pytest.mark.parametrize(("calls", "expected"), LOCKS.values(), ids=LOCKS)
 def test_lock_history_is_judged(calls, expected):
     assert_found("locks", calls + NEXT, expected)
+
+
+def delete(begin, end, result=None):
+    return call(begin, end, "delete", None, result)
+
+
+def state(moment, *values, version=0, action="watch", **clock):
+    result = {"values": list(values), "version": version, "clock": clock}
+    return call(moment, moment + 0.5, action, "w", result)
+
+
+def quiet(moment, count, result=None, action="watch"):
+    """Looks that found no change, or failed."""
+    return [call(moment + it, moment + it + 1, action, "w", result) for it in range(count)]
+
+
+B = put(2, 3, "b")
+ALMOST = QUIET_LOOKS - 1
+WATCHES = {
+    "skips a state": ([state(-1), A, B, state(4, "b")], None),
+    "late state": ([state(-1), A, B, state(4, "a"), state(5, "b")], None),
+    "siblings": ([A, put(0, 1, "b"), state(2, "a", "b"), *quiet(3, 20)], None),
+    "put made again": (
+        [A, put(0, 1, "b"), state(2, "a", x=1), state(3, "b", x=2), state(4, "a", x=3)],
+        None,
+    ),
+    "deleted": ([A, state(1, "a"), delete(2, 3), state(4), *quiet(5, 20)], None),
+    "unknown put late": ([put(0, 1, "a", UNKNOWN), B, state(4, "b"), state(5, "a")], None),
+    "unknown put never": ([A, state(1, "a"), put(2, 3, "b", UNKNOWN), *quiet(4, 20)], None),
+    "behind briefly": ([A, state(1, "a"), B, *quiet(4, ALMOST), state(30, "b")], None),
+    "behind with errors": (
+        [A, state(1, "a"), B, *quiet(4, ALMOST), *quiet(20, 20, REFUSED), *quiet(50, 1)],
+        None,
+    ),
+    "written and deleted unseen": ([state(-1), A, delete(2, 3), *quiet(4, 20)], None),
+    "invented value": ([state(0, "z")], "no call had written"),
+    "value of the future": ([state(0, "b"), B], "no call had written"),
+    "refused put": ([put(0, 1, "a", REFUSED), state(2, "a")], "not to be applied"),
+    "back to a skipped state": ([state(-1), A, B, state(4, "b"), state(5, "a")], "went back"),
+    "back to a concurrent one": (
+        [A, put(0, 1, "b"), state(2, "a", x=1, y=1), state(3, "b", y=1)],
+        "went back",
+    ),
+    "missing without a delete": ([A, state(2, "a"), state(3)], "went back"),
+    "back to an old delete": ([delete(0, 1), B, state(4, "b"), state(5)], "went back"),
+    "silent after a put": ([A, state(1, "a"), B, *quiet(4, QUIET_LOOKS)], "says nothing"),
+    "silent after a delete": ([A, state(1, "a"), delete(2, 3), *quiet(4, 20)], "says nothing"),
+    "old first state": ([A, B, state(4, "a")], "old state"),
+    "no first state": (quiet(0, 1), "present state"),
+    "wait misses a put": (
+        [A, state(1, "a", action="wait"), B, *quiet(4, 1, action="wait")],
+        "old state",
+    ),
+}
+ATOMIC_WATCHES = {
+    "versions grow": ([A, state(1, "a", version=1), B, state(4, "b", version=2)], None),
+    "version falls": ([A, state(1, "a", version=2), B, state(4, "b", version=1)], "went back"),
+    "state repeats": ([A, state(1, "a", version=1), state(2, "a", version=1)], "went back"),
+}
+
+
+@pytest.mark.parametrize(("calls", "expected"), WATCHES.values(), ids=WATCHES)
+def test_watch_history_is_judged(calls, expected):
+    assert_found("watches", calls, expected)
+
+
+@pytest.mark.parametrize(("calls", "expected"), ATOMIC_WATCHES.values(), ids=ATOMIC_WATCHES)
+def test_atomic_watch_history_is_judged(calls, expected):
+    assert_found("atomic watches", calls, expected)
+
+
+def copy(moment, *values, process="m2", hit=True):
+    return call(moment, moment + 0.01, "get", None, {"values": list(values), "hit": hit}, process)
+
+
+COPIES = {
+    "stale within the bound": ([A, B, copy(3.4, "a"), copy(3.6, "b")], None),
+    "missing within the bound": ([A, copy(1.4)], None),
+    "own write under way": ([A, B, copy(2.9, "a", process="m1")], None),
+    "unknown write": ([A, put(2, 3, "b", UNKNOWN), copy(9, "a", process="m1")], None),
+    "too stale": ([A, B, copy(3.6, "a")], "older than max_stale"),
+    "missing for too long": ([A, copy(1.6)], "older than max_stale"),
+    "deleted long ago": ([A, delete(2, 3), copy(3.6, "a")], "older than max_stale"),
+    "own put missed": ([A, B, copy(3.1, "a", process="m1")], "write of its process"),
+    "own delete missed": ([A, delete(2, 3), copy(3.1, "a", process="m1")], "write of its process"),
+    "invented value": ([A, copy(2, "z")], "no call had written"),
+}
+
+
+@pytest.mark.parametrize(("calls", "expected"), COPIES.values(), ids=COPIES)
+def test_history_of_local_copies_is_judged(calls, expected):
+    assert_found("local copies", calls, expected)
+
+
+def test_run_without_a_hit_of_a_local_copy_fails():
+    verdict = Verdict(Counter(), [])
+    calls = [replace(one, workload="local copies") for one in (A, copy(2, "a", hit=False))]
+    verdict.judge(calls, [WORKLOADS["local copies"]], seconds=0.05)
+    assert verdict.problems == ["too little happened: local copies counted 0 hits, and needs 1"]
+
+
+def publish(begin, value, result=None, process="m1"):
+    return call(begin, begin + 1, "publish", value, result, process)
+
+
+def arrive(*values, begin=30):
+    """A subscriber from the moment 0 on. A value with an exclamation mark has ``missed`` set."""
+    results = ({"value": value.rstrip("!"), "missed": "!" in value} for value in values)
+    gets = (call(begin + it, begin + it, "get", "s", one) for it, one in enumerate(results))
+    return [call(-1, 0, "subscribe", "s"), *gets]
+
+
+ABC = [publish(1, "a"), publish(3, "b"), publish(5, "c")]
+CHANNELS = {
+    "all in order": ([*ABC, *arrive("a", "b", "c")], None),
+    "lost with a mark": ([*ABC, *arrive("a", "c!")], None),
+    "the last is on its way": ([*ABC, *arrive("a", "b")], None),
+    "from before the subscription": ([publish(-0.5, "z"), *ABC, *arrive("a")], None),
+    "unknown one lost": ([publish(1, "a", UNKNOWN), publish(3, "b"), *arrive("b")], None),
+    "concurrent calls": ([publish(1, "a"), publish(1.5, "b"), *arrive("b", "a")], None),
+    "two publishers": ([publish(1, "a"), publish(3, "b", process="m2"), *arrive("b", "a")], None),
+    "twice": ([*ABC, *arrive("a", "a!")], "twice"),
+    "out of order": ([*ABC, *arrive("b!", "a")], "out of order"),
+    "lost without a mark": ([*ABC, *arrive("a", "c")], "none has missed"),
+    "mark too late": ([*ABC, *arrive("b", "c!")], "none has missed"),
+    "mark too early": ([*ABC, *arrive("a!", begin=2), *arrive("c")[1:]], "none has missed"),
+    "a publisher's last one lost": (
+        [publish(1, "a"), publish(20, "b", process="m2"), *arrive("b")],
+        "none has missed",
+    ),
+    "refused one arrives": ([publish(1, "a", REFUSED), *arrive("a")], "not to be sent"),
+    "invented message": (arrive("z"), "no call had published"),
+}
+
+
+@pytest.mark.parametrize(("calls", "expected"), CHANNELS.values(), ids=CHANNELS)
+def test_channel_history_is_judged(calls, expected):
+    assert_found("channels", calls, expected)
+
+
+def add(begin, item, result=None):
+    return call(begin, begin + 1, "add", item, result)
+
+
+def discard(begin, item, result=None):
+    return call(begin, begin + 1, "discard", item, result)
+
+
+SETS = {
+    "added and discarded": ([add(0, "a"), add(0, "b"), discard(2, "a"), get(4, 5, ["b"])], None),
+    "added again": ([add(0, "a"), discard(2, "a"), add(4, "a"), get(6, 7, ["a"])], None),
+    "add overlaps a discard": ([add(0, "a"), discard(0.5, "a"), get(2, 3, ["a"])], None),
+    "unknown discard late": ([discard(0, "a", UNKNOWN), add(2, "a"), get(4, 5, [])], None),
+    "unknown add late": ([add(0, "a", UNKNOWN), discard(2, "a"), get(4, 5, ["a"])], None),
+    "concurrent add lost": ([add(0, "a"), add(0, "b"), get(2, 3, ["b"])], "lost"),
+    "second add lost": ([add(0, "a"), discard(2, "a"), add(4, "a"), get(6, 7, [])], "lost"),
+    "refused discard applied": ([add(0, "a"), discard(2, "a", REFUSED), get(4, 5, [])], "lost"),
+    "discarded item returns": ([add(0, "a"), discard(2, "a"), get(4, 5, ["a"])], "is back"),
+    "refused add applied": ([add(0, "a", REFUSED), get(2, 3, ["a"])], "no call had added"),
+}
+
+
+@pytest.mark.parametrize(("calls", "expected"), SETS.values(), ids=SETS)
+def test_set_history_is_judged(calls, expected):
+    assert_found("sets", calls, expected)
 
 
 def verdict_on(calls, seconds):

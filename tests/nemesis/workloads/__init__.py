@@ -1,9 +1,13 @@
 """The workloads. Each process runs all that are listed here."""
 
+from tests.nemesis.workloads.channels import Channels
+from tests.nemesis.workloads.copies import LocalCopies
 from tests.nemesis.workloads.counters import Counters, NamedCounters
 from tests.nemesis.workloads.locks import Elections, Locks
 from tests.nemesis.workloads.quorum_keys import QuorumKeys, QuorumSets
 from tests.nemesis.workloads.registers import Registers
+from tests.nemesis.workloads.sets import Sets
+from tests.nemesis.workloads.watches import AtomicWatches, Watches
 
 WORKLOADS = {
     workload.name: workload
@@ -15,5 +19,10 @@ WORKLOADS = {
         Elections(),
         QuorumKeys(),
         QuorumSets(),
+        Watches(),
+        AtomicWatches(),
+        LocalCopies(),
+        Channels(),
+        Sets(),
     )
 }

@@ -23,7 +23,7 @@ REPEAT_SECONDS = 10.0
 
 class Counters(Workload):
     name = "counters"
-    rest_seconds = 0.15
+    rest_seconds = 0.3
     needed: ClassVar = {"increments": 600, "reads": 20}
     keys = 96
     bursts = (1, 2, 6, 12, 12, 16)

@@ -50,7 +50,7 @@ class Locks(Workload):
             caller.observe(name, "on_lost", holder)
             lost.set()
 
-        lock, ending = self._make(caller.kv, name, on_lost), contextlib.AsyncExitStack()
+        lock, ending = self._make(caller.async_kv, name, on_lost), contextlib.AsyncExitStack()
         token = await caller.call(name, "acquire", holder, self._acquire(caller, lock, ending))
         held = token is not None and token is not FAILED
         until = caller.now() + seconds
