@@ -61,7 +61,8 @@ class BaseSubscription(Handle):
         names = self._named(channels)
         self._unstarted = {it: key for it, key in self._unstarted.items() if it not in names}
         if self._inbox is not None and not self._closed:
-            self._running().remove(names)
+            inbox = self._running() if self._inbox.scheduler.is_inherited else self._inbox
+            inbox.remove(names)
 
     def close(self) -> None:
         """End the subscription, and with it any loop over it. Any thread may call this. It also

@@ -1,6 +1,8 @@
 """Channels over real sockets and threads."""
 
 import asyncio
+import os
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -34,9 +36,27 @@ def test_another_thread_ends_a_loop_by_closing_the_subscription(kv):
 def test_closing_the_store_fails_its_subscriptions(members):
     with ThreadPoolExecutor() as pool:
         with dynamokv.from_url(f"dynamokv://{members[0].address}") as client:
-            waiting = pool.submit(next, client.subscribe("quiet"))
+            waiting = pool.submit(next, messages := client.subscribe("quiet"))
         with pytest.raises(dynamokv.ClosedError):
             waiting.result(30)
+    messages.remove("quiet")  # as a handler does that cleans up
+
+
+def test_a_forked_child_subscribes_anew_and_is_a_publisher_of_its_own(members):
+    with dynamokv.from_url(f"dynamokv://{members[0].address}") as kv, kv.subscribe("fork") as sub:
+        kv.publish("fork", "parent")
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+            pid = os.fork()
+        if not pid:
+            status = 1
+            try:
+                while (message := sub.get(timeout=0.05)) is None:
+                    kv.publish("fork", "child")
+                status = int(message != Message("child", "fork", missed=True))
+            finally:
+                os._exit(status)
+        assert os.waitpid(pid, 0)[1] == 0
+        assert [next(sub).value, next(sub).value] == ["parent", "child"]
 
 
 def test_a_cancelled_get_loses_nothing_and_threads_subscribe_too(members):

@@ -61,7 +61,7 @@ class _User:
         self._all, self._world = all, all.world
         self._host: Any = None
         self._inbox: Any = None
-        self._leaves_ns = 0
+        self._leaves_ns = self._timed_out_ns = 0
 
     def move_if_due(self, host: Host) -> None:
         """Subscribe in this process, if the stay in the last one is over."""
@@ -72,7 +72,7 @@ class _User:
         self.stop()
         self._host, self._leaves_ns = host, now_ns + nanoseconds(self._all.random.choice(STAYS))
         self._inbox = Inbox(host.scheduler, host.scope, {})
-        host.tick(self._stay_awake)
+        host.tick(self._check_silence)
         self._subscribe()
 
     def stop(self) -> None:
@@ -81,16 +81,13 @@ class _User:
             for wrong in why_wrong(self._all.sent[self.channel], self.got, self.since_ns):
                 self.report(wrong)
         if self._host is not None:
-            self._host.on_tick.remove(self._stay_awake)
+            self._host.on_tick.remove(self._check_silence)
             self._inbox.close()
         self.got, self.since_ns, self._host, self._inbox = [], None, None, None
 
     def report(self, wrong: str) -> None:
         text = f"a subscriber of {self.channel!r} in {self._host.process.name} {wrong}"
         self._world.history.report(Rule.CHANNELS, b"", text)
-
-    def _stay_awake(self) -> None:
-        """A host knows when it was paused only while something ticks."""
 
     def _subscribe(self) -> None:
         channels = {self._host.scope.name(self.channel): self.channel}
@@ -109,7 +106,7 @@ class _User:
         elif self.since_ns is None:
             self.since_ns = self._world.now_ns
         elif not result:
-            self._check_silence()
+            self._timed_out_ns = self._world.now_ns
         while taken := inbox.take():
             _, record, missed = taken
             self._world.happened["marked messages" if missed else "unmarked messages"] += 1
@@ -119,8 +116,9 @@ class _User:
         inbox.wait(self._all.random.choice((None, 0.2)), Outcome(partial(self._on_result, inbox)))
 
     def _check_silence(self) -> None:
+        """Judge the last timeout. Only at a tick does the host know whether it was paused."""
         world, host = self._world, self._host
-        due_ns = world.now_ns - nanoseconds(SILENCE_SECONDS + world.plan.budget_ms / 1_000)
+        due_ns = self._timed_out_ns - nanoseconds(SILENCE_SECONDS + world.plan.budget_ms / 1_000)
         since_ns = max(self.since_ns or 0, host.awake_since_ns, self._all.heard_ns(host.process))
         if since_ns < due_ns and not self._all.may_be_alone(host.process):
             self.report("has heard nothing for its timeout, and does not raise")
