@@ -24,8 +24,9 @@ CARRIER = Change(0b100, 0b1, added=["y"])
         ([ADD, DISCARD, ADD_AGAIN], 0b111, 0, ["x"]),
         ([ADD, DISCARD, CARRIER], 0b111, 0, ["y"]),
         ([ADD._replace(writes=0b101), DISCARD], 0b111, 0, [""]),
-        ([ADD, DISCARD], 0, 0b11, [""]),
-        ([ADD, DISCARD, CARRIER], 0b101, 0b11, ["y", "xy"]),
+        ([ADD, DISCARD], 0b11, 0b11, [""]),
+        ([ADD, DISCARD], 0b1, 0b11, ["", "x"]),
+        ([ADD, DISCARD, CARRIER], 0b111, 0b11, ["y", "xy"]),
     ],
     ids=[
         "an add that the read does not know",
@@ -38,6 +39,7 @@ CARRIER = Change(0b100, 0b1, added=["y"])
         "a concurrent change does not bring it back",
         "nor does a repeated write",
         "collected",
+        "collected during the read",
         "a write that arrives after the collection is excused",
     ],
 )

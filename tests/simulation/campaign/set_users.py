@@ -72,12 +72,13 @@ class SetUsers(Application):
 
     def _get(self, host: Host, level: int) -> None:
         replies: list[Any] = []
+        collected = self._history.collected
 
         def judge(items: set[str] | DynamoKVError) -> None:
             self._on_result(items)
             if isinstance(items, set) and self.world.plan.durable:
                 self.world.happened["sets read"] += 1
-                known = self._history.seen(replies[-1].records[0]).known
+                known = self._history.seen(replies[-1].records[0]).known | collected
                 self._report(why_wrong(items, self._written(), known, self._history.collected))
 
         call = calls.get(_scope(host.scope), KEY, level, None)

@@ -58,6 +58,9 @@ SILENCE_SECONDS: Final = 2.25
 EXPIRY_MS: Final = 100
 """A watcher of an ordinary key sees an expiry within this time."""
 
+LAST_VALUE: Final = -1
+"""Is written after healing, and then deleted."""
+
 RECOVERY_SECONDS: Final = 10.0
 PROMPT_SECONDS: Final = 0.4
 """In a healthy ring a change is shown within this time, which is less than a poll is held."""
@@ -124,7 +127,8 @@ class Ordinary:
         self._world.workload.write(host.process, *arguments, dice=self._random, ttl_ms=0)
 
     def is_replaced(self, shown: Shown, value: int | None) -> bool:
-        return not shown.values if value is None else b"last%d" % value in shown.values
+        """A hint that is delivered late may add a sibling."""
+        return (b"last%d" % LAST_VALUE in shown.values) == (value is not None)
 
 
 class Atomic:
@@ -300,7 +304,7 @@ class Watchers(Application):
         for user in self._users:
             user.move_if_due(self._running_host())
         if not any(kind.damages for kind in self.world.plan.kinds):
-            self._demand(-1, RECOVERY_SECONDS)
+            self._demand(LAST_VALUE, RECOVERY_SECONDS)
             if self.world.plan.durable:
                 self._demand(None, PROMPT_SECONDS)
         for user in self._users:
@@ -310,7 +314,7 @@ class Watchers(Application):
         """Whether polls were answered as a majority needs it: to this process, and by an owner to
         another member. A key with one owner needs neither."""
         heard = [one for one, at_ns in self._heard_ns.items() if at_ns >= since_ns]
-        if min(len(owners) for owners in process.state.owners) == 1:
+        if min(map(len, process.state.owners), default=1) == 1:
             return True
         return process in heard and any(one.committer is not None for one in heard)
 

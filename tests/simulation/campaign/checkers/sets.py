@@ -31,8 +31,13 @@ class Change(NamedTuple):
 
 
 def why_wrong(items: Set[str], changes: list[Change], known: int, collected: int) -> str:
-    """What is wrong with the items of a read that knew these writes; empty if nothing is."""
-    changes = [change for change in changes if change.writes & (known | collected)]
+    """What is wrong with the items of a read; empty if nothing is.
+
+    Args:
+        known: the writes that it has read, and those that were collected before it began.
+        collected: the writes that were collected before it ended.
+    """
+    changes = [change for change in changes if change.writes & known]
     due, allowed = set[str](), set[str]()
     for add in changes:
         later = [change for change in changes if change.saw & add.writes]
