@@ -63,7 +63,8 @@ def set_in(record: bytes, wall_ms: int) -> Found:
 def encode(state: SetState) -> bytes:
     """The value that stores a state. It may be larger than a value may be."""
     adds = [[id, *(dot or (b"", 0)), items] for id, (dot, items) in state.adds.items()]
-    return SET_HEADER + cbor2.dumps([dict(state.seen), state.recent, adds]) + SET_TRAILER
+    seen = dict(state.seen)
+    return SET_HEADER + cbor2.dumps([seen, state.recent, adds]) + SET_TRAILER
 
 
 def decode(version: Version) -> SetState:
