@@ -1,6 +1,7 @@
 """The switch interval is lowered while handles are open, never raised, and restored."""
 
 import asyncio
+import gc
 import subprocess
 import sys
 
@@ -48,6 +49,19 @@ def test_an_asyncio_member_lowers_it_until_it_is_closed():
 
     asyncio.run(main())
     assert interval() == 0.005
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_a_handle_that_is_dropped_without_closing_restores_it():
+    async def main(address):
+        client = dynamokv.DistributedKVStore([address])
+        await client.start()
+        assert interval() == SWITCH_SECONDS
+
+    with dynamokv.join(switch_interval="off") as member:
+        asyncio.run(main(member.address))
+        gc.collect()
+        assert interval() == 0.005
 
 
 def test_off_leaves_it_alone(monkeypatch):

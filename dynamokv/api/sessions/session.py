@@ -195,6 +195,9 @@ class Session(BlockingAccess):
 
     # --- life -------------------------------------------------------------------------------------
 
+    def __del__(self) -> None:
+        switch_interval.restore(self)  # an asyncio handle may be dropped without being closed
+
     @property
     def opened(self) -> bool:
         return self._runtime is not None
