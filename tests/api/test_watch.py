@@ -49,6 +49,10 @@ def test_wait_returns_the_first_entry_that_differs_or_none(ring, face):
     assert kv.wait("k", kv.read("k"), timeout=0) is None
 
 
+def test_a_timeout_beyond_all_floats_is_no_limit(ring):
+    assert not ring[0].wait("k", None, timeout=10**400).exists
+
+
 @KINDS
 def test_a_watch_shows_writes_deletes_and_expiry(ring, kv, kind):
     writer = bucket_of(ring[0], kind)

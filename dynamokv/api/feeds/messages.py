@@ -166,7 +166,8 @@ class Subscription(BaseSubscription):
         try:
             message = self.get()
         except ClosedError:
-            if self._closed:
+            # At the end of the interpreter, a daemon thread would print the error.
+            if self._closed or (self._inbox and self._inbox.scheduler.exiting):
                 raise StopIteration from None
             raise
         assert message is not None, "only a timeout gives none"

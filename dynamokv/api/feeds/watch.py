@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import copy
-import math
+import sys
 from typing import Any, Generic, Protocol, Self, TypeVar
 
 from dynamokv.api.calls import Key, Scope, nothing
@@ -117,7 +117,8 @@ class Watch(BaseWatch[E]):
         try:
             entry = self.get()
         except ClosedError:
-            if self._closed:
+            # At the end of the interpreter, a daemon thread would print the error.
+            if self._closed or (self._watcher and self._watcher.scheduler.exiting):
                 raise StopIteration from None
             raise
         assert entry is not None, "only a timeout gives none"
@@ -172,10 +173,10 @@ class AsyncWatch(BaseWatch[E]):
 
 def seconds_to_wait(timeout: float | None) -> float | None:
     """A checked timeout; None for no limit. Raises ``UsageError``."""
-    if timeout is None or timeout == math.inf:
+    if timeout is None:
         return None
     if isinstance(timeout, bool) or not isinstance(timeout, (int, float)) or not timeout >= 0:
         raise UsageError(
             f"timeout must be a number of seconds, 0 or more, or None for no limit, not {timeout!r}"
         )
-    return timeout
+    return None if timeout > sys.float_info.max else timeout

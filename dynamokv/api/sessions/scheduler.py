@@ -55,6 +55,7 @@ class Scheduler(abc.ABC):
     Attributes:
         rng: the random source of the process.
         closed: whether the handle was closed.
+        exiting: the interpreter is ending, so the application gets no more callbacks.
         on_close: what to call when the handle closes, in order of registration.
         tasks: the running tasks.
         parts: what a process has one of, such as its watched keys, by class.
@@ -62,7 +63,7 @@ class Scheduler(abc.ABC):
 
     def __init__(self, rng: Rng) -> None:
         self.rng = rng
-        self.closed = False
+        self.closed = self.exiting = False
         self.on_close: dict[Action, None] = {}
         self.tasks: set[Task] = set()
         self.parts: dict[type[Any], Any] = {}
@@ -176,13 +177,11 @@ class LoopScheduler(Scheduler):
 
     Attributes:
         runtime: serves the requests. A member that joins its ring again gets a new one.
-        exiting: the interpreter is ending, so the application gets no more callbacks.
     """
 
     def __init__(self, runtime: Runtime, thread: LoopThread | None) -> None:
         super().__init__(runtime.state.rng)
         self.runtime = runtime
-        self.exiting = False
         self._loop = runtime.loop
         self._thread = thread
         self._from_outside = thread or ApplicationLoop(runtime.loop)

@@ -88,6 +88,14 @@ SCRIPTS: dict[str, str] = {
         kv.put("a", 1)
         threading.Thread(target=work, daemon=True).start()
     """,
+    "daemon threads that iterate over a watch and a subscription": """
+        kv = dynamokv.join()
+        client = dynamokv.connect([kv.address])
+        watch = client.watch("a")
+        next(watch)
+        for feed in (watch, client.subscribe("a")):
+            threading.Thread(target=list, args=(feed,), daemon=True).start()
+    """,
     "a member joined and left many times": """
         for number in range(5):
             with dynamokv.join(data_dir=f"{sys.argv[1]}-{number}") as kv:
