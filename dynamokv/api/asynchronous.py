@@ -496,7 +496,11 @@ class AsyncCopiedBucket(AsyncBucket):
             scope.budget_of(timeout)
         if consistency is not None:
             return await self._run(copied.get(session, scope, key, default, consistency, timeout))
-        state = copies.find(scope.name(key), self._max_stale)
+        # The usual key needs no checks here: an invalid one has no copy, and its read raises.
+        if type(key) is str and key.isascii():
+            state = copies.find(scope.prefix + key.encode(), self._max_stale)
+        else:
+            state = copies.find(scope.name(key), self._max_stale)
         if state is not None:
             return state.value(scope, default)
         found = await super()._run(copies.read(scope, key, self._max_stale, timeout))

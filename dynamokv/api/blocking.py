@@ -469,7 +469,11 @@ class CopiedBucket(Bucket):
             scope.budget_of(timeout)
         if consistency is not None:
             return self._run(copied.get(session, scope, key, default, consistency, timeout))
-        state = copies.find(scope.name(key), self._max_stale)
+        # The usual key needs no checks here: an invalid one has no copy, and its read raises.
+        if type(key) is str and key.isascii():
+            state = copies.find(scope.prefix + key.encode(), self._max_stale)
+        else:
+            state = copies.find(scope.name(key), self._max_stale)
         if state is None:
             state = super()._run(copies.read(scope, key, self._max_stale, timeout))
         return state.value(scope, default)

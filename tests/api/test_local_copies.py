@@ -458,8 +458,9 @@ def test_a_hit_checks_its_arguments_like_any_get(ring):
     flags = copied(ring, ring[1], "k")
     with pytest.raises(dynamokv.UsageError, match="timeout must be"):
         flags.get("k", timeout=-1)
-    with pytest.raises(dynamokv.InvalidKey):
-        flags.get(["k"])
+    for key in (["k"], "", "\ud800", "k" * 2000):
+        with pytest.raises((dynamokv.InvalidKey, dynamokv.KeyTooLarge)):
+            flags.get(key)
 
 
 def test_max_stale_is_not_inherited_but_is_kept_by_the_blocking_view(ring):
