@@ -51,7 +51,7 @@ def main(arguments):
     folder = Path(tempfile.mkdtemp(prefix=f"seed-{plan.seed}-", dir=FINDINGS))
     folder.chmod(0o755)
     print(
-        f"seed {plan.seed}: {members} members, a worker and a client, {plan.seconds:g} s",
+        f"seed {plan.seed}: {members} members, a worker, two clients, {plan.seconds:g} s",
         flush=True,
     )
     verdict = run(plan, hosts, folder)

@@ -14,9 +14,6 @@ from tests.nemesis.threads import InThreads
 KEY_SECONDS = 40.0
 """How long a key is in use: through several faults, but with a history that can be checked."""
 
-THREAD_SHARE = 0.4
-"""Of the calls, which use the blocking API."""
-
 NOT_APPLIED = (
     dynamokv.Unavailable,
     dynamokv.Overloaded,
@@ -48,7 +45,7 @@ class Caller:
         is_closed: a call has found it closed.
     """
 
-    def __init__(self, kv, workload, process, recorder, random, stopping):
+    def __init__(self, kv, workload, process, recorder, random, stopping, thread_share):
         self.async_kv = kv
         self.is_closed = False
         self.random = random
@@ -56,12 +53,13 @@ class Caller:
         self._workload = workload
         self._recorder = recorder
         self._stopping = stopping
+        self._thread_share = thread_share
         self._values = (f"{process}:{number}" for number in itertools.count())
 
     @property
     def kv(self):
         """The handle for the next call: that of asyncio, or the blocking one in a thread."""
-        in_thread = self.random.random() < THREAD_SHARE
+        in_thread = self.random.random() < self._thread_share
         return InThreads(self.async_kv.blocking) if in_thread else self.async_kv
 
     def unique(self):

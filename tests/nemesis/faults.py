@@ -45,8 +45,7 @@ def kill(ring, machines):
 
 
 def restart(ring, machines):
-    servers = [machine for machine in machines if machine != ring.client]
-    return _down(ring, [ring.random.choice(servers)], ring.stop)
+    return _down(ring, [ring.random.choice(machines)], ring.stop)
 
 
 @contextmanager
@@ -62,7 +61,7 @@ def pause(ring, machines):
 
 def _sides(ring):
     """Two groups of machines. Sometimes one more machine is in neither, and reaches both."""
-    machines = [machine for machine in ring.machines if machine != ring.worker]
+    machines = [*ring.members, ring.client]
     ring.random.shuffle(machines)
     if ring.random.random() < 0.3:
         machines.pop()

@@ -37,10 +37,11 @@ def say(**facts):
 
 
 class Application:
-    def __init__(self, name, seed, workloads, options, recorder):
+    def __init__(self, name, seed, workloads, thread_share, options, recorder):
         self._name = name
         self._random = Random(seed)
         self._workloads = [WORKLOADS[workload] for workload in workloads]
+        self._thread_share = thread_share
         self._options = options
         self._recorder = recorder
         self._stopping = asyncio.Event()
@@ -82,7 +83,15 @@ class Application:
                 await asyncio.to_thread(pass_time, RETRY_SECONDS)
 
     def _caller(self, workload, name, stopping):
-        return Caller(self._kv, workload.name, name, self._recorder, self._random, stopping)
+        return Caller(
+            self._kv,
+            workload.name,
+            name,
+            self._recorder,
+            self._random,
+            stopping,
+            self._thread_share,
+        )
 
     async def _take_turns(self, workload, caller):
         while not caller.stopping:

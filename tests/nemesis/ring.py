@@ -23,6 +23,12 @@ PATIENCE_SECONDS = 120.0
 """For anything that a ring without faults has to get done. A member whose clock was far ahead has
 left timestamps that the others only accept when their time has come."""
 
+THREAD_SHARE = 0.4
+"""Of the calls of a process, which use the blocking API."""
+
+SCRIPT_WORKLOADS = ("named counters", "quorum keys", "local copies")
+"""Those with few calls at once."""
+
 CLIENT_OPTIONS = {"request_timeout": 2.0}
 MEMBER_OPTIONS = {
     **CLIENT_OPTIONS,
@@ -97,12 +103,14 @@ class Process:
 
 
 class Ring:
-    """Members, one worker and one client.
+    """Members, one worker and two clients.
 
     Attributes:
         host: the machine of a shared member. It never leaves the ring.
         worker: the same machine under another name, for a second process that shares the member.
             Each of the two runs the member when the other one has ended.
+        script: the client's machine under another name, for a client with only a few blocking
+            calls. Those of the busy client seldom go directly, because others are under way.
         members: the machines that belong to the ring, whether their processes run or not.
         spare: the machines that may join.
         running: the process of each machine that has one.
@@ -113,6 +121,7 @@ class Ring:
         self.members, self.spare = servers[:size], servers[size:]
         self.host = self.members[0]
         self.worker = dataclasses.replace(self.host, name="worker")
+        self.script = dataclasses.replace(self.client, name="script")
         self.running = {}
         self.random = random
         self._folder = folder
@@ -122,7 +131,7 @@ class Ring:
 
     @property
     def machines(self):
-        return [*self.members, self.worker, self.client]
+        return [*self.members, self.worker, self.script, self.client]
 
     def now(self):
         return time.monotonic() - self._origin
@@ -135,24 +144,29 @@ class Ring:
         seeds = [machine.address for machine in self.members]
         for machine in (*self.members, self.worker):
             self.start(machine, seeds=seeds, expect_members=len(seeds))
+        self.start(self.script)
         self.start(self.client)
         self.wait_for_stage("working", self.machines)
 
     def start(self, machine, clock_offset=0.0, **options):
         """Start a process, and do not wait for it."""
         others = [member.address for member in self.members if member.address != machine.address]
-        if machine == self.client:
+        if machine in (self.client, self.script):
             options = {**CLIENT_OPTIONS, "nodes": others}
         else:
             place = {"address": machine.address, "data_dir": str(machine.data_dir)}
             options = {**MEMBER_OPTIONS, **place, "seeds": others, **options}
             options["shared"] = machine in (self.host, self.worker)
+        workloads, thread_share = self._workloads, THREAD_SHARE
+        if machine == self.script:
+            workloads, thread_share = [name for name in workloads if name in SCRIPT_WORKLOADS], 1.0
         settings = {
             "name": f"{machine.name}.{next(self._lives)}",
             "folder": str(self._folder),
             "origin": self._origin,
             "seed": self.random.getrandbits(32),
-            "workloads": self._workloads,
+            "workloads": workloads,
+            "thread_share": thread_share,
             "options": options,
         }
         self.note(f"start {settings['name']}, clock {clock_offset:+.1f} s")

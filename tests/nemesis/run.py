@@ -95,10 +95,10 @@ def _round(ring, plan, fault, injected):
 def _finish(ring, folder):
     """Each process has to be served again. The client is the last, and reads all keys."""
     ring.note("finish")
-    servers = [*ring.members, ring.worker]
-    for machine in servers:
+    others = [machine for machine in ring.machines if machine != ring.client]
+    for machine in others:
         ring.running[machine].tell(["finish", {"keys": {}}])
-    ring.wait_for_stage("finished", servers)
+    ring.wait_for_stage("finished", others)
     by_workload = history.grouped(history.load(folder), lambda call: call.workload)
     keys = {name: sorted({call.key for call in calls}) for name, calls in by_workload.items()}
     ring.running[ring.client].tell(["finish", {"keys": keys}])
