@@ -103,5 +103,6 @@ class Poller:
         self._number -= 1
         wanted = {handle: self.names[handle] for handle in poll.handles if handle in self.names}
         self._added = wanted | self._added
-        self._dropped += poll.dropped
+        # Without a first poll there is no session, and nothing to drop from it.
+        self._dropped = self._dropped + poll.dropped if self._number else []
         return True

@@ -90,3 +90,12 @@ def test_a_refused_poll_is_repeated_without_the_names_that_were_dropped(poller):
     assert poller.refused(refused)
     again = poller.next_poll(0.0, 1.0)
     assert (again.number, again.handles, sorted(again.dropped)) == (refused.number, [3], [1, 2])
+
+
+def test_a_session_whose_first_poll_was_refused_has_no_drops_to_send():
+    poller = Poller(Feed.KEYS, Random(0))
+    poller.add(1, b"a")
+    first = poller.next_poll(0.0, 0.5)
+    poller.drop(1)
+    assert poller.refused(first)
+    assert poller.next_poll(0.1, 0.5) is None
