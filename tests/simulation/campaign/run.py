@@ -182,13 +182,14 @@ class _Run:
     def _play_without_short_path(self) -> None:
         """The same chaos, up to the first slice in which a member did something else.
 
-        Applications are left out of both. Any step on the general path may also answer or repeat a
-        poll that is due, which would otherwise wait for its timer.
+        Applications are left out of both, and so are locks, whose waiters watch. Any step on the
+        general path may also answer or repeat a poll that is due, which would otherwise wait for
+        its timer.
         """
         plan, findings = self.world.plan, self.history.findings
         marks: Iterable[str] = self.marks
-        if self.world.applications:
-            plan = replace(plan, **{it.name: 0 for it in self.world.applications})
+        if self.world.applications or plan.lock_users:
+            plan = replace(plan, lock_users=0, **{it.name: 0 for it in self.world.applications})
             marks = _Run(World(plan), checked=False).chaos()
         other = _Run(World(replace(plan, fast_path=not plan.fast_path)), checked=False)
         for mark, again in zip(marks, other.chaos(), strict=True):
