@@ -16,7 +16,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from dynamokv.api.feeds.keys import Listener, _Key
+from dynamokv.api.feeds.keys import Listener, SharedName
 from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, Subscription, Subscriptions
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.wire.channels import GAP, decode_message, is_message
@@ -54,17 +54,17 @@ class Channels:
         if name in self._channels:
             self._channels[name].remove(listener)
 
-    def _forget(self, channel: _Key) -> None:
+    def _forget(self, channel: SharedName) -> None:
         # A listener that was told of an error may have begun to listen again.
         if self._channels.get(channel.name) is channel:
             del self._channels[channel.name]
 
 
-class _Channel(_Key):
+class _Channel(SharedName):
     """One channel, as the ``Subscriber`` of its subscriptions."""
 
     def __init__(
-        self, name: bytes, subscriptions: Subscriptions, on_unused: Callable[[_Key], None]
+        self, name: bytes, subscriptions: Subscriptions, on_unused: Callable[[SharedName], None]
     ) -> None:
         super().__init__(name, subscriptions, on_unused)
         self._last: OrderedDict[int, int] = OrderedDict()

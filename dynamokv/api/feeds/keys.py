@@ -40,7 +40,7 @@ class WatchedKeys:
 
     def __init__(self, scheduler: Scheduler, now: Callable[[], float]) -> None:
         self.subscriptions = Subscriptions(scheduler, Feed.KEYS, now)
-        self._keys: dict[bytes, _Key] = {}
+        self._keys: dict[bytes, SharedName] = {}
 
     @classmethod
     def of(cls, scheduler: Scheduler, now: Callable[[], float]) -> WatchedKeys:
@@ -57,7 +57,7 @@ class WatchedKeys:
         """Report the present state of a key, and each later one. ``hold`` is as for
         ``Subscriptions.add``."""
         if name not in self._keys:
-            self._keys[name] = _Key(name, self.subscriptions, self._forget)
+            self._keys[name] = SharedName(name, self.subscriptions, self._forget)
         self._keys[name].add(listener, hold)
 
     def unlisten(self, name: bytes, listener: Listener) -> None:
@@ -65,17 +65,17 @@ class WatchedKeys:
         if name in self._keys:
             self._keys[name].remove(listener)
 
-    def _forget(self, key: _Key) -> None:
+    def _forget(self, key: SharedName) -> None:
         # A listener that was told of an error may have begun to listen again.
         if self._keys.get(key.name) is key:
             del self._keys[key.name]
 
 
-class _Key:
-    """One key, as the ``Subscriber`` of its subscriptions."""
+class SharedName:
+    """One key or channel with its listeners, as the ``Subscriber`` of its subscriptions."""
 
     def __init__(
-        self, name: bytes, subscriptions: Subscriptions, on_unused: Callable[[_Key], None]
+        self, name: bytes, subscriptions: Subscriptions, on_unused: Callable[[SharedName], None]
     ) -> None:
         self.name = name
         self._subscriptions = subscriptions
@@ -88,15 +88,18 @@ class _Key:
         self._queued: dict[Listener, float] = {}
 
     def add(self, listener: Listener, hold: float) -> None:
+        """Begin to report to a listener."""
         self._queued[listener] = hold
         self._go_on()
 
     def remove(self, listener: Listener) -> None:
+        """Report no more to a listener."""
         for listeners in (self._served, self._starting, self._queued):
             listeners.pop(listener, None)
         self._go_on()
 
     def on_record(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+        """Pass a record on. The first one of a new subscription ends the old one."""
         if subscription is self._next:
             if self._present is not None:
                 self._present.cancel()
@@ -111,11 +114,13 @@ class _Key:
         """Nothing is lost: the new session reports the present state."""
 
     def on_silence(self, subscription: Subscription) -> None:
+        """Tell the listeners that depend on this subscription."""
         listeners = self._served if subscription is self._present else self._starting | self._queued
         for listener in list(listeners):
             listener.on_silence(subscription.silence, self._subscriptions.why_silent)
 
     def on_error(self, subscription: Subscription, error: DynamoKVError) -> None:
+        """Remove the listeners of this subscription, and tell them why."""
         if subscription is self._present:
             self._present, failed, self._served = None, self._served, {}
         else:
