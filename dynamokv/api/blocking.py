@@ -78,7 +78,7 @@ class BlockingStore(Handle):
         return self._run(calls.read(self._scope, key, default, consistency, timeout))
 
     def wait(
-        self, key: Key, seen: Entry | None, default: Any = None, *, timeout: float | None = None
+        self, key: Key, seen: Entry | None, *, default: Any = None, timeout: float | None = None
     ) -> Entry | None:
         """Wait until ``key`` differs from the entry ``seen``: until it is written, is deleted or
         expires. If it differs already, return at once.

@@ -38,7 +38,7 @@ def watched_rows(ring):
 @pytest.mark.parametrize("face", FACES)
 def test_wait_returns_the_first_entry_that_differs_or_none(ring, face):
     kv = face_of(ring, face)
-    missing = kv.wait("k", None, "default")
+    missing = kv.wait("k", None, default="default")
     assert (missing.exists, missing.value) == (False, "default")
     began = ring.seconds
     assert kv.wait("k", missing, timeout=2) is None
@@ -47,6 +47,12 @@ def test_wait_returns_the_first_entry_that_differs_or_none(ring, face):
     entry = kv.wait("k", missing, timeout=0)
     assert (entry.value, entry.context) == (1, kv.read("k").context)
     assert kv.wait("k", kv.read("k"), timeout=0) is None
+
+
+@KINDS
+def test_a_positional_timeout_of_wait_is_refused_and_not_taken_for_the_default(ring, kind):
+    with pytest.raises(TypeError, match="positional"):
+        bucket_of(ring[0], kind).wait("k", None, 5)
 
 
 def test_a_timeout_beyond_all_floats_is_no_limit(ring):

@@ -69,8 +69,8 @@ class AtomicBucket(Handle):
         self,
         key: Key,
         seen: AtomicEntry[Any] | None,
-        default: Any = None,
         *,
+        default: Any = None,
         timeout: float | None = None,
     ) -> AtomicEntry[Any] | None:
         """Wait until ``key`` has another version than the entry ``seen``, and return its new entry,
