@@ -154,15 +154,19 @@ def test_equal_items_are_one_item(simulated, carts, key):
     ("item", "error", "words"),
     [
         (["tea"], dynamokv.UsageError, "must be hashable"),
+        (iter(["tea"]), dynamokv.UsageError, "pass several items"),
         (float("nan"), dynamokv.SerializationError, "not read back"),
         (frozenset("a"), dynamokv.SerializationError, "not read back"),
         (object(), dynamokv.SerializationError, "cannot be stored"),
     ],
 )
-def test_a_bad_item_adds_nothing(carts, key, item, error, words):
+def test_a_bad_item_adds_and_removes_nothing(carts, key, item, error, words):
+    carts.add(key, "tea")
     with pytest.raises(error, match=words):
         carts.add(key, "good", item)
-    assert carts.get(key) == set()
+    with pytest.raises(error, match=words):
+        carts.discard(key, "tea", item)
+    assert carts.get(key) == {"tea"}
 
 
 class Salted:

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable, Collection, Hashable, Iterable
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from math import ceil
 from typing import Any, Final, Self
 
@@ -50,6 +50,8 @@ BUDGET_STEPS: Final = 50
 
 LONG_AGO_MS: Final = 1
 """The expiry time of an empty set, which has passed on every clock."""
+
+_SEVERAL_ITEMS: Final = "pass several items as add(key, *items) or discard(key, *items)"
 
 _sharing = threading.RLock()
 """Held while changes become part of a write. Reentrant, for calls of signal handlers."""
@@ -157,7 +159,8 @@ class Change:
         self._name = scope.name(key)
         self._options = calls.writing(scope, ttl, consistency, False, timeout)
         self._added = encode_items(added, scope.serializer)
-        self._removed = None if removed is None else _distinct(removed)
+        # Checked like added items, or ``discard(key, generator)`` would silently remove nothing.
+        self._removed = None if removed is None else encode_items(removed, scope.serializer)
         self._deadline: float | None = None
         self._put: _Put | None = None
         self._was_shared = self._has_ended = False
@@ -329,9 +332,12 @@ def _set_of(scope: Scope, key: Key, record: bytes) -> stored.Found:
 
 def _distinct(items: Iterable[Any]) -> dict[Hashable, None]:
     try:
-        return dict.fromkeys(items)
+        distinct = dict.fromkeys(items)
     except TypeError as error:
         raise errors.UsageError(
             f"the items of a set must be hashable ({error}): use a tuple instead of a list or a "
-            "dict, and pass several items as add(key, *items)"
+            f"dict, and {_SEVERAL_ITEMS}"
         ) from None
+    if any(isinstance(item, Iterator) for item in distinct):
+        raise errors.UsageError(f"an iterator cannot be an item of a set: {_SEVERAL_ITEMS}")
+    return distinct
