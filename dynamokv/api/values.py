@@ -183,10 +183,14 @@ def encode_value(value: object, serializer: Serializer) -> bytes:
     try:
         data = serializer.dumps(value)
     except Exception as error:  # an application's serializer may raise anything
+        cure = (
+            "store None, bool, int, float, str, bytes, list, dict, set, datetime, date, Decimal or "
+            "UUID, or pass serializer="
+            if serializer is CBOR
+            else "store a value that your serializer supports"
+        )
         raise SerializationError(
-            f"a value of type {_type_name(value)} cannot be stored: {error}; store None, bool, "
-            "int, float, str, bytes, list, dict, set, datetime, date, Decimal or UUID, or pass "
-            "serializer="
+            f"a value of type {_type_name(value)} cannot be stored: {error}; {cure}"
         ) from error
     if type(data) is not bytes:
         raise SerializationError(f"serializer.dumps() must return bytes, not {_type_name(data)}")

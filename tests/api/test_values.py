@@ -280,7 +280,7 @@ def test_a_serializer_of_your_own() -> None:
     ):
         kv.put("k", {"a": [1, 2]})
         assert client.get("k") == kv.get("k") == {"a": [1, 2]}
-        with pytest.raises(SerializationError, match="cannot be stored"):
+        with pytest.raises(SerializationError, match=r"cannot be stored.*your serializer supports"):
             kv.put("k", {1, 2})
         with pytest.raises(SerializationError, match="another serializer"):
             stranger.get("k")
