@@ -13,6 +13,8 @@ Rules:
       dropped.
     - Peers without a lag are equal, and so are peers with similar lags. Reads rotate over equal
       peers, so that the fastest one does not get the load of all.
+    - If most owners of a key lag by much, the ring is overloaded, and they are equal too. Otherwise
+      all callers would rush to the one that was quickest a moment ago, and double its queue.
     - Writes go to all owners, so they keep the lags current. Without them, a lag expires, and the
       next read measures the peer again.
     - The calling threads of a client record their answers too, without a lock. A race may lose a
@@ -44,6 +46,9 @@ LATE_FACTOR: Final = 1.25
 OUTLIER_FACTOR: Final = 2
 """An answer is late, or an outlier, after this multiple of the usual time, plus the margin. Asking
 another peer first costs nothing, so a small delay is reason enough. A hedge costs a second read."""
+
+QUEUEING_SECONDS: Final = 0.02
+"""A lag above this comes from a queue. Waiting for the GIL takes a few milliseconds."""
 
 LAG_LIFETIMES: Final = 200
 LAG_SECONDS_MAX: Final = 2.0
@@ -123,10 +128,13 @@ class AnswerTimes:
     ) -> dict[NodeId, float]:
         """Those of the peers that lag over twice as much as the best of them, plus ``tolerance``
         seconds, each with its lag."""
-        current = {}
+        current, queueing = {}, 0
         for peer in peers:
             lag, expires = self.lags.get(peer, (0.0, inf))
             current[peer] = lag if now < expires else 0.0
+            queueing += current[peer] > QUEUEING_SECONDS
+        if 2 * queueing > len(current):
+            return {}
         similar = 2 * min(current.values(), default=0.0) + tolerance
         return {peer: lag for peer, lag in current.items() if lag > similar}
 

@@ -12,6 +12,7 @@ import pytest
 
 import dynamokv
 from dynamokv import ClosedError, UsageError
+from dynamokv.api.locks.lease import Lease
 from dynamokv.api.sessions.application_loop import ApplicationLoop
 from dynamokv.api.views import ClientView, NodeView
 from dynamokv.testing import Ring
@@ -164,12 +165,18 @@ def test_a_lock_can_be_released_on_the_loop(app, own, key):
     waiting.until(lambda: not lock.locked(), "the lock is free")
 
 
+def leases_of(kv):
+    """How many locks are held or waited for."""
+    actions = list(kv._session._scheduler.on_close)
+    return sum(isinstance(getattr(action, "__self__", None), Lease) for action in actions)
+
+
 def test_closing_ends_waits_and_calls_on_lost_off_the_loop(app, own, key):
     kv, lost = own.blocking, queue.SimpleQueue()
     kv.lock(key, on_lost=lambda: lost.put(threading.current_thread().name)).acquire()
     with ThreadPoolExecutor(1) as pool:
         wait = pool.submit(kv.lock(key).acquire)
-        waiting.until(lambda: len(own._session._scheduler.on_close) == 2, "the second one waits")
+        waiting.until(lambda: leases_of(own) == 2, "the second one waits")
         app.run(own.aclose())
         assert isinstance(wait.exception(waiting.SECONDS), ClosedError)
     assert lost.get(timeout=waiting.SECONDS) == "dynamokv-on-lost"
@@ -184,7 +191,7 @@ def test_a_stopped_loop_ends_waits_and_refuses_calls(app, own, key):
         try:
             with kv.lock(key):
                 wait = pool.submit(kv.lock(key).acquire)
-                waiting.until(lambda: len(own._session._scheduler.on_close) == 2, "it waits")
+                waiting.until(lambda: leases_of(own) == 2, "it waits")
                 app.stop()
             assert isinstance(wait.exception(waiting.SECONDS), ClosedError)
             with pytest.raises(ClosedError, match="has stopped") as refused:

@@ -136,6 +136,13 @@ def test_reads_prefer_the_less_slow_of_two_slow_peers(member):
     assert member.reads(4) == {member.peers[0]: 4}
 
 
+def test_reads_stay_spread_if_all_peers_have_long_queues(member):
+    member.writes(32)
+    member.seconds = dict(zip(member.peers, (0.05, 0.25), strict=True))
+    member.writes(4)
+    assert member.state.load.answer_times.laggards(member.peers, member.state.clock.monotonic()) == {}
+
+
 def test_synced_writes_are_not_compared_with_reads(member):
     member.reads(32)
     member.seconds = dict.fromkeys(member.peers, BUSY)
