@@ -120,9 +120,9 @@ fuzz: $(READY_DEV) ## look for input that breaks a parser, for hours: SECONDS=60
 bench: $(READY_BENCH) ## measure, also beside other stores where they are installed
 	@$(PY) -m benchmarks
 
-programs: $(READY_DEV) ## the tests that run the benchmarks, the demo, the example services, websocket servers and an upgrade
+programs: $(READY_DEV) ## the tests that run whole programs: benchmarks, examples, an upgrade, a short nemesis
 	$(PY) -m pytest $(PARALLEL) $(CORES) -m program \
-	    $(addprefix tests/,benchmarks cli contrib examples upgrade)
+	    $(addprefix tests/,benchmarks cli contrib examples nemesis upgrade)
 
 scale: $(READY_DEV) ## what a ring costs its members as it grows, in virtual time
 	@$(PY) -m benchmarks scale --write-docs

@@ -424,6 +424,7 @@ def download(folder: Path) -> Path:
     return folder / top / "tests"
 
 
+@pytest.mark.program
 @pytest.mark.timeout(180)  # the first run waits for an index
 def test_djangos_own_tests_pass(django_tests: Path, ring: Ring) -> None:
     module = "tests.contrib.django_suite"

@@ -19,6 +19,7 @@ SHORT = Plan(
 )
 
 
+@pytest.mark.program
 @pytest.mark.timeout(400)
 def test_promises_hold_under_kills_pauses_and_restarts(tmp_path):
     with on_loopback(("m1", "m2", "m3", "client"), tmp_path) as machines:

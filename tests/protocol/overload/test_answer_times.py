@@ -140,7 +140,8 @@ def test_reads_stay_spread_if_all_peers_have_long_queues(member):
     member.writes(32)
     member.seconds = dict(zip(member.peers, (0.05, 0.25), strict=True))
     member.writes(4)
-    assert member.state.load.answer_times.laggards(member.peers, member.state.clock.monotonic()) == {}
+    assert len(member.load.answer_times.lags) == 2
+    assert not member.load.answer_times.laggards(member.peers, member.lone.state.clock.monotonic())
 
 
 def test_synced_writes_are_not_compared_with_reads(member):

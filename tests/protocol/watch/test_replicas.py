@@ -144,3 +144,18 @@ def test_the_other_keys_of_a_session_stay_when_one_is_dropped():
     owner.poll([NAME, name_of(b"", b"other")])
     owner.poll(dropped=[2])
     assert list(owner.state.watched) == [owner.row]
+
+
+def test_a_waiting_poll_brings_the_next_tick_forward():
+    owner = Owner()
+    owner.node.next_deadline()
+    fields = (Feed.REPLICAS, 7, 1, 10, [1], [NAME], [])
+    owner.receive(owner.peers[0], m.Poll(1, 1, 2500, *fields))
+    owner.receive(owner.peers[0], m.Poll(2, 1, 2500, Feed.REPLICAS, 7, 2, 10, [], [], []))
+    assert owner.node.next_deadline() <= owner.state.clock.monotonic() + 0.01
+
+
+def test_a_new_actor_is_stored_also_after_an_event_of_a_feed(owner):
+    owner.state.take_new_actor()
+    assert of(e.Write, owner.poll())
+    assert not owner.state.amnesia
