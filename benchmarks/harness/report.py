@@ -74,9 +74,10 @@ def source(document: Mapping[str, Any]) -> str:
     versions = document["versions"]
     used = {name: versions[name] for name in ("dynamokv", "pyzmq")} | document.get("stores", {})
     command = f"python -m benchmarks {document['command']}".strip()
+    others = noise(document["others_share"])
     return (
         f"`{command}`, {document['began'][:10]}: {_host(document)}, "
-        f"{versions['python']}, {_listed(used)}. {noise(document['others_share']).capitalize()}."
+        f"{versions['python']}, {_listed(used)}. {others[0].upper()}{others[1:]}."
     )
 
 

@@ -53,8 +53,8 @@ CLUSTER_WIDE = ("partitions", "n")
 """Settings that are fixed at founding. A joining process with other values is refused."""
 
 SWITCH_SECONDS: Final = 0.001
-"""Default switch interval: the shortest at which four computing threads lose less than 3 % of their
-work (``python -m benchmarks switching``)."""
+"""Default switch interval. Four computing threads lose about 5 % of their work to it, no less at
+2 ms, and more below it (``python -m benchmarks switching``)."""
 
 _Config = TypeVar("_Config", "NodeConfig", "ClientConfig")
 
