@@ -23,6 +23,12 @@ def key_of(client, member):
     return next(key for key in names if first_owner(state, names[key]).hex() == member.node_id)
 
 
+def is_avoided(runtime, member):
+    """Whether the client has given up on this member. An early hedge comes before that."""
+    state, peer = runtime.state, bytes.fromhex(member.node_id)
+    return peer not in state.up or state.load.credit.is_silent(peer, state.clock.monotonic())
+
+
 def test_calls_leave_a_coordinator_that_freezes_dies_or_stops(tmp_path, monkeypatch):
     monkeypatch.setattr("dynamokv.transport.zeromq.SAFETY_SECONDS", 0.01)
     with (
@@ -36,12 +42,14 @@ def test_calls_leave_a_coordinator_that_freezes_dies_or_stops(tmp_path, monkeypa
 
         victim.freeze()
         until(
-            lambda: client.get(key) == "before" and runtime.state.counters["hedged_forwards"],
-            "a read of the frozen member is answered by another",
+            lambda: client.get(key) == "before" and client._session.view(is_avoided, victim),
+            "reads are answered by others, and the frozen member is avoided",
         )
         client.put(key, "around")  # it avoids the silent member
         victim.thaw()
         until(lambda: not runtime.transport.watches, "the late answer arrives")
+        until(lambda: len(runtime.state.up) == 3, "the client reaches all members")
+        until(ring.linked, "the members reach each other")
 
         open_lines(client, KEYS)
         victim.freeze()

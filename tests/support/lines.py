@@ -6,6 +6,7 @@ import os
 import socket
 import threading
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 from tests.waiting import SECONDS, until
@@ -24,16 +25,17 @@ def calls_through_loop(client):
 
 
 def open_lines(client, keys=1):
-    """Return when reads and writes of this many keys all go directly to their coordinators."""
+    """Return when a write and a read of each of this many keys have gone directly to their
+    coordinators. On a busy machine, a late answer sends any single call through the loop."""
 
-    def all_direct():
+    def is_direct(key):
         before = calls_through_loop(client)
-        for number in range(keys):
-            client.put(f"warm{number}", number)
-            client.get(f"warm{number}")
+        client.put(key, 0)
+        client.get(key)
         return calls_through_loop(client) == before
 
-    until(all_direct, "the client has a line to each member")
+    for number in range(keys):
+        until(partial(is_direct, f"warm{number}"), "the client has a line to the key's owner")
     return client
 
 
