@@ -23,6 +23,7 @@ from tests import waiting
 pytestmark = pytest.mark.program
 
 NEEDS_PROC = re.compile(r"\bcpu|\.memory\.|rocksdict\.amplification")
+NEEDS_REDIS = re.compile(r"copies\.(redis|.*\.speedup)")
 
 
 def workload(name):
@@ -32,7 +33,10 @@ def workload(name):
 
 
 def expected(module):
-    return {name for name in module.FIGURES if HAS_PROC or not NEEDS_PROC.search(name)}
+    names = {name for name in module.FIGURES if HAS_PROC or not NEEDS_PROC.search(name)}
+    if peers.how_to_install(peers.PEERS["redis"]):
+        return {name for name in names if not NEEDS_REDIS.fullmatch(name)}
+    return names
 
 
 @pytest.fixture

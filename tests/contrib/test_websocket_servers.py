@@ -109,12 +109,13 @@ def check_channels(ada, bob):
 
 
 def check_recovery(pairs, text):
-    """Lines may be lost while a fault is noticed, so they are repeated."""
-    for speaker, listener in pairs:
+    """Lines may be lost while a fault is noticed, so they are repeated. Each speaker has a line
+    of its own, because a user hears its own lines without the ring."""
+    for number, (speaker, listener) in enumerate(pairs):
 
-        def arrives(speaker=speaker, listener=listener):
-            speaker.say(text)
-            return listener.has(text)
+        def arrives(speaker=speaker, listener=listener, line=f"{text}-{number}"):
+            speaker.say(line)
+            return listener.has(line)
 
         waiting.until(arrives, f"{text!r} arrives")
 
