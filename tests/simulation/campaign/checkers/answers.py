@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from dynamokv.api.sets.stored import is_set
 from dynamokv.wire.messages import GetDone, PutDone
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import Acknowledged, Checker, Mint, Refused
@@ -53,7 +54,7 @@ class AnswersAreTrue(Checker):
 class RefusedIsNotMade(Checker):
     """A client that is told that nothing was done may ask again. So nothing may have been done, nor
     be done later. Not to be held where the network repeats requests: one of two may be refused.
-    Nor of deletes, which look alike."""
+    Nor of deletes, which look alike, nor of sets, whose next attempt may have the same bytes."""
 
     def __init__(self, report: Callable[[Rule, bytes, str], None], *, durable: bool) -> None:
         super().__init__(report, durable=durable)
@@ -68,7 +69,7 @@ class RefusedIsNotMade(Checker):
     def on_refused(self, refused: Refused) -> None:
         """It was not made before."""
         asked = refused.asked
-        if asked.delete:
+        if asked.delete or is_set(asked.value):
             return
         self._refused[asked.value] = refused.reason
         if any(minted.version.value == asked.value for minted in refused.history.minted):
