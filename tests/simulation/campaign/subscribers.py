@@ -71,7 +71,7 @@ class _User:
             return
         self.stop()
         self._host, self._leaves_ns = host, now_ns + nanoseconds(self._all.random.choice(STAYS))
-        self._inbox = Inbox(host.scheduler, host.scope, {})
+        self._inbox, self._timed_out_ns = Inbox(host.scheduler, host.scope, {}), 0
         host.tick(self._check_silence)
         self._subscribe()
 
