@@ -89,7 +89,7 @@ def merge(live: Sequence[SetState], expired: Sequence[SetState], context: Contex
 
 
 def _not_removed(adds: dict[bytes, Add], sibling: SetState) -> Iterable[tuple[bytes, Add]]:
-    """What is left of these adds after the removals that one sibling knows."""
+    """The adds that this sibling has not removed."""
     for id, add in adds.items():
         assert add.dot is not None, "only stored siblings are merged"
         held = sibling.adds.get(id)

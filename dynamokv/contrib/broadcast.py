@@ -175,7 +175,7 @@ class Listener:
             raise error.with_traceback(None)
 
     def stop(self) -> None:
-        """End the subscription soon, and for good."""
+        """End the subscription permanently, within ``IDLE_SECONDS``."""
         self._stopped.set()
 
     def _run(self, first_attempt: Future[None]) -> None:

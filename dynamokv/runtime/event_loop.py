@@ -26,7 +26,7 @@ from typing import Final
 from dynamokv.gil import c_function
 
 EVENTS_MAX: Final = 64
-"""Events that one look returns. epoll reports further ones first at the next look."""
+"""The most events that one ``epoll_wait`` returns. The next call reports the rest first."""
 
 _epoll_wait: Final = c_function("epoll_wait", "int", "int", "void_p", "int", "int")
 _eventfd_write: Final = c_function("eventfd_write", "int", "int", "uint64")

@@ -4,7 +4,7 @@ A line is a DEALER socket with the address, keys and heartbeats of the member's 
 opens and closes lines. A thread that has borrowed one sends a request on it, and waits there.
 
 Rules:
-    - A line has one user at a time: whoever took it from its pool. Taking and returning are single
+    - A line is used by one thread at a time, which borrows it. Taking and returning are single
       operations of a ``deque``, and need no lock, so a signal handler may interrupt them.
     - A line closes when its last reference is dropped. An interrupt at any moment leaks nothing.
     - A line connects once. After a reconnect, its user would wait for an answer that is lost.
@@ -263,7 +263,7 @@ class ClientTransport(ZeroMQTransport):
         self._lines: list[weakref.ref[Line]] = []
 
     def lines(self) -> list[Line]:
-        """All open lines, whoever uses them."""
+        """All open lines, both idle and borrowed."""
         return [line for ref in self._lines if (line := ref()) is not None and line.is_open]
 
     def report_link(self, peer: bytes, up: bool) -> None:

@@ -52,7 +52,7 @@ QUEUEING_SECONDS: Final = 0.02
 
 LAG_LIFETIMES: Final = 200
 LAG_SECONDS_MAX: Final = 2.0
-"""A lag expires after so many times its length, and after this time at the latest. So a caller
+"""A peer's lag expires after this multiple of itself, or after these seconds at most. So a caller
 spends about 0.5 % of its time on finding out that a peer is still slow."""
 
 

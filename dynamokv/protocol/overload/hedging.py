@@ -25,7 +25,7 @@ PERCENTILE: Final = 0.95
 """At this value, normal operation uses half of the hedging budget."""
 
 EARLY_TOKENS: Final = limits.HEDGE_BURST / 2
-"""Early hedges need so many tokens in the budget. The rest is kept for a peer that freezes."""
+"""Minimum hedging budget, in tokens, for an early hedge. The rest is kept for a frozen peer."""
 
 
 class Hedging:
