@@ -7,6 +7,7 @@ about to fail ever reaches it.
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 from collections.abc import Callable
 from typing import TypeVar
@@ -44,3 +45,10 @@ async def until_async(condition: Callable[[], T], what: str, seconds: float = SE
 def pass_time(seconds: float) -> None:
     """Let real time go by, where the passing of it is what the test is about."""
     time.sleep(seconds)
+
+
+def threads_from_now():
+    """A function that lists the names of the live threads that were started after this call.
+    Earlier tests of the same process may have left threads that are still ending."""
+    earlier = set(threading.enumerate())
+    return lambda: [thread.name for thread in threading.enumerate() if thread not in earlier]

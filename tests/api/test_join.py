@@ -18,7 +18,7 @@ import pytest
 
 import dynamokv
 from dynamokv.ports import StorageEngine
-from tests.waiting import until, until_async
+from tests.waiting import threads_from_now, until, until_async
 
 
 def test_a_third_member_joins_while_one_of_two_is_down() -> None:
@@ -48,10 +48,11 @@ def interrupt_when(opened: Path) -> None:
 
 def test_an_interrupted_join_can_be_repeated(tmp_path: Path) -> None:
     assert threading.current_thread() is MAIN
+    started_since = threads_from_now()
     threading.Thread(target=interrupt_when, args=(tmp_path / "LOCK",)).start()
     with pytest.raises(KeyboardInterrupt):
         dynamokv.join(seeds=["127.0.0.1:1"], data_dir=tmp_path)
-    until(lambda: "dynamokv" not in str(threading.enumerate()), "its threads are gone")
+    until(lambda: not started_since(), "its threads are gone")
     with dynamokv.join(data_dir=tmp_path) as kv:
         assert kv.get("k") is None
 

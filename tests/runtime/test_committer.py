@@ -24,7 +24,7 @@ from dynamokv.storage.lsm.write_stall import SYNC_AHEAD_BYTES
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
 from dynamokv.wire.messages import Replicated
-from tests.waiting import until, until_async
+from tests.waiting import threads_from_now, until, until_async
 
 
 class Engine(MemoryEngine):
@@ -392,10 +392,10 @@ def test_one_that_nobody_closed_lets_go_of_its_store(tmp_path: Path) -> None:
         committer.write(Write([(b"k", b"v")]))
         committer.commit()
 
+    started_since = threads_from_now()
     asyncio.run(main())
     gc.collect()
-    names = [thread.name for thread in threading.enumerate()]
-    until(lambda: "dynamokv-commit" not in [t.name for t in threading.enumerate()], str(names))
+    until(lambda: "dynamokv-commit" not in started_since(), "the commit thread has ended")
     engine = LSMEngine(tmp_path)
     assert engine.get(b"k") == b"v"
     engine.close()

@@ -31,7 +31,7 @@ from dynamokv.storage.memory import MemoryEngine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from tests.waiting import until_async
+from tests.waiting import threads_from_now, until_async
 
 UNUSED = "127.0.0.1:1"
 
@@ -190,11 +190,12 @@ async def test_a_ring_of_another_name_refuses() -> None:
 
 @pytest.mark.asyncio
 async def test_a_join_that_fails_leaves_nothing_open(tmp_path: Path) -> None:
+    started_since = threads_from_now()
     for _ in range(3):
         with pytest.raises(JoinTimeout):
             await open_node(NodeConfig(seeds=(UNUSED,), data_dir=tmp_path), 0.05)
     LSMEngine(tmp_path).close()
-    assert "dynamokv-commit" not in [thread.name for thread in threading.enumerate()]
+    assert "dynamokv-commit" not in started_since()
 
 
 @pytest.mark.asyncio

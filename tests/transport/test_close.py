@@ -7,7 +7,6 @@ import gc
 import signal
 import subprocess
 import sys
-import threading
 import time
 import warnings
 from pathlib import Path
@@ -25,7 +24,7 @@ from tests.transport.ends import (
     raw_socket,
     tcp,
 )
-from tests.waiting import until, until_async
+from tests.waiting import threads_from_now, until, until_async
 
 LOOPBACK = "127.0.0.1:0"
 ROOT = Path(__file__).resolve().parents[2]
@@ -103,6 +102,7 @@ async def test_a_frozen_peer_is_noticed_while_it_is_frozen() -> None:
 @pytest.mark.asyncio
 async def test_nothing_is_left_behind() -> None:
     """Sockets, their monitors, libzmq's threads: all of it goes, also after failures."""
+    started_since = threads_from_now()
     await closed_once()
     gc.collect()
     descriptors, threads = open_descriptors(), native_threads()
@@ -111,7 +111,7 @@ async def test_nothing_is_left_behind() -> None:
     gc.collect()
     await until_async(lambda: open_descriptors() <= descriptors, "no descriptor is left")
     await until_async(lambda: native_threads() <= threads, "no thread is left")
-    assert threading.active_count() == 1 or "dynamokv" not in str(threading.enumerate())
+    await until_async(lambda: not started_since(), "no thread of Python is left")
 
 
 async def closed_once() -> None:

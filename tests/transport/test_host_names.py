@@ -15,7 +15,7 @@ from dynamokv.errors import ConfigError
 from dynamokv.transport import links
 from dynamokv.transport.host_names import HostNames, literal, look_up
 from tests.transport.ends import End, ends
-from tests.waiting import until_async
+from tests.waiting import threads_from_now, until_async
 
 NAMES = {"b.test": ["127.0.0.2", "127.0.0.3"]}
 
@@ -180,6 +180,7 @@ async def test_a_silent_name_server_holds_up_no_other_peer_and_no_close() -> Non
     """libzmq asked it in the thread that answers heartbeats, and healthy links broke."""
     server = NameServer({})
     server.answers.clear()
+    started_since = threads_from_now()
     try:
         with ends(1) as (b,):
             a = End(server)
@@ -190,7 +191,7 @@ async def test_a_silent_name_server_holds_up_no_other_peer_and_no_close() -> Non
                 a.transport.connect(b"again %d" % number, f"{number}.test:2")
             await until_async(lambda: a.up.get(b"b"), "the link to a peer without a name")
             await until_async(lambda: len(server.asked) == limits.LOOKUPS_MAX, "look-ups")
-            assert threading.active_count() <= limits.LOOKUPS_MAX + 2
+            assert started_since().count("dynamokv-look-up") == limits.LOOKUPS_MAX
             assert not a.transport.send(b"1", b"frame")
             started = time.monotonic()
             a.transport.close()
