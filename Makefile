@@ -47,12 +47,12 @@ export PIP_USER := 0
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 
 .DEFAULT_GOAL := help
-.PHONY: help demo examples test check lowest newest nogil chaos nemesis sim mutants fuzz bench programs scale format clean
+.PHONY: help demo examples test check lowest newest nogil chaos nemesis sim mutants fuzz bench programs conformance scale format clean
 .NOTPARALLEL:
 
 help: ## this list
 	@echo 'make TARGET, where TARGET is one of:'
-	@sed -n 's/^\([a-z]*\):[^#]*## /  \1|/p' Makefile | awk -F'|' '{ printf "%-10s %s\n", $$1, $$2 }'
+	@sed -n 's/^\([a-z]*\):[^#]*## /  \1|/p' Makefile | awk -F'|' '{ printf "%-14s %s\n", $$1, $$2 }'
 
 demo: $(READY) ## start a small ring on this machine and show what it does
 	@$(PY) -m dynamokv demo
@@ -124,6 +124,10 @@ programs: $(READY_DEV) ## the tests that run whole programs: benchmarks, example
 	$(PY) -m pytest $(PARALLEL) $(CORES) -m program \
 	    $(addprefix tests/,benchmarks cli contrib examples nemesis upgrade)
 
+# SUITES names some of tests/conformance/suites/; QUICK=1 is what continuous integration runs.
+conformance: $(READY_DEV) ## other libraries' own tests, against our adapters on a real ring
+	@$(PY) -m tests.conformance $(SUITES) $(if $(QUICK),--quick)
+
 scale: $(READY_DEV) ## what a ring costs its members as it grows, in virtual time
 	@$(PY) -m benchmarks scale --write-docs
 
@@ -133,7 +137,7 @@ format: $(READY_DEV) ## apply ruff's fixes and formatting
 
 clean: ## remove the environment, caches and build products
 	rm -rf $(VENV) $(SECOND) .venv-lowest .venv-newest .venv-nogil build dist
-	rm -rf .coverage .coverage.* htmlcov .benchmarks .hypothesis
+	rm -rf .coverage .coverage.* htmlcov .benchmarks .hypothesis .conformance
 	rm -rf .import_linter_cache .mypy_cache .pytest_cache .ruff_cache
 	find . -name .git -prune -o \( -name __pycache__ -o -name '*.egg-info' \) -prune -exec rm -rf {} +
 
