@@ -5,6 +5,7 @@ import sys as _sys
 import typing as _typing
 
 from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.durations import Duration
 from dynamokv.errors import (
     AddressInUse,
     AuthenticationError,
@@ -157,6 +158,7 @@ __all__ = [
     "DiskFull",
     "DistributedKVStore",
     "Durability",
+    "Duration",
     "DynamoKVError",
     "Election",
     "Entry",

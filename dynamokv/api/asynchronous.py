@@ -15,6 +15,7 @@ from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.replies import receipt_in
 from dynamokv.api.resolvers import Resolver
 from dynamokv.api.sessions.session import Access
+from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
 
 if TYPE_CHECKING:
@@ -46,7 +47,7 @@ class AsyncStore(Handle):
         default: Any = None,
         *,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Any:
         """Return the value of ``key``, or ``default`` if the key does not exist. If concurrent
         writes left several values, the bucket's resolver combines them; by default the newest wins.
@@ -74,7 +75,7 @@ class AsyncStore(Handle):
         default: Any = None,
         *,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Entry:
         """Read ``key`` like ``get``, but return its metadata as well as its value.
 
@@ -88,7 +89,7 @@ class AsyncStore(Handle):
         return await self._run(calls.read(self._scope, key, default, consistency, timeout))
 
     async def wait(
-        self, key: Key, seen: Entry | None, *, default: Any = None, timeout: float | None = None
+        self, key: Key, seen: Entry | None, *, default: Any = None, timeout: Duration | None = None
     ) -> Entry | None:
         """Wait until ``key`` differs from the entry ``seen``: until it is written, is deleted or
         expires. If it differs already, return at once.
@@ -121,7 +122,7 @@ class AsyncStore(Handle):
 
         return AsyncWatch(self, KeyWatcher, key, default)
 
-    async def publish(self, channel: Key, value: Any, *, timeout: float | None = None) -> None:
+    async def publish(self, channel: Key, value: Any, *, timeout: Duration | None = None) -> None:
         """Send ``value`` to all present subscribers of ``channel``, in any process of the ring.
         Nothing is stored, and each subscriber gets the message at most once.
 
@@ -156,10 +157,10 @@ class AsyncStore(Handle):
         value: Any,
         *,
         context: bytes | None = None,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Receipt:
         """Store ``value`` under ``key``, and return a ``Receipt`` that says which replicas have it.
         The write replaces all values that were acknowledged earlier. At consistency ``ONE``, it
@@ -195,7 +196,7 @@ class AsyncStore(Handle):
         context: bytes | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Receipt:
         """Delete ``key``, and return a ``Receipt`` that says which replicas confirmed. Deleting a
         missing key is not an error. Arguments and errors are those of ``put``."""
@@ -208,10 +209,10 @@ class AsyncStore(Handle):
         fn: Callable[[Any], Any],
         *,
         default: Any = None,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Receipt:
         """Read ``key``, and store ``fn(value)`` in its place. This is not atomic: a concurrent
         write is kept as a second value (a sibling). For counters, use ``atomic()``.
@@ -236,10 +237,10 @@ class AsyncStore(Handle):
     async def touch(
         self,
         key: Key,
-        ttl: float,
+        ttl: Duration,
         *,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Extend the expiry of ``key`` to at least ``ttl`` seconds from now, and return whether the
         key exists. A key that already expires later, or never expires, is left unchanged.
@@ -256,7 +257,7 @@ class AsyncStore(Handle):
         default: Any = None,
         *,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> BatchResult[Any]:
         """Read many keys, and return a dict of their values, with ``default`` for missing keys. If
         a key fails, its exception is put in the result's ``errors`` instead of being raised. The
@@ -269,10 +270,10 @@ class AsyncStore(Handle):
         self,
         items: Items,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> BatchResult[Receipt]:
         """Write a mapping or (key, value) pairs, and return a dict with a ``Receipt`` for each key.
         This is not a transaction: if a key fails, its exception is put in the result's ``errors``,
@@ -286,7 +287,7 @@ class AsyncStore(Handle):
         *,
         consistency: Level | None = None,
         sloppy: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> BatchResult[Receipt]:
         """Delete many keys, and return a dict with a ``Receipt`` for each key. This is not a
         transaction: if a key fails, its exception is put in the result's ``errors``, and the other
@@ -330,10 +331,10 @@ class AsyncStore(Handle):
         name: Key,
         *,
         resolver: str | Resolver | None = None,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
-        timeout: float | None = None,
-        max_stale: float | None = None,
+        timeout: Duration | None = None,
+        max_stale: Duration | None = None,
     ) -> AsyncBucket:
         """Return the bucket ``name``: a separate namespace of keys, with its own default settings.
         This call sends no request, so you can repeat it for each use.
@@ -355,8 +356,8 @@ class AsyncStore(Handle):
         self,
         name: Key = "",
         *,
-        ttl: float | None = None,
-        timeout: float | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
         max_stale: None = None,
     ) -> AsyncAtomicBucket:
         """Return the atomic bucket ``name``: a separate namespace of linearizable keys, with
@@ -373,9 +374,9 @@ class AsyncStore(Handle):
         self,
         name: Key,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncSetBucket:
         """Return the bucket ``name`` for sets, with ``add``, ``discard`` and ``get``. Concurrent
         changes of a set merge. The options are those of ``bucket``."""
@@ -386,7 +387,7 @@ class AsyncStore(Handle):
         return AsyncSetBucket(self._run, scope, self._session)
 
     def lock(
-        self, name: Key, *, ttl: float = 30.0, on_lost: Callable[[], object] | None = None
+        self, name: Key, *, ttl: Duration = 30.0, on_lost: Callable[[], object] | None = None
     ) -> AsyncLock:
         """Return a distributed lock called ``name``. To acquire it, use ``async with lock:``.
 
@@ -404,7 +405,7 @@ class AsyncStore(Handle):
         return AsyncLock(self, name, ttl, on_lost)
 
     def elect(
-        self, name: Key, *, ttl: float = 10.0, on_lost: Callable[[], object] | None = None
+        self, name: Key, *, ttl: Duration = 10.0, on_lost: Callable[[], object] | None = None
     ) -> AsyncElection:
         """Return a candidate for the leader election ``name``, which has one leader at a time.
         Inside ``async with kv.elect("scheduler") as election``, ``election.held`` says whether this
@@ -468,7 +469,7 @@ class AsyncBucket(AsyncStore):
 class AsyncCopiedBucket(AsyncBucket):
     """A bucket of the asyncio API whose ``get`` uses local copies."""
 
-    def __init__(self, parent: AsyncStore, scope: Scope, max_stale: float) -> None:
+    def __init__(self, parent: AsyncStore, scope: Scope, max_stale: Duration) -> None:
         super().__init__(parent, scope)
         self._max_stale = copied.checked(max_stale)
 
@@ -484,7 +485,7 @@ class AsyncCopiedBucket(AsyncBucket):
         default: Any = None,
         *,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Any:
         """Return the value of ``key``, or ``default``, from its local copy if that is recent
         enough. With ``consistency``, the ring is always asked. Otherwise like any ``get``."""

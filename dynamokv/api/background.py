@@ -16,6 +16,7 @@ from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.node import AsyncNode, Node
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.session import Session
+from dynamokv.durations import Duration
 from dynamokv.runtime import metrics, owners
 from dynamokv.runtime.startup.joining import Joining
 
@@ -32,14 +33,14 @@ calls_wait_for_join: Final = ContextVar("calls_wait_for_join", default=False)
 handlers in other contexts."""
 
 
-def _checked(startup_wait: float | None) -> float | None:
+def _checked(startup_wait: Duration | None) -> float | None:
     return None if startup_wait is None else calls.milliseconds("startup_wait", startup_wait) / 1000
 
 
 class BackgroundAsyncNode(AsyncNode):
     """An ``AsyncNode`` whose first start returns after ``startup_wait`` seconds at the latest."""
 
-    def __init__(self, address: str | None, startup_wait: float | None, **settings: Any) -> None:
+    def __init__(self, address: str | None, startup_wait: Duration | None, **settings: Any) -> None:
         super().__init__(address, **settings)
         self._startup_wait = _checked(startup_wait)
 
@@ -74,7 +75,7 @@ class BackgroundAsyncNode(AsyncNode):
 class BackgroundNode(Node):
     """A ``Node`` whose constructor returns after ``startup_wait`` seconds at the latest."""
 
-    def __init__(self, address: str | None, startup_wait: float | None, **settings: Any) -> None:
+    def __init__(self, address: str | None, startup_wait: Duration | None, **settings: Any) -> None:
         self._startup_wait = _checked(startup_wait)
         self._first: Session | None = None
         super().__init__(address, **settings)

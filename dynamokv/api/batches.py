@@ -21,6 +21,7 @@ from dynamokv.api.receipts import BatchResult, Receipt
 from dynamokv.api.replies import error_of, put_error, receipt_of
 from dynamokv.api.resolvers import keep_all
 from dynamokv.api.values import encode_value
+from dynamokv.durations import Duration
 from dynamokv.wire import messages as m
 
 T = TypeVar("T")
@@ -32,7 +33,7 @@ def batch_get(
     keys: Iterable[Key],
     default: Any,
     consistency: Level | None,
-    timeout: float | None,
+    timeout: Duration | None,
 ) -> Call[BatchResult[Any]]:
     level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
     result: BatchResult[Any] = BatchResult()
@@ -89,7 +90,7 @@ def _collect(
 
 
 def batch_put(
-    session: Session, options: Writing, items: Items, timeout: float | None
+    session: Session, options: Writing, items: Items, timeout: Duration | None
 ) -> Call[BatchResult[Receipt]]:
     """Write many keys. If a key is given twice, its last value is written."""
     result: BatchResult[Receipt] = BatchResult()
@@ -100,7 +101,7 @@ def batch_put(
 
 
 def batch_delete(
-    session: Session, options: Writing, keys: Iterable[Key], timeout: float | None
+    session: Session, options: Writing, keys: Iterable[Key], timeout: Duration | None
 ) -> Call[BatchResult[Receipt]]:
     """Write many tombstones."""
     result: BatchResult[Receipt] = BatchResult()
@@ -135,7 +136,7 @@ def _batch_write(
     options: Writing,
     names: dict[Key, bytes],
     parts: Iterable[dict[Key, bytes]],
-    timeout: float | None,
+    timeout: Duration | None,
     result: BatchResult[Receipt],
 ) -> Call[BatchResult[Receipt]]:
     scope = options.scope

@@ -14,6 +14,7 @@ from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.resolvers import Resolver
 from dynamokv.api.sessions.session import Access
+from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
 
 if TYPE_CHECKING:
@@ -44,7 +45,7 @@ class BlockingStore(Handle):
         default: Any = None,
         *,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Any:
         """Return the value of ``key``, or ``default`` if the key does not exist. If concurrent
         writes left several values, the bucket's resolver combines them; by default the newest wins.
@@ -64,7 +65,7 @@ class BlockingStore(Handle):
         default: Any = None,
         *,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Entry:
         """Read ``key`` like ``get``, but return its metadata as well as its value.
 
@@ -78,7 +79,7 @@ class BlockingStore(Handle):
         return self._run(calls.read(self._scope, key, default, consistency, timeout))
 
     def wait(
-        self, key: Key, seen: Entry | None, *, default: Any = None, timeout: float | None = None
+        self, key: Key, seen: Entry | None, *, default: Any = None, timeout: Duration | None = None
     ) -> Entry | None:
         """Wait until ``key`` differs from the entry ``seen``: until it is written, is deleted or
         expires. If it differs already, return at once.
@@ -111,7 +112,7 @@ class BlockingStore(Handle):
 
         return Watch(self, KeyWatcher, key, default)
 
-    def publish(self, channel: Key, value: Any, *, timeout: float | None = None) -> None:
+    def publish(self, channel: Key, value: Any, *, timeout: Duration | None = None) -> None:
         """Send ``value`` to all present subscribers of ``channel``, in any process of the ring.
         Nothing is stored, and each subscriber gets the message at most once.
 
@@ -146,10 +147,10 @@ class BlockingStore(Handle):
         value: Any,
         *,
         context: bytes | None = None,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Receipt:
         """Store ``value`` under ``key``, and return a ``Receipt`` that says which replicas have it.
         The write replaces all values that were acknowledged earlier. At consistency ``ONE``, it
@@ -175,7 +176,7 @@ class BlockingStore(Handle):
         context: bytes | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Receipt:
         """Delete ``key``, and return a ``Receipt`` that says which replicas confirmed. Deleting a
         missing key is not an error. Arguments and errors are those of ``put``."""
@@ -188,10 +189,10 @@ class BlockingStore(Handle):
         fn: Callable[[Any], Any],
         *,
         default: Any = None,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Receipt:
         """Read ``key``, and store ``fn(value)`` in its place. This is not atomic: a concurrent
         write is kept as a second value (a sibling). For counters, use ``atomic()``.
@@ -216,10 +217,10 @@ class BlockingStore(Handle):
     def touch(
         self,
         key: Key,
-        ttl: float,
+        ttl: Duration,
         *,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Extend the expiry of ``key`` to at least ``ttl`` seconds from now, and return whether the
         key exists. A key that already expires later, or never expires, is left unchanged.
@@ -236,7 +237,7 @@ class BlockingStore(Handle):
         default: Any = None,
         *,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> BatchResult[Any]:
         """Read many keys, and return a dict of their values, with ``default`` for missing keys. If
         a key fails, its exception is put in the result's ``errors`` instead of being raised. The
@@ -249,10 +250,10 @@ class BlockingStore(Handle):
         self,
         items: Items,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> BatchResult[Receipt]:
         """Write a mapping or (key, value) pairs, and return a dict with a ``Receipt`` for each key.
         This is not a transaction: if a key fails, its exception is put in the result's ``errors``,
@@ -266,7 +267,7 @@ class BlockingStore(Handle):
         *,
         consistency: Level | None = None,
         sloppy: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> BatchResult[Receipt]:
         """Delete many keys, and return a dict with a ``Receipt`` for each key. This is not a
         transaction: if a key fails, its exception is put in the result's ``errors``, and the other
@@ -308,10 +309,10 @@ class BlockingStore(Handle):
         name: Key,
         *,
         resolver: str | Resolver | None = None,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
-        timeout: float | None = None,
-        max_stale: float | None = None,
+        timeout: Duration | None = None,
+        max_stale: Duration | None = None,
     ) -> Bucket:
         """Return the bucket ``name``: a separate namespace of keys, with its own default settings.
         This call sends no request, so you can repeat it for each use.
@@ -333,8 +334,8 @@ class BlockingStore(Handle):
         self,
         name: Key = "",
         *,
-        ttl: float | None = None,
-        timeout: float | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
         max_stale: None = None,
     ) -> AtomicBucket:
         """Return the atomic bucket ``name``: a separate namespace of linearizable keys, with
@@ -351,9 +352,9 @@ class BlockingStore(Handle):
         self,
         name: Key,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> SetBucket:
         """Return the bucket ``name`` for sets, with ``add``, ``discard`` and ``get``. Concurrent
         changes of a set merge. The options are those of ``bucket``."""
@@ -364,7 +365,7 @@ class BlockingStore(Handle):
         return SetBucket(self._run, scope, self._session)
 
     def lock(
-        self, name: Key, *, ttl: float = 30.0, on_lost: Callable[[], object] | None = None
+        self, name: Key, *, ttl: Duration = 30.0, on_lost: Callable[[], object] | None = None
     ) -> Lock:
         """Return a distributed lock called ``name``. To acquire it, use ``with lock:``.
 
@@ -382,7 +383,7 @@ class BlockingStore(Handle):
         return Lock(self, name, ttl, on_lost)
 
     def elect(
-        self, name: Key, *, ttl: float = 10.0, on_lost: Callable[[], object] | None = None
+        self, name: Key, *, ttl: Duration = 10.0, on_lost: Callable[[], object] | None = None
     ) -> Election:
         """Return a candidate for the leader election ``name``, which has one leader at a time.
         Inside ``with kv.elect("scheduler") as election``, ``election.held`` says whether this
@@ -448,7 +449,7 @@ class Bucket(BlockingStore):
 class CopiedBucket(Bucket):
     """A bucket of the blocking API whose ``get`` uses local copies."""
 
-    def __init__(self, session: Access, scope: Scope, max_stale: float) -> None:
+    def __init__(self, session: Access, scope: Scope, max_stale: Duration) -> None:
         self._session = session
         self._scope = scope
         self._max_stale = copied.checked(max_stale)
@@ -459,7 +460,7 @@ class CopiedBucket(Bucket):
         default: Any = None,
         *,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Any:
         """Return the value of ``key``, or ``default``, from its local copy if that is recent
         enough. With ``consistency``, the ring is always asked. Otherwise like any ``get``."""

@@ -21,6 +21,7 @@ from dynamokv.api.resolvers import Resolver, keep_all, latest, resolver_of
 from dynamokv.api.values import CBOR, decode_value, encode_value
 from dynamokv.classes import NamedTuple
 from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.durations import Duration, timedelta
 from dynamokv.ports import Clock, Serializer
 from dynamokv.runtime.clocks import SystemClock
 from dynamokv.types import Consistency
@@ -128,7 +129,7 @@ class Scope(NamedTuple):
         """The consistency level of a call, as its wire number."""
         return self.level if consistency is None else Consistency.parse(consistency)
 
-    def budget_of(self, timeout: float | None) -> int:
+    def budget_of(self, timeout: Duration | None) -> int:
         """The time budget of a call, in milliseconds."""
         if timeout is None:
             return self.budget_ms
@@ -150,9 +151,9 @@ class Scope(NamedTuple):
         self,
         name: Key,
         resolver: str | Resolver | None,
-        ttl: float | None,
+        ttl: Duration | None,
         consistency: Level | None,
-        timeout: float | None,
+        timeout: Duration | None,
     ) -> Scope:
         """The settings of a bucket. Values that are None are inherited."""
         # The first fields, without ``_replace``: that would cost more than a hit of a local copy.
@@ -165,7 +166,7 @@ class Scope(NamedTuple):
         )
         return _new(Scope, changed + self[len(changed) :])
 
-    def atomic(self, name: Key, ttl: float | None, timeout: float | None) -> Scope:
+    def atomic(self, name: Key, ttl: Duration | None, timeout: Duration | None) -> Scope:
         """The settings of an atomic bucket; the one without a name is ``""``."""
         return self._replace(
             prefix=row_keys.atomic_name(_bucket_bytes(name) if name else b"", b""),
@@ -195,7 +196,7 @@ def get(
     key: Key,
     default: Any,
     consistency: Level | None,
-    timeout: float | None,
+    timeout: Duration | None,
 ) -> Call[Any]:
     """The value, siblings resolved."""
     if consistency is not None or scope.level == ONE:
@@ -206,7 +207,7 @@ def get(
 
 
 def get_request(
-    scope: Scope, key: Key, consistency: Level | None, timeout: float | None
+    scope: Scope, key: Key, consistency: Level | None, timeout: Duration | None
 ) -> m.GetRequest:
     """The request of ``get``. Only ``keep_all`` returns a context to the caller, so only it asks
     for one."""
@@ -217,7 +218,7 @@ def get_request(
 
 
 def read_here(
-    session: Session, scope: Scope, key: Key, consistency: Level | None, timeout: float | None
+    session: Session, scope: Scope, key: Key, consistency: Level | None, timeout: Duration | None
 ) -> bytes | None:
     """The record in this process's own replica, ``b""`` for none, if that is enough for this
     ``get``. ``None`` otherwise. It comes without a context."""
@@ -238,7 +239,7 @@ def value_in(scope: Scope, reply: m.GetDone | m.Failed, default: Any) -> Any:
 
 
 def read(
-    scope: Scope, key: Key, default: Any, consistency: Level | None, timeout: float | None
+    scope: Scope, key: Key, default: Any, consistency: Level | None, timeout: Duration | None
 ) -> Call[Entry]:
     """The value with its siblings, context, time to live and receipt."""
     entry, _ = yield from read_expiring(scope, key, default, consistency, timeout)
@@ -246,7 +247,7 @@ def read(
 
 
 def read_expiring(
-    scope: Scope, key: Key, default: Any, consistency: Level | None, timeout: float | None
+    scope: Scope, key: Key, default: Any, consistency: Level | None, timeout: Duration | None
 ) -> Call[tuple[Entry, int]]:
     """``read``, and the exact expiry time of the value in milliseconds since 1970; 0 for none."""
     level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
@@ -347,10 +348,10 @@ class Writing(NamedTuple):
 
 def writing(
     scope: Scope,
-    ttl: float | None,
+    ttl: Duration | None,
     consistency: Level | None,
     sloppy: bool | None,
-    timeout: float | None,
+    timeout: Duration | None,
 ) -> Writing:
     """Check the options of a write."""
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
@@ -416,7 +417,7 @@ def _checked_context(context: object) -> bytes:
 # --- the ring -------------------------------------------------------------------------------------
 
 
-def publish(scope: Scope, channel: Key, value: Any, timeout: float | None) -> Call[None]:
+def publish(scope: Scope, channel: Key, value: Any, timeout: Duration | None) -> Call[None]:
     """Pass a value to the subscribers of a channel. The core numbers the message."""
     names, encoded = [scope.name(channel)], encode_value(value, scope.serializer)
     reply = yield m.Publish(0, 0, scope.budget_of(timeout), names, encoded, 0, 0, 0)
@@ -456,10 +457,12 @@ def _ask(scope: Scope) -> Call[dict[str, Any]]:
 # --- options --------------------------------------------------------------------------------------
 
 
-def milliseconds(name: str, seconds: float) -> int:
+def milliseconds(name: str, seconds: Duration) -> int:
     """A duration from the caller, as it is sent. Raises ``UsageError`` if it is not positive."""
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)) or not seconds > 0:
-        raise errors.UsageError(f"{name} must be a positive number of seconds, not {seconds!r}")
+        if not isinstance(seconds, timedelta) or seconds <= timedelta(0):
+            raise errors.UsageError(f"{name} must be a positive number of seconds, not {seconds!r}")
+        seconds = seconds.total_seconds()
     return max(1, round(min(seconds * 1000, limits.DURATION_MS_MAX)))
 
 

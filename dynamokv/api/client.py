@@ -16,6 +16,7 @@ from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.session import Session
 from dynamokv.api.views import ClientView
 from dynamokv.config import ClientConfig
+from dynamokv.durations import Duration
 from dynamokv.runtime import owners
 from dynamokv.runtime.startup.client import open_client
 from dynamokv.wire.messages import Management
@@ -54,7 +55,7 @@ class DistributedKVStore(AsyncManagement, AsyncClosing):
         *,
         cluster: str = DEFAULT_CLUSTER,
         config: ClientConfig | str | Path | None = None,
-        timeout: float = CONNECT_SECONDS,
+        timeout: Duration = CONNECT_SECONDS,
         **overrides: Any,
     ) -> None:
         self.config = load_config(nodes, cluster, config, overrides)
@@ -80,7 +81,7 @@ class DistributedKVStore(AsyncManagement, AsyncClosing):
         """Close this client's connections, within 2 seconds. Later calls raise ``ClosedError``."""
         await self._session.close()
 
-    async def leave(self, member: str, *, timeout: float | None = None) -> None:
+    async def leave(self, member: str, *, timeout: Duration | None = None) -> None:
         """Remove a running member from the ring permanently, and wait until the other members have
         copied its data. Afterwards, you can stop the member's process.
 
@@ -124,7 +125,7 @@ class Client(BlockingManagement, ThreadHandle):
         *,
         cluster: str = DEFAULT_CLUSTER,
         config: ClientConfig | str | Path | None = None,
-        timeout: float = CONNECT_SECONDS,
+        timeout: Duration = CONNECT_SECONDS,
         **overrides: Any,
     ) -> None:
         self.config = load_config(nodes, cluster, config, overrides)
@@ -134,7 +135,7 @@ class Client(BlockingManagement, ThreadHandle):
         self._session.start(THREAD_NAME)
 
     @classmethod
-    def _lazy(cls, config: ClientConfig, timeout: float, key: Hashable) -> Self:
+    def _lazy(cls, config: ClientConfig, timeout: Duration, key: Hashable) -> Self:
         """A client that connects at its first use. Those with equal keys share a connection."""
         client = cls.__new__(cls)
         client.config, client._scope = config, calls.scope_of(config)
@@ -142,7 +143,7 @@ class Client(BlockingManagement, ThreadHandle):
         client._session = LazySession(partial(_session, config, seconds), THREAD_NAME, key)
         return client
 
-    def leave(self, member: str, *, timeout: float | None = None) -> None:
+    def leave(self, member: str, *, timeout: Duration | None = None) -> None:
         """Remove a running member from the ring permanently, and wait until the other members have
         copied its data. Afterwards, you can stop the member's process.
 
@@ -176,7 +177,7 @@ def connect(
     *,
     cluster: str = DEFAULT_CLUSTER,
     config: ClientConfig | str | Path | None = None,
-    timeout: float = CONNECT_SECONDS,
+    timeout: Duration = CONNECT_SECONDS,
     **overrides: Any,
 ) -> Client:
     """Connect to a ring, and return a blocking ``Client``, which stores no data itself.

@@ -14,6 +14,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import milliseconds
 from dynamokv.api.sessions.session import BlockingAccess, Session
 from dynamokv.config.parsing import member
+from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
 from dynamokv.runtime.management import manage
 from dynamokv.wire.messages import Management
@@ -27,7 +28,7 @@ class AsyncManagement(AsyncStore):
 
     _session: Session
 
-    async def remove(self, member: str, *, timeout: float | None = None) -> None:
+    async def remove(self, member: str, *, timeout: Duration | None = None) -> None:
         """Remove a member that is permanently down, and wait until the other members have restored
         its data from their replicas. For a member that is running, use ``leave``.
 
@@ -42,7 +43,7 @@ class AsyncManagement(AsyncStore):
         await self._manage(Management.REMOVE, [member], timeout)
 
     async def recover(
-        self, lost: Sequence[str], *, accept_loss: bool = False, timeout: float | None = None
+        self, lost: Sequence[str], *, accept_loss: bool = False, timeout: Duration | None = None
     ) -> None:
         """Repair a ring that has permanently lost a majority of its voters, the members that agree
         on membership changes. This removes the lost members; all other members must be up.
@@ -76,7 +77,7 @@ class AsyncManagement(AsyncStore):
         return await self._manage(Management.PLAN, leaving, PLAN_SECONDS, newcomers=joining)
 
     async def _manage(
-        self, action: Management, names: Sequence[str], timeout: float | None, **options: Any
+        self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
     ) -> dict[str, Any]:
         names, seconds = checked(names, timeout, **options)
         if not self._session.opened:
@@ -92,7 +93,7 @@ class BlockingManagement(BlockingStore):
 
     _session: BlockingAccess
 
-    def remove(self, member: str, *, timeout: float | None = None) -> None:
+    def remove(self, member: str, *, timeout: Duration | None = None) -> None:
         """Remove a member that is permanently down, and wait until the other members have restored
         its data from their replicas. For a member that is running, use ``leave``.
 
@@ -107,7 +108,7 @@ class BlockingManagement(BlockingStore):
         self._manage(Management.REMOVE, [member], timeout)
 
     def recover(
-        self, lost: Sequence[str], *, accept_loss: bool = False, timeout: float | None = None
+        self, lost: Sequence[str], *, accept_loss: bool = False, timeout: Duration | None = None
     ) -> None:
         """Repair a ring that has permanently lost a majority of its voters, the members that agree
         on membership changes. This removes the lost members; all other members must be up.
@@ -141,14 +142,14 @@ class BlockingManagement(BlockingStore):
         return self._manage(Management.PLAN, leaving, PLAN_SECONDS, newcomers=joining)
 
     def _manage(
-        self, action: Management, names: Sequence[str], timeout: float | None, **options: Any
+        self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
     ) -> dict[str, Any]:
         names, seconds = checked(names, timeout, **options)
         return self._session.run(lambda runtime: manage(runtime, action, names, seconds, **options))
 
 
 def checked(
-    names: Sequence[str], timeout: float | None, *, newcomers: int = 0, accept_loss: bool = False
+    names: Sequence[str], timeout: Duration | None, *, newcomers: int = 0, accept_loss: bool = False
 ) -> tuple[list[str], float | None]:
     """The normalized names, and the timeout. Raises ``UsageError`` for an invalid argument."""
     if isinstance(names, str):

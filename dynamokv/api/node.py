@@ -16,6 +16,7 @@ from dynamokv.api.sessions.session import Session
 from dynamokv.api.views import NodeView
 from dynamokv.config import NodeConfig
 from dynamokv.config.parsing import rate_limit
+from dynamokv.durations import Duration
 from dynamokv.runtime import metrics, owners, status
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.rate_limits import apply_limits, changed
@@ -95,7 +96,7 @@ class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
         zone: str | None = None,
         weight: int = DEFAULT_WEIGHT,
         config: NodeConfig | str | Path | None = None,
-        timeout: float = JOIN_SECONDS,
+        timeout: Duration = JOIN_SECONDS,
         **overrides: Any,
     ) -> None:
         self.config = load_config(
@@ -127,7 +128,7 @@ class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
         ``leave``."""
         await self._session.close()
 
-    async def leave(self, *, timeout: float | None = None) -> None:
+    async def leave(self, *, timeout: Duration | None = None) -> None:
         """Remove this member from the ring permanently, and wait until the other members have
         copied its data. Afterwards, close this handle; its data directory can be deleted.
 
@@ -199,7 +200,7 @@ class Node(BlockingManagement, Limiting, ThreadHandle):
         zone: str | None = None,
         weight: int = DEFAULT_WEIGHT,
         config: NodeConfig | str | Path | None = None,
-        timeout: float = JOIN_SECONDS,
+        timeout: Duration = JOIN_SECONDS,
         **overrides: Any,
     ) -> None:
         self.config = load_config(
@@ -216,7 +217,7 @@ class Node(BlockingManagement, Limiting, ThreadHandle):
             self._session.start(THREAD_NAME)
 
     @classmethod
-    def _lazy(cls, config: NodeConfig, timeout: float, key: Hashable) -> Self:
+    def _lazy(cls, config: NodeConfig, timeout: Duration, key: Hashable) -> Self:
         """A member that joins at its first use. Those with equal keys share a connection."""
         node = cls.__new__(cls)
         node.config, node._scope = config, calls.scope_of(config)
@@ -227,7 +228,7 @@ class Node(BlockingManagement, Limiting, ThreadHandle):
     def _new_session(self, seconds: float) -> Session:
         return _session(self, seconds, "this member was not started")
 
-    def leave(self, *, timeout: float | None = None) -> None:
+    def leave(self, *, timeout: Duration | None = None) -> None:
         """Remove this member from the ring permanently, and wait until the other members have
         copied its data. Afterwards, close this handle; its data directory can be deleted.
 
@@ -288,7 +289,7 @@ def join(
     zone: str | None = None,
     weight: int = DEFAULT_WEIGHT,
     config: NodeConfig | str | Path | None = None,
-    timeout: float = JOIN_SECONDS,
+    timeout: Duration = JOIN_SECONDS,
     **overrides: Any,
 ) -> Node:
     """Make this process a member of the ring, and return a ``Node`` once it can serve requests.
@@ -335,7 +336,7 @@ async def join_async(
     zone: str | None = None,
     weight: int = DEFAULT_WEIGHT,
     config: NodeConfig | str | Path | None = None,
-    timeout: float = JOIN_SECONDS,
+    timeout: Duration = JOIN_SECONDS,
     **overrides: Any,
 ) -> AsyncNode:
     """Make this process a member of the ring, on the running event loop. Return an ``AsyncNode``

@@ -25,6 +25,7 @@ from dynamokv.api.calls import Call, Key, Level, Scope, Writing
 from dynamokv.api.receipts import Receipt
 from dynamokv.api.replies import error_of
 from dynamokv.api.values import PLAIN, decode_value
+from dynamokv.durations import Duration
 from dynamokv.ports import Serializer
 from dynamokv.wire import messages as m
 
@@ -54,7 +55,7 @@ def update(options: Writing, key: Key, change: Callable[[Any], Any], default: An
 
 
 def touch(
-    scope: Scope, key: Key, ttl: float, consistency: Level | None, timeout: float | None
+    scope: Scope, key: Key, ttl: Duration, consistency: Level | None, timeout: Duration | None
 ) -> Call[bool]:
     """Whether there is a value, whose expiry is extended."""
     level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)

@@ -14,6 +14,7 @@ from dynamokv.api.handles import Limiting
 from dynamokv.api.management import AsyncManagement, BlockingManagement
 from dynamokv.api.sessions.session import STUCK, VIEW_SECONDS
 from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.durations import Duration
 from dynamokv.errors import ReadFailed
 from dynamokv.types import RateLimit
 from dynamokv.wire.messages import Management
@@ -56,7 +57,7 @@ class _View(BlockingManagement):
             raise
 
     def _manage(
-        self, action: Management, names: Sequence[str], timeout: float | None, **options: Any
+        self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
     ) -> dict[str, Any]:
         change = partial(self._handle._manage, action, names, timeout, **options)
         result: dict[str, Any] = self._view.await_on_loop(change, None)
@@ -72,7 +73,7 @@ class ClientView(_View):
         config: ClientConfig = self._handle.config
         return config
 
-    def leave(self, member: str, *, timeout: float | None = None) -> None:
+    def leave(self, member: str, *, timeout: Duration | None = None) -> None:
         """Remove a running member from the ring permanently, as ``Client.leave`` does."""
         self._manage(Management.LEAVE, [member], timeout)
 
@@ -96,7 +97,7 @@ class NodeView(_View, Limiting):
         """The unique id of this member in the ring, as a hexadecimal string."""
         return str(self._handle.node_id)
 
-    def leave(self, *, timeout: float | None = None) -> None:
+    def leave(self, *, timeout: Duration | None = None) -> None:
         """Remove this member from the ring permanently, as ``Node.leave`` does."""
         self._manage(Management.LEAVE, [self.node_id], timeout)
 

@@ -22,6 +22,7 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.addresses import is_only_for_binding, spelled, split_address
+from dynamokv.durations import in_seconds
 from dynamokv.errors import UsageError
 from dynamokv.security.secret import NOT_OURS, SECRET_PREFIX, Secret
 from dynamokv.types import Consistency, Durability, RateLimit
@@ -141,13 +142,13 @@ def number_of_bytes(value: Any) -> int:
 
 
 def seconds(value: Any) -> float:
-    """A number of seconds, also with a unit: ``500ms``."""
+    """A number of seconds, a ``timedelta``, or a text with a unit: ``500ms``."""
     found = _with_unit(value, _SECONDS)
     if found is not None:
         return found
     with suppress(TypeError, ValueError, OverflowError):
         if not isinstance(value, bool):
-            return float(unquoted(value) if isinstance(value, str) else value)
+            return float(unquoted(value) if isinstance(value, str) else in_seconds(value))
     raise ValueError(f"must be a number of seconds, such as 0.5 or 500ms, not {value!r}")
 
 

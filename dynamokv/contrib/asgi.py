@@ -24,6 +24,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.node import AsyncNode, refresh
 from dynamokv.contrib import web
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
+from dynamokv.durations import Duration
 from dynamokv.errors import DynamoKVError, UsageError
 
 Message: TypeAlias = MutableMapping[str, Any]
@@ -100,7 +101,7 @@ async def _ask(store: Any, name: str) -> Any:
 def lifespan(
     address: str | None = None,
     *,
-    startup_wait: float | None = STARTUP_WAIT_SECONDS,
+    startup_wait: Duration | None = STARTUP_WAIT_SECONDS,
     **settings: Any,
 ) -> Callable[[Any], AbstractAsyncContextManager[None]]:
     """The ``lifespan`` of an application that is a member: its store is ``app.state.kv``.

@@ -19,6 +19,7 @@ from dynamokv.api.background import STARTUP_WAIT_SECONDS, BackgroundNode
 from dynamokv.api.node import Node
 from dynamokv.contrib import web
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
+from dynamokv.durations import Duration
 from dynamokv.errors import DynamoKVError
 
 
@@ -63,7 +64,7 @@ class Monitor:
 def join_in_background(
     address: str | None = None,
     *,
-    startup_wait: float | None = STARTUP_WAIT_SECONDS,
+    startup_wait: Duration | None = STARTUP_WAIT_SECONDS,
     **settings: Any,
 ) -> Node:
     """Like ``dynamokv.join``, but blocks for at most ``startup_wait`` seconds.

@@ -20,6 +20,7 @@ from dynamokv.api.handles import AsyncClosing, Closing, Limiting
 from dynamokv.api.management import AsyncManagement, BlockingManagement, checked
 from dynamokv.api.views import ClientView, NodeView
 from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.durations import Duration
 from dynamokv.protocol.node import Node
 from dynamokv.runtime import metrics, owners, status
 from dynamokv.runtime.rate_limits import changed, limit_core
@@ -60,7 +61,7 @@ class _AsyncChanges(AsyncManagement):
     session: SimulatedSession
 
     async def _manage(
-        self, action: Management, names: Sequence[str], timeout: float | None, **options: Any
+        self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
     ) -> dict[str, Any]:
         names, seconds = checked(names, timeout, **options)
         lock = self.session.run.lock
@@ -81,7 +82,7 @@ class _BlockingChanges(BlockingManagement):
     session: SimulatedSession
 
     def _manage(
-        self, action: Management, names: Sequence[str], timeout: float | None, **options: Any
+        self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
     ) -> dict[str, Any]:
         names, seconds = checked(names, timeout, **options)
         with self.session.run.lock:
@@ -186,7 +187,7 @@ class AsyncSimulatedNode(_Member, _AsyncChanges, AsyncClosing):
         """Stop the member cleanly. ``Ring.restart`` starts it again."""
         self.session.stop()
 
-    async def leave(self, *, timeout: float | None = None) -> None:
+    async def leave(self, *, timeout: Duration | None = None) -> None:
         """Leave the ring permanently, as ``AsyncNode.leave`` does. The default ``timeout`` is 60 s
         of virtual time."""
         await self._manage(Management.LEAVE, [self.node_id], timeout)
@@ -212,7 +213,7 @@ class SimulatedNode(_Member, _BlockingChanges, Closing):
         """Stop the member cleanly. ``Ring.restart`` starts it again."""
         self.session.stop()
 
-    def leave(self, *, timeout: float | None = None) -> None:
+    def leave(self, *, timeout: Duration | None = None) -> None:
         """Leave the ring permanently, as ``Node.leave`` does. The default ``timeout`` is 60 s of
         virtual time."""
         self._manage(Management.LEAVE, [self.node_id], timeout)
@@ -244,7 +245,7 @@ class AsyncSimulatedClient(_Client, _AsyncChanges, AsyncClosing):
         """Close the client. It cannot be restarted."""
         self.session.stop()
 
-    async def leave(self, member: str, *, timeout: float | None = None) -> None:
+    async def leave(self, member: str, *, timeout: Duration | None = None) -> None:
         """Let a member leave the ring permanently, as ``DistributedKVStore.leave`` does."""
         await self._manage(Management.LEAVE, [member], timeout)
 
@@ -278,7 +279,7 @@ class SimulatedClient(_Client, _BlockingChanges, Closing):
         """Close the client. It cannot be restarted."""
         self.session.stop()
 
-    def leave(self, member: str, *, timeout: float | None = None) -> None:
+    def leave(self, member: str, *, timeout: Duration | None = None) -> None:
         """Let a member leave the ring permanently, as ``Client.leave`` does."""
         self._manage(Management.LEAVE, [member], timeout)
 

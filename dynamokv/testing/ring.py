@@ -22,6 +22,7 @@ from dynamokv import limits
 from dynamokv.api import calls
 from dynamokv.api.handles import Closing
 from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.durations import Duration, in_seconds
 from dynamokv.errors import ConfigError, JoinTimeout, UsageError
 from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.readiness import LINKS_GRACE_SECONDS
@@ -90,7 +91,7 @@ class Ring(Closing):
         return len(self.nodes)
 
     def client(
-        self, nodes: Iterable[Which] | None = None, *, timeout: float = 10.0, **settings: Any
+        self, nodes: Iterable[Which] | None = None, *, timeout: Duration = 10.0, **settings: Any
     ) -> SimulatedClient:
         """Return a new, connected client, like ``dynamokv.connect``. Clients are named ``c1``,
         ``c2``, ...
@@ -273,14 +274,14 @@ class Ring(Closing):
         """Virtual time since the start of the members."""
         return self._run.seconds
 
-    def advance(self, seconds: float) -> None:
+    def advance(self, seconds: Duration) -> None:
         """Let ``seconds`` of virtual time pass: values expire, disks sync, and faults are detected.
 
         Raises:
             UsageError: ``seconds`` is not a positive number.
         """
         with self._run.busy():
-            self.cluster.run(_checked_seconds(seconds))
+            self.cluster.run(_checked_seconds(in_seconds(seconds)))
 
     # --- what it looks like -----------------------------------------------------------------------
 

@@ -18,6 +18,7 @@ from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.session import Access
+from dynamokv.durations import Duration
 
 
 class AsyncAtomicBucket(Handle):
@@ -62,13 +63,13 @@ class AsyncAtomicBucket(Handle):
         above that, it is an estimate within a few percent."""
         return await self._run(listing.estimated_count(self._session, self._scope))
 
-    async def get(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
+    async def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Return the current value of ``key``, or ``default`` if the key does not exist. Raises
         ``ReadFailed`` or ``Unavailable`` unless a majority of the key's replicas answers."""
         return await self._run(calls.get(self._scope, key, default, timeout))
 
     async def read(
-        self, key: Key, default: Any = None, *, timeout: float | None = None
+        self, key: Key, default: Any = None, *, timeout: Duration | None = None
     ) -> AtomicEntry[Any]:
         """Return an ``AtomicEntry`` with the value of ``key``, its time to live, and the
         ``version`` to pass to ``compare_and_set``. Arguments and errors are those of ``get``."""
@@ -80,7 +81,7 @@ class AsyncAtomicBucket(Handle):
         seen: AtomicEntry[Any] | None,
         *,
         default: Any = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AtomicEntry[Any] | None:
         """Wait until ``key`` has another version than the entry ``seen``, and return its new entry,
         or None if it has not changed within ``timeout`` seconds. Arguments and errors are those of
@@ -98,9 +99,9 @@ class AsyncAtomicBucket(Handle):
         key: Key,
         value: Any,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         request: Key | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Store ``value`` under ``key``, and return the key's new version number.
 
@@ -122,7 +123,7 @@ class AsyncAtomicBucket(Handle):
         *,
         version: int | None = None,
         request: Key | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Delete ``key``, and return whether a value was deleted. If ``version`` is given, delete
         only if the key still has that version. See ``put`` for ``request`` and errors."""
@@ -134,9 +135,9 @@ class AsyncAtomicBucket(Handle):
         key: Key,
         value: Any,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         request: Key | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Store ``value`` only if ``key`` does not exist, and return whether the value was stored.
         Options and errors are those of ``put``."""
@@ -149,9 +150,9 @@ class AsyncAtomicBucket(Handle):
         value: Any,
         version: int,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         request: Key | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Store ``value`` only if the key's current version equals ``version``, and return whether
         it was stored. Get the version from ``read(key).version``, or pass 0 to require that the key
@@ -160,7 +161,7 @@ class AsyncAtomicBucket(Handle):
         options: Any = {"version": version, "ttl": ttl, "request": request, "timeout": timeout}
         return (await self._run(calls.write(self._scope, key, value, **options))).applied
 
-    async def pop(self, key: Key, default: Any = None, *, timeout: float | None = None) -> Any:
+    async def pop(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Atomically delete ``key`` and return its value, or ``default`` if the key does not exist.
         Retries after a conflicting write; ``timeout`` and errors are those of ``update``."""
         steps = updates.pop(self._session.connection, self._scope, key, default, timeout)
@@ -172,9 +173,9 @@ class AsyncAtomicBucket(Handle):
         delta: int = 1,
         default: int = 0,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         request: Key | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Atomically add ``delta`` to the integer under ``key``, and return the new value. A
         missing key starts at ``default``. ``ttl`` applies only when the key is created; later
@@ -192,9 +193,9 @@ class AsyncAtomicBucket(Handle):
         delta: int = 1,
         default: int = 0,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         request: Key | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Atomically subtract ``delta`` from the integer under ``key``, and return the new value,
         which may be negative. The other arguments and the errors are those of ``incr``."""
@@ -202,7 +203,7 @@ class AsyncAtomicBucket(Handle):
         return await self.incr(key, calls.negated(delta), default, **options)
 
     async def touch(
-        self, key: Key, ttl: float | None = None, *, timeout: float | None = None
+        self, key: Key, ttl: Duration | None = None, *, timeout: Duration | None = None
     ) -> bool:
         """Make ``key`` expire ``ttl`` seconds from now, and return whether the key exists. Without
         a ``ttl`` here or as the bucket's default, the key no longer expires. The key's value and
@@ -215,8 +216,8 @@ class AsyncAtomicBucket(Handle):
         fn: Callable[[Any], Any],
         *,
         default: Any = None,
-        ttl: float | None = None,
-        timeout: float | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> Any:
         """Atomically replace the value of ``key`` with ``fn(value)``, and return the new value. If
         another write changes the key first, ``fn`` is called again after a backoff.
@@ -238,14 +239,14 @@ class AsyncAtomicBucket(Handle):
         return await run_steps_async(steps, self._run, self._session)
 
     async def batch_get(
-        self, keys: Iterable[Key], default: Any = None, *, timeout: float | None = None
+        self, keys: Iterable[Key], default: Any = None, *, timeout: Duration | None = None
     ) -> BatchResult[Any]:
         """Read many keys, and return a dict of their values, with ``default`` for missing keys.
         This is not a snapshot. If a key fails, its exception is put in the result's ``errors``."""
         return await self._run(batches.batch_get(self._scope, keys, default, timeout))
 
     async def batch_put(
-        self, items: Items, *, ttl: float | None = None, timeout: float | None = None
+        self, items: Items, *, ttl: Duration | None = None, timeout: Duration | None = None
     ) -> BatchResult[int]:
         """Write a mapping or (key, value) pairs, and return a dict with each key's new version.
         This is not a transaction: if a key fails, its exception is put in the result's
@@ -253,7 +254,7 @@ class AsyncAtomicBucket(Handle):
         return await self._run(batches.batch_put(self._scope, items, ttl, timeout))
 
     async def batch_delete(
-        self, keys: Iterable[Key], *, timeout: float | None = None
+        self, keys: Iterable[Key], *, timeout: Duration | None = None
     ) -> BatchResult[bool]:
         """Delete many keys, and return a dict that says for each key whether it existed. This is
         not a transaction: if a key fails, its exception is put in the result's ``errors``."""

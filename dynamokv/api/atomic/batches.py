@@ -18,6 +18,7 @@ from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.session import Access
+from dynamokv.durations import Duration
 from dynamokv.wire.atomic import ANY_VERSION, Action
 
 T = TypeVar("T")
@@ -26,7 +27,7 @@ _GONE: Final = object()
 
 
 def batch_get(
-    scope: Scope, keys: Iterable[Key], default: Any, timeout: float | None
+    scope: Scope, keys: Iterable[Key], default: Any, timeout: Duration | None
 ) -> Call[BatchResult[Any]]:
 
     def get(key: Key, _: bytes, seconds: float | None) -> Call[Any]:
@@ -36,7 +37,7 @@ def batch_get(
 
 
 def batch_put(
-    scope: Scope, items: Items, ttl: float | None, timeout: float | None
+    scope: Scope, items: Items, ttl: Duration | None, timeout: Duration | None
 ) -> Call[BatchResult[int]]:
     """Write many keys; their new versions. If a key is given twice, its last value is written."""
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
@@ -50,7 +51,7 @@ def batch_put(
 
 
 def batch_delete(
-    scope: Scope, keys: Iterable[Key], timeout: float | None
+    scope: Scope, keys: Iterable[Key], timeout: Duration | None
 ) -> Call[BatchResult[bool]]:
     """Delete many keys; for each, whether it had a value."""
 
@@ -82,7 +83,7 @@ def _batch(
     scope: Scope,
     keys: Iterable[Key],
     call_of: Callable[[Key, bytes, float | None], Call[T]],
-    timeout: float | None,
+    timeout: Duration | None,
     content_of: Callable[[Key], bytes] = lambda _: b"",
 ) -> Call[BatchResult[T]]:
     """Run ``call_of(key, content, timeout)`` for each key."""

@@ -11,6 +11,7 @@ from dynamokv import errors, gil
 from dynamokv.api.calls import Call, Key, Scope, milliseconds
 from dynamokv.api.replies import error_of
 from dynamokv.api.values import decode_value, encode_value
+from dynamokv.durations import Duration
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import ANY_VERSION, INTEGER, INTEGER_MAX, NO_TOKEN, VALUE, Action
@@ -66,7 +67,7 @@ class AtomicEntry(Generic[T]):
         return f"AtomicEntry(value={self.value!r}, version={self.version}, ttl={self.ttl})"
 
 
-def read(scope: Scope, key: Key, default: Any, timeout: float | None) -> Call[AtomicEntry[Any]]:
+def read(scope: Scope, key: Key, default: Any, timeout: Duration | None) -> Call[AtomicEntry[Any]]:
     """The value with its version."""
     return entry_of(scope, (yield from ask(scope, key, timeout, Action.READ)), default)
 
@@ -79,7 +80,7 @@ def entry_of(scope: Scope, done: m.AtomicDone, default: Any) -> AtomicEntry[Any]
     return AtomicEntry(decode(scope, done.content), done.version, ttl)
 
 
-def get(scope: Scope, key: Key, default: Any, timeout: float | None) -> Call[Any]:
+def get(scope: Scope, key: Key, default: Any, timeout: Duration | None) -> Call[Any]:
     """The value, or the default."""
     done = yield from ask(scope, key, timeout, Action.READ)
     return decode(scope, done.content) if done.applied else default
@@ -96,9 +97,9 @@ def write(
     value: Any,
     *,
     version: int | None = None,
-    ttl: float | None = None,
+    ttl: Duration | None = None,
     request: Key | None = None,
-    timeout: float | None = None,
+    timeout: Duration | None = None,
     keeps_expiry: bool = False,
 ) -> Call[m.AtomicDone]:
     """Write a value, if the key has this version; None for any."""
@@ -115,7 +116,7 @@ def delete(
     *,
     version: int | None = None,
     request: Key | None = None,
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Call[bool]:
     """Whether there was a value, of this version, that is gone now."""
     options = (_NO_VALUE, _checked_version(version))
@@ -123,7 +124,7 @@ def delete(
     return done.applied
 
 
-def touch(scope: Scope, key: Key, ttl: float | None, timeout: float | None) -> Call[bool]:
+def touch(scope: Scope, key: Key, ttl: Duration | None, timeout: Duration | None) -> Call[bool]:
     """Set the expiry, and return whether the key exists."""
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
     options = (_NO_VALUE, ANY_VERSION, ttl_ms)
@@ -136,9 +137,9 @@ def increment(
     delta: int,
     default: int,
     *,
-    ttl: float | None = None,
+    ttl: Duration | None = None,
     request: Key | None = None,
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Call[int]:
     """The new value."""
     for name, number in (("delta", delta), ("default", default)):
@@ -170,7 +171,7 @@ def increment_existing(scope: Scope, key: Key, delta: int) -> Call[int | None]:
 def ask(
     scope: Scope,
     key: Key,
-    timeout: float | None,
+    timeout: Duration | None,
     action: Action,
     content: bytes = _NO_VALUE,
     expected: int = ANY_VERSION,

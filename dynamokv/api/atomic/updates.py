@@ -26,6 +26,7 @@ from dynamokv.api.atomic import calls
 from dynamokv.api.atomic.turns import TURN_SECONDS, Steps, Turn, Wait, next_number
 from dynamokv.api.calls import Key, Scope, milliseconds
 from dynamokv.api.values import PLAIN
+from dynamokv.durations import Duration
 from dynamokv.wire.atomic import Action
 
 STREAK_MAX: Final = 32
@@ -56,8 +57,8 @@ def update(
     key: Key,
     fn: Callable[[Any], Any],
     default: Any,
-    ttl: float | None,
-    timeout: float | None,
+    ttl: Duration | None,
+    timeout: Duration | None,
 ) -> Steps:
     """Replace the value by ``fn(value)``, and return that."""
     if not callable(fn):
@@ -84,7 +85,7 @@ def update(
     return _Attempts(session, scope, key, timeout).run(change, ttl_ms)
 
 
-def pop(session: object, scope: Scope, key: Key, default: Any, timeout: float | None) -> Steps:
+def pop(session: object, scope: Scope, key: Key, default: Any, timeout: Duration | None) -> Steps:
     """Delete the value, and return it."""
 
     def change(content: bytes) -> tuple[bytes | None, Any]:
@@ -96,7 +97,7 @@ def pop(session: object, scope: Scope, key: Key, default: Any, timeout: float | 
 class _Attempts:
     """The attempts of one call."""
 
-    def __init__(self, session: object, scope: Scope, key: Key, timeout: float | None) -> None:
+    def __init__(self, session: object, scope: Scope, key: Key, timeout: Duration | None) -> None:
         self._scope = scope
         self._key = key
         self._timeout = timeout
@@ -155,7 +156,7 @@ class _Attempts:
             return None
         return seen
 
-    def _budget(self) -> float | None:
+    def _budget(self) -> Duration | None:
         """The timeout of the next request: the time that is left, rounded up to a step."""
         spent_steps = int((1 - self._left() / self._seconds) * BUDGET_STEPS)
         return self._seconds * (1 - spent_steps / BUDGET_STEPS) if spent_steps else self._timeout

@@ -27,6 +27,7 @@ from dynamokv.api.feeds.keys import WatchedKeys
 from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, Subscription
 from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.durations import Duration
 from dynamokv.errors import ClosedError, DynamoKVError, Overloaded
 from dynamokv.logs import get_logger
 from dynamokv.types import Consistency
@@ -121,7 +122,9 @@ class LocalCopies:
             self.hits += 1
         return state
 
-    def read(self, scope: Scope, key: Key, max_stale: float, timeout: float | None) -> Call[State]:
+    def read(
+        self, scope: Scope, key: Key, max_stale: float, timeout: Duration | None
+    ) -> Call[State]:
         """Ask the ring for the state of a key, and keep a copy from now on. A lower level than
         ``QUORUM`` could miss a write of any age, so it is not used."""
         level = Consistency.ALL if scope.level == Consistency.ALL else Consistency.QUORUM

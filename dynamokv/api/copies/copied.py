@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, Copies, Key, Level, Scope
 from dynamokv.api.sessions.session import Access
+from dynamokv.durations import Duration, timedelta
 from dynamokv.errors import UsageError
 from dynamokv.wire import messages as m
 
@@ -39,8 +40,10 @@ def copies_of(session: Access, scope: Scope) -> LocalCopies:
     return LocalCopies.of(scheduler, scope)
 
 
-def checked(max_stale: float) -> float:
+def checked(max_stale: Duration) -> float:
     """A valid ``max_stale``. Raises ``UsageError`` for any other."""
+    if isinstance(max_stale, timedelta):
+        max_stale = max_stale.total_seconds()
     is_number = isinstance(max_stale, (int, float)) and not isinstance(max_stale, bool)
     if not is_number or not MAX_STALE_SECONDS_MIN <= max_stale < inf:
         raise UsageError(
@@ -56,7 +59,7 @@ def get(
     key: Key,
     default: Any,
     consistency: Level,
-    timeout: float | None,
+    timeout: Duration | None,
 ) -> Call[Any]:
     """``calls.get``, which also tells the copies of a read of this member's own replica."""
     record = calls.read_here(session, scope, key, consistency, timeout)

@@ -16,6 +16,7 @@ from dynamokv.api.handles import Handle
 from dynamokv.api.locks.lease import Future
 from dynamokv.api.sessions.scheduler import Action
 from dynamokv.api.values import decode_value
+from dynamokv.durations import Duration
 from dynamokv.errors import ClosedError, DynamoKVError
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.threads import check_may_wait
@@ -91,7 +92,7 @@ class BaseSubscription(Handle):
             self.close()  # another thread may have closed it while it was being started
             raise ClosedError(CLOSED)
 
-    def _deadline(self, timeout: float | None) -> Callable[[], float | None]:
+    def _deadline(self, timeout: Duration | None) -> Callable[[], float | None]:
         """What returns the seconds that are left of a timeout."""
         seconds, now = seconds_to_wait(timeout), self._store._scope.clock.monotonic
         began = now()
@@ -126,7 +127,7 @@ class Subscription(BaseSubscription):
         named, inbox = self._named(channels), self._running()
         self._wait(inbox, partial(inbox.add, named))
 
-    def get(self, timeout: float | None = None) -> Message | None:
+    def get(self, timeout: Duration | None = None) -> Message | None:
         """Wait for the next message, and return it.
 
         Args:
@@ -193,7 +194,7 @@ class AsyncSubscription(BaseSubscription):
         await self._wait(inbox, partial(inbox.add, self._unstarted | named))
         self._unstarted = {}
 
-    async def get(self, timeout: float | None = None) -> Message | None:
+    async def get(self, timeout: Duration | None = None) -> Message | None:
         """Wait for the next message, and return it, or None if none has come within ``timeout``
         seconds. The errors are those of ``Subscription.get``."""
         left = self._deadline(timeout)

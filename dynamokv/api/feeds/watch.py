@@ -11,6 +11,7 @@ from dynamokv.api.calls import Key, Scope, nothing
 from dynamokv.api.feeds.watcher import Mark, State, Watcher
 from dynamokv.api.handles import Handle
 from dynamokv.api.sessions.session import Access
+from dynamokv.durations import Duration, in_seconds
 from dynamokv.errors import ClosedError, DynamoKVError, UsageError
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.threads import check_may_wait
@@ -54,13 +55,13 @@ class BaseWatch(Handle, Generic[E]):
         if self._watcher is not None and not self._watcher.scheduler.is_inherited:
             self._watcher.stop()
 
-    def _running(self, timeout: float | None) -> tuple[Watcher, float | None]:
+    def _running(self, timeout: Duration | None) -> tuple[Watcher, float | None]:
         """The watcher in the present process, and the checked timeout."""
-        timeout = seconds_to_wait(timeout)
+        seconds = seconds_to_wait(timeout)
         scheduler = self._store._session.scheduler()
         if self._watcher is None or self._watcher.scheduler is not scheduler:
             self._watcher = self._kind(scheduler, self._store._scope, self._key)
-        return self._watcher, timeout
+        return self._watcher, seconds
 
     def _check_open(self) -> None:
         if self._closed:
@@ -83,7 +84,7 @@ class Watch(BaseWatch[E]):
     entry, and then an entry for each later state. States may be skipped if the key changes faster
     than they are taken. After an error, the watch continues with the next call."""
 
-    def get(self, timeout: float | None = None) -> E | None:
+    def get(self, timeout: Duration | None = None) -> E | None:
         """Wait for the next state of the key, and return its entry.
 
         Args:
@@ -98,10 +99,10 @@ class Watch(BaseWatch[E]):
             Overloaded: a rate limit, or the limit of watched keys, was reached.
             HandleError: the watch or its store is closed.
         """
-        watcher, timeout = self._running(timeout)
+        watcher, seconds = self._running(timeout)
         check_may_wait()
         future = ThreadFuture()
-        give_up = watcher.look(self._seen, timeout, future)
+        give_up = watcher.look(self._seen, seconds, future)
         try:
             self._check_open()
             result = watcher.scheduler.wait(future, None)
@@ -136,13 +137,13 @@ class AsyncWatch(BaseWatch[E]):
     to get the present entry, and then an entry for each later state. Otherwise it is like
     ``Watch``. A call that is cancelled loses no state."""
 
-    async def get(self, timeout: float | None = None) -> E | None:
+    async def get(self, timeout: Duration | None = None) -> E | None:
         """Wait for the next state of the key, and return its entry, or None if the key has not
         changed within ``timeout`` seconds. The errors are those of ``Watch.get``."""
         await self._store._run(nothing())
-        watcher, timeout = self._running(timeout)
+        watcher, seconds = self._running(timeout)
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        give_up = watcher.look(self._seen, timeout, future)
+        give_up = watcher.look(self._seen, seconds, future)
         try:
             self._check_open()
             result = await watcher.scheduler.wait_async(future, None)
@@ -171,10 +172,11 @@ class AsyncWatch(BaseWatch[E]):
         self.close()
 
 
-def seconds_to_wait(timeout: float | None) -> float | None:
+def seconds_to_wait(timeout: Duration | None) -> float | None:
     """A checked timeout; None for no limit. Raises ``UsageError``."""
     if timeout is None:
         return None
+    timeout = in_seconds(timeout)
     if isinstance(timeout, bool) or not isinstance(timeout, (int, float)) or not timeout >= 0:
         raise UsageError(
             f"timeout must be a number of seconds, 0 or more, or None for no limit, not {timeout!r}"

@@ -13,6 +13,7 @@ from typing import Any, Protocol
 from dynamokv.api.locks.holder import Holder, Store, acquire_seconds, timeout_of
 from dynamokv.api.locks.lease import REPLY_SECONDS, Lease
 from dynamokv.api.sessions.scheduler import log
+from dynamokv.durations import Duration
 from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
 
 _tasks: set[asyncio.Task[None]] = set()
@@ -108,7 +109,7 @@ class AsyncLock(AsyncHolder):
     """
 
     async def acquire(
-        self, blocking: bool | float | None = True, timeout: float | None = None
+        self, blocking: bool | Duration | None = True, timeout: Duration | None = None
     ) -> bool:
         """Wait for the lock, and return True once it is acquired, or False if the timeout passes.
         While the ring is unreachable, the call retries and logs a warning.

@@ -11,6 +11,7 @@ from dynamokv.api.calls import Key
 from dynamokv.api.locks.holder import Holder, Store, acquire_seconds, timeout_of
 from dynamokv.api.locks.lease import Lease
 from dynamokv.api.sessions.session import STUCK
+from dynamokv.durations import Duration
 from dynamokv.errors import ClosedError, Indeterminate, UsageError
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.threads import check_may_wait
@@ -22,7 +23,7 @@ class BlockingHolder(Holder):
     _blocks = True
 
     def __init__(
-        self, store: Store, name: Key, ttl: float, on_lost: Callable[[], object] | None
+        self, store: Store, name: Key, ttl: Duration, on_lost: Callable[[], object] | None
     ) -> None:
         if inspect.iscoroutinefunction(on_lost):
             raise UsageError("on_lost of a blocking lock cannot be async: pass a plain function")
@@ -69,7 +70,9 @@ class Lock(BlockingHolder):
     about ``ttl`` seconds loses the lock: check ``held``, and use the fencing ``token``.
     """
 
-    def acquire(self, blocking: bool | float | None = True, timeout: float | None = None) -> bool:
+    def acquire(
+        self, blocking: bool | Duration | None = True, timeout: Duration | None = None
+    ) -> bool:
         """Wait for the lock, and return True once it is acquired, or False if the timeout passes.
         While the ring is unreachable, the call retries and logs a warning.
 

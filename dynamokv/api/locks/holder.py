@@ -25,6 +25,7 @@ from dynamokv.api.handles import Handle
 from dynamokv.api.locks.lease import REPLY_SECONDS, Candidacy, Lease, terms_of
 from dynamokv.api.sessions.scheduler import Scheduler, log
 from dynamokv.api.sessions.session import ANSWER_GRACE_SECONDS, Access
+from dynamokv.durations import Duration, in_seconds
 from dynamokv.errors import DynamoKVError, UsageError
 from dynamokv.wire.atomic import Action
 
@@ -47,7 +48,7 @@ class Holder(Handle, abc.ABC):
     """Whether it belongs to the blocking API."""
 
     def __init__(
-        self, store: Store, name: Key, ttl: float, on_lost: Callable[[], object] | None
+        self, store: Store, name: Key, ttl: Duration, on_lost: Callable[[], object] | None
     ) -> None:
         if on_lost is not None and not callable(on_lost):
             raise UsageError(f"on_lost must be a function without arguments, not {on_lost!r}")
@@ -184,7 +185,7 @@ def acquire_seconds(timeout: float | None) -> float | None:
     return None if timeout is None else max(timeout, REPLY_SECONDS) + ANSWER_GRACE_SECONDS
 
 
-def timeout_of(blocking: bool | float | None, timeout: float | None) -> float | None:
+def timeout_of(blocking: bool | Duration | None, timeout: Duration | None) -> float | None:
     """The seconds that ``acquire`` may wait; None for no limit. Raises ``UsageError``."""
     if blocking is not True and blocking is not None:
         if timeout is not None:
@@ -192,6 +193,7 @@ def timeout_of(blocking: bool | float | None, timeout: float | None) -> float | 
         timeout = blocking or 0
     if timeout is None:
         return None
+    timeout = in_seconds(timeout)
     if isinstance(timeout, bool) or not isinstance(timeout, (int, float)) or not timeout >= 0:
         raise UsageError(
             f"timeout must be a number of seconds, 0 or more, or None for no limit, not {timeout!r}"

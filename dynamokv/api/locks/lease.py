@@ -30,6 +30,7 @@ from dynamokv.api.calls import Call, Key, Scope, milliseconds
 from dynamokv.api.locks.waiters import Waiters
 from dynamokv.api.sessions.scheduler import Scheduler, Task, Timer, log
 from dynamokv.classes import NamedTuple
+from dynamokv.durations import Duration
 from dynamokv.errors import ClosedError, DynamoKVError, Indeterminate, InvalidKey, UsageError
 from dynamokv.runtime.thread import CLOSED
 from dynamokv.wire import atomic
@@ -89,7 +90,7 @@ class Terms(NamedTuple):
     ttl: float
 
 
-def terms_of(scope: Scope, name: Key, ttl: float) -> Terms:
+def terms_of(scope: Scope, name: Key, ttl: Duration) -> Terms:
     """Check the arguments of a lock. Raises ``InvalidKey`` or ``UsageError``."""
     if ttl == math.inf:
         raise UsageError("a lock's ttl must be finite, or a crashed holder keeps the lock forever")

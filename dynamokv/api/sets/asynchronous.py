@@ -14,6 +14,7 @@ from dynamokv.api.listing import Pages
 from dynamokv.api.sessions.session import Access
 from dynamokv.api.sets import calls
 from dynamokv.api.sets.blocking import SetBucket
+from dynamokv.durations import Duration
 
 
 class AsyncSetBucket(Handle):
@@ -34,7 +35,7 @@ class AsyncSetBucket(Handle):
         return SetBucket(Bucket(view, self._scope)._run, self._scope, view)
 
     async def get(
-        self, key: Key, *, consistency: Level | None = None, timeout: float | None = None
+        self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
     ) -> set[Any]:
         """Return the items of ``key`` as a new Python set, which is empty for a missing key.
 
@@ -48,9 +49,9 @@ class AsyncSetBucket(Handle):
         self,
         key: Key,
         *items: Hashable,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Add items to the set ``key``, and create the set if it is missing.
 
@@ -71,9 +72,9 @@ class AsyncSetBucket(Handle):
         self,
         key: Key,
         *items: Hashable,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Remove items from the set ``key``. A missing item is not an error, and an item that is
         added concurrently stays. Options and errors are those of ``add``."""
@@ -81,7 +82,7 @@ class AsyncSetBucket(Handle):
             await run_steps_async(change.in_turn(self._session), self._run, self._session)
 
     async def delete(
-        self, key: Key, *, consistency: Level | None = None, timeout: float | None = None
+        self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
     ) -> None:
         """Remove all items from the set ``key``. A missing key is not an error, and items that are
         added concurrently stay. Options and errors are those of ``add``."""

@@ -12,6 +12,7 @@ from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.sessions.session import Access
 from dynamokv.api.sets import calls
+from dynamokv.durations import Duration
 
 
 class SetBucket(Handle):
@@ -27,7 +28,7 @@ class SetBucket(Handle):
     # --- generated: edit asynchronous.py ----------------------------------------------------------
 
     def get(
-        self, key: Key, *, consistency: Level | None = None, timeout: float | None = None
+        self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
     ) -> set[Any]:
         """Return the items of ``key`` as a new Python set, which is empty for a missing key.
 
@@ -41,9 +42,9 @@ class SetBucket(Handle):
         self,
         key: Key,
         *items: Hashable,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Add items to the set ``key``, and create the set if it is missing.
 
@@ -64,9 +65,9 @@ class SetBucket(Handle):
         self,
         key: Key,
         *items: Hashable,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         consistency: Level | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Remove items from the set ``key``. A missing item is not an error, and an item that is
         added concurrently stays. Options and errors are those of ``add``."""
@@ -74,7 +75,7 @@ class SetBucket(Handle):
             run_steps(change.in_turn(self._session), self._run, self._session)
 
     def delete(
-        self, key: Key, *, consistency: Level | None = None, timeout: float | None = None
+        self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
     ) -> None:
         """Remove all items from the set ``key``. A missing key is not an error, and items that are
         added concurrently stay. Options and errors are those of ``add``."""

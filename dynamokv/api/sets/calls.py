@@ -37,6 +37,7 @@ from dynamokv.api.sessions.session import Access
 from dynamokv.api.sets import stored
 from dynamokv.api.values import decode_value, encode_value
 from dynamokv.causality.add_wins_set import SetState
+from dynamokv.durations import Duration
 from dynamokv.ports import Serializer
 from dynamokv.wire import messages as m
 from dynamokv.wire.context import token_of
@@ -65,7 +66,9 @@ def _note_fork() -> None:
 os.register_at_fork(after_in_child=_note_fork)
 
 
-def get(scope: Scope, key: Key, consistency: Level | None, timeout: float | None) -> Call[set[Any]]:
+def get(
+    scope: Scope, key: Key, consistency: Level | None, timeout: Duration | None
+) -> Call[set[Any]]:
     """The items of a key."""
     level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
     reply = yield m.GetRequest(0, 0, budget_ms, level, False, [scope.name(key)])
@@ -150,9 +153,9 @@ class Change:
         key: Key,
         added: Collection[Any],
         removed: Collection[Any] | None,
-        ttl: float | None,
+        ttl: Duration | None,
         consistency: Level | None,
-        timeout: float | None,
+        timeout: Duration | None,
     ) -> None:
         self._scope = scope
         self._key = key
