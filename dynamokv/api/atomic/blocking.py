@@ -208,6 +208,7 @@ class AtomicBucket(Handle):
         *,
         default: Any = None,
         ttl: Duration | None = None,
+        renew: bool = False,
         timeout: Duration | None = None,
     ) -> Any:
         """Atomically replace the value of ``key`` with ``fn(value)``, and return the new value. If
@@ -217,6 +218,7 @@ class AtomicBucket(Handle):
             fn: takes the current value, or a copy of ``default`` if the key is missing. It must not
                 be a coroutine function. If it raises an exception, nothing is written.
             ttl: seconds until the value expires. Applies only when the key is created.
+            renew: apply ``ttl`` at every write, as ``put`` does, instead of keeping the expiry.
             timeout: seconds for the whole call, including all retries.
 
         Raises:
@@ -225,7 +227,7 @@ class AtomicBucket(Handle):
             Indeterminate, Unavailable: the write failed, as for ``put``.
         """
         steps = updates.update(
-            self._session.connection, self._scope, key, fn, default, ttl, timeout
+            self._session.connection, self._scope, key, fn, default, ttl, timeout, renew
         )
         return run_steps(steps, self._run, self._session)
 

@@ -59,6 +59,7 @@ def update(
     default: Any,
     ttl: Duration | None,
     timeout: Duration | None,
+    renew: bool = False,
 ) -> Steps:
     """Replace the value by ``fn(value)``, and return that."""
     if not callable(fn):
@@ -82,7 +83,7 @@ def update(
         return calls.encode(scope, value), value
 
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
-    return _Attempts(session, scope, key, timeout).run(change, ttl_ms)
+    return _Attempts(session, scope, key, timeout).run(change, ttl_ms, keeps_expiry=not renew)
 
 
 def pop(session: object, scope: Scope, key: Key, default: Any, timeout: Duration | None) -> Steps:
@@ -108,7 +109,7 @@ class _Attempts:
         self._lost = 0
         self._queue = session, scope.name(key)
 
-    def run(self, change: Change, ttl_ms: int) -> Steps:
+    def run(self, change: Change, ttl_ms: int, keeps_expiry: bool = True) -> Steps:
         # Created here, because a generator that never starts does not run its ``finally``.
         scope, key, turn = self._scope, self._key, Turn(*self._queue)
         try:
@@ -126,7 +127,7 @@ class _Attempts:
                 content, result = change(found)
                 if content is None:
                     return result
-                options = (self._budget(), Action.WRITE, content, version, ttl_ms, True)
+                options = (self._budget(), Action.WRITE, content, version, ttl_ms, keeps_expiry)
                 number, began = next_number(), self._now()
                 turn.forget()
                 done = yield calls.ask(scope, key, *options)

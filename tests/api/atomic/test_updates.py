@@ -318,3 +318,14 @@ def test_a_forked_child_has_no_queues(node, key):
         return queued(), os.waitpid(child, 0)[1]
 
     assert node.atomic().update(key, fork) == (1, 0)
+
+
+def test_renew_sets_the_expiry_at_each_write(kv):
+    bucket = kv.atomic("renewed")
+    bucket.put("key", 1, ttl=100)
+    bucket.update("key", abs, ttl=10_000)
+    assert bucket.read("key").ttl <= 100
+    bucket.update("key", abs, ttl=10_000, renew=True)
+    assert 100 < bucket.read("key").ttl <= 10_000
+    bucket.update("key", abs, renew=True)
+    assert bucket.read("key").ttl is None
