@@ -19,7 +19,10 @@ from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
 
 if TYPE_CHECKING:
+    from datetime import timedelta
+
     from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
+    from dynamokv.api.cached.decorator import CacheDecorator
     from dynamokv.api.feeds.messages import AsyncSubscription
     from dynamokv.api.feeds.watch import AsyncWatch
     from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
@@ -30,7 +33,8 @@ T = TypeVar("T")
 
 class AsyncStore(Handle):
     """Base class of asyncio members, clients and buckets, with ``get``, ``put`` and the other
-    key-value calls as coroutines. Await them on the event loop that opened the store."""
+    key-value calls as coroutines. Await them on the event loop that opened the store; those
+    of ``kv.asyncio`` on any loop."""
 
     _scope: Scope
     _session: Access
@@ -414,6 +418,32 @@ class AsyncStore(Handle):
 
         return AsyncElection(self, name, ttl, on_lost)
 
+    def cached(
+        self,
+        ttl: float | timedelta | None = None,
+        *,
+        key: Callable[..., object] | None = None,
+        name: str | None = None,
+        lock_ttl: float | timedelta = 10.0,
+    ) -> CacheDecorator:
+        """Return a decorator that caches the results of a function, method or coroutine function.
+        When many callers miss at once, one of them computes for the whole ring. If the ring is
+        unreachable, the function runs. ``function.invalidate(...)`` discards one result.
+
+        Args:
+            ttl: seconds until a result expires; None uses the bucket's default, or keeps it.
+            key: takes the function's arguments, and returns what identifies the result. By default,
+                all arguments do.
+            name: identifies the function in all processes. By default, its module and name do.
+            lock_ttl: seconds after which another caller takes over from one that has crashed.
+
+        Raises:
+            UsageError: an option is invalid, or the function cannot be cached.
+        """
+        from dynamokv.api.cached.decorator import CacheDecorator
+
+        return CacheDecorator(self, ttl, key, name, lock_ttl)
+
     def __aiter__(self) -> AsyncIterator[Key]:
         return self.keys()
 
@@ -444,7 +474,17 @@ class AsyncStore(Handle):
 
     async def _open(self) -> None:
         """Called by the first call of a store that is not open."""
-        self._session.running()
+        await self._session.connect()
+
+
+class AsyncView(AsyncStore):
+    """The asyncio view of a blocking store, which ``kv.asyncio`` returns."""
+
+    def __init__(self, store: BlockingStore) -> None:
+        from dynamokv.api.sessions.any_loop import for_tasks
+
+        self._session = for_tasks(store._session)
+        self._scope = store._scope
 
 
 class AsyncBucket(AsyncStore):

@@ -18,7 +18,11 @@ from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
 
 if TYPE_CHECKING:
+    from datetime import timedelta
+
+    from dynamokv.api.asynchronous import AsyncBucket, AsyncStore
     from dynamokv.api.atomic.blocking import AtomicBucket
+    from dynamokv.api.cached.decorator import CacheDecorator
     from dynamokv.api.feeds.messages import Subscription
     from dynamokv.api.feeds.watch import Watch
     from dynamokv.api.locks.blocking import Election, Lock
@@ -36,6 +40,14 @@ class BlockingStore(Handle):
 
     _scope: Scope
     _session: Access
+
+    @property
+    def asyncio(self) -> AsyncStore:
+        """An asyncio version of this object, which shares its connection. Its calls can be awaited
+        on any event loop, and never block that loop."""
+        from dynamokv.api.asynchronous import AsyncView
+
+        return AsyncView(self)
 
     # --- generated: edit asynchronous.py ----------------------------------------------------------
 
@@ -392,6 +404,32 @@ class BlockingStore(Handle):
 
         return Election(self, name, ttl, on_lost)
 
+    def cached(
+        self,
+        ttl: float | timedelta | None = None,
+        *,
+        key: Callable[..., object] | None = None,
+        name: str | None = None,
+        lock_ttl: float | timedelta = 10.0,
+    ) -> CacheDecorator:
+        """Return a decorator that caches the results of a function, method or coroutine function.
+        When many callers miss at once, one of them computes for the whole ring. If the ring is
+        unreachable, the function runs. ``function.invalidate(...)`` discards one result.
+
+        Args:
+            ttl: seconds until a result expires; None uses the bucket's default, or keeps it.
+            key: takes the function's arguments, and returns what identifies the result. By default,
+                all arguments do.
+            name: identifies the function in all processes. By default, its module and name do.
+            lock_ttl: seconds after which another caller takes over from one that has crashed.
+
+        Raises:
+            UsageError: an option is invalid, or the function cannot be cached.
+        """
+        from dynamokv.api.cached.decorator import CacheDecorator
+
+        return CacheDecorator(self, ttl, key, name, lock_ttl)
+
     # --- written by hand --------------------------------------------------------------------------
 
     def __iter__(self) -> Iterator[Key]:
@@ -445,6 +483,14 @@ class Bucket(BlockingStore):
         self._session = session
         self._scope = scope
 
+    @property
+    def asyncio(self) -> AsyncBucket:
+        """An asyncio version of this object, which shares its connection. Its calls can be awaited
+        on any event loop, and never block that loop."""
+        from dynamokv.api.asynchronous import AsyncBucket
+
+        return AsyncBucket(super().asyncio, self._scope)
+
 
 class CopiedBucket(Bucket):
     """A bucket of the blocking API whose ``get`` uses local copies."""
@@ -453,6 +499,13 @@ class CopiedBucket(Bucket):
         self._session = session
         self._scope = scope
         self._max_stale = copied.checked(max_stale)
+
+    @property
+    def asyncio(self) -> AsyncBucket:
+        """An asyncio version of this object, for any event loop. It uses the same local copies."""
+        from dynamokv.api.asynchronous import AsyncCopiedBucket
+
+        return AsyncCopiedBucket(super().asyncio, self._scope, self._max_stale)
 
     def get(
         self,

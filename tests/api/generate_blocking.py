@@ -19,6 +19,7 @@ TWINS = (
     ("management.py", "AsyncManagement", "management.py", "BlockingManagement"),
 )
 ASYNCIO_ONLY = {"blocking"}
+BLOCKING_ONLY = {"asyncio"}
 BY_HAND = {"BlockingStore.get", "BlockingStore.put", "BlockingStore.bucket"}
 """Methods whose bodies really differ. Only their signatures and docstrings are copied."""
 
@@ -56,7 +57,7 @@ def generated(source, source_class, target, target_class):
     text = "\n".join(methods)
     for pattern, replacement in REPLACEMENTS:
         text = re.sub(pattern, replacement, text)
-    spans = list(existing.values())
+    spans = [span for name, span in existing.items() if name not in BLOCKING_ONLY]
     lines[spans[0][0].start : spans[-1][1].stop] = [text]
     return "".join(lines)
 

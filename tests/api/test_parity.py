@@ -94,7 +94,7 @@ def test_views_take_nothing(name: str) -> None:
 
 @pytest.mark.parametrize(("blocking", "asynchronous"), PAIRS)
 def test_there_is_nothing_on_one_face_only(blocking: type, asynchronous: type) -> None:
-    twins = set(TWINS) | set(TWINS.values()) | {"start", "blocking"}
+    twins = set(TWINS) | set(TWINS.values()) | {"start", "blocking", "asyncio"}
     assert public(blocking) - twins == public(asynchronous) - twins
 
 
@@ -128,7 +128,10 @@ def test_only_blocking_faces_are_mappings() -> None:
 
 
 def test_atomic_buckets_have_the_same_methods() -> None:
-    assert public(dynamokv.AsyncAtomicBucket) == public(dynamokv.AtomicBucket) | {"blocking"}
+    assert public(dynamokv.AsyncAtomicBucket) ^ public(dynamokv.AtomicBucket) == {
+        "blocking",
+        "asyncio",
+    }
 
 
 @pytest.mark.parametrize("name", ["acquire", "release", "locked"])

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 from dynamokv.api import listing
 from dynamokv.api.atomic import batches, calls, updates
@@ -16,6 +17,9 @@ from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.session import Access
+
+if TYPE_CHECKING:
+    from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
 from dynamokv.durations import Duration
 
 _MISSING = object()
@@ -30,6 +34,16 @@ class AtomicBucket(Handle):
         self._run = run
         self._scope = scope
         self._session = session
+
+    @property
+    def asyncio(self) -> AsyncAtomicBucket:
+        """An asyncio version of this object, which shares its connection. Its calls can be awaited
+        on any event loop, and never block that loop."""
+        from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
+        from dynamokv.api.sessions.any_loop import for_tasks, run_call
+
+        view = for_tasks(self._session)
+        return AsyncAtomicBucket(partial(run_call, view), self._scope, view)
 
     # --- generated: edit asynchronous.py ----------------------------------------------------------
 

@@ -197,7 +197,7 @@ def _pause(scheduler: Scheduler, seconds: float) -> None:
 
 async def _pause_async(scheduler: Scheduler, seconds: float) -> None:
     if seconds > 0:
-        over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        over = scheduler.new_future()
 
         def begin() -> None:
             scheduler.call_later(seconds, partial(_end, over))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import copy
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -208,7 +207,7 @@ class AsyncSubscription(BaseSubscription):
         return self._message(*taken)
 
     async def _wait(self, inbox: Inbox, begin: _Begin) -> bool:
-        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        future = inbox.scheduler.new_future()
         give_up = begin(future)
         try:
             self._check_open()

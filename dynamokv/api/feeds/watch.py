@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import copy
 import sys
 from typing import Any, Generic, Protocol, Self, TypeVar
@@ -142,7 +141,7 @@ class AsyncWatch(BaseWatch[E]):
         changed within ``timeout`` seconds. The errors are those of ``Watch.get``."""
         await self._store._run(nothing())
         watcher, seconds = self._running(timeout)
-        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        future = watcher.scheduler.new_future()
         give_up = watcher.look(self._seen, seconds, future)
         try:
             self._check_open()

@@ -7,14 +7,16 @@ import contextlib
 import inspect
 import threading
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, Protocol
 
 from dynamokv.api.locks.holder import Holder, Store, acquire_seconds, timeout_of
 from dynamokv.api.locks.lease import REPLY_SECONDS, Lease
-from dynamokv.api.sessions.scheduler import log
+from dynamokv.api.sessions.application_loop import running_loop
+from dynamokv.api.sessions.scheduler import Action, Scheduler, log
+from dynamokv.api.sessions.session import STUCK
 from dynamokv.durations import Duration
-from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
+from dynamokv.errors import DynamoKVError, Indeterminate, JoinTimeout, UsageError
 
 _tasks: set[asyncio.Task[None]] = set()
 """Running ``on_lost`` coroutines. The event loop holds only weak references to its tasks."""
@@ -35,6 +37,21 @@ class AsyncHolder(Holder):
                 return task
         return threading.current_thread()
 
+    def _way_to_application(self, scheduler: Scheduler) -> Callable[[Action], None]:
+        """``on_lost`` runs on the loop that acquires, or on a thread if that loop has ended."""
+        loop = running_loop()
+        if loop is None or not scheduler.is_foreign(loop):
+            return super()._way_to_application(scheduler)
+
+        def call(action: Action) -> None:
+            if not scheduler.exiting:
+                try:
+                    loop.call_soon_threadsafe(action)
+                except RuntimeError:
+                    scheduler.call_application(action, blocks=True)
+
+        return call
+
     def _call_on_lost(self, lease: Lease) -> None:
         result = None
         try:
@@ -46,7 +63,7 @@ class AsyncHolder(Holder):
             return
         try:
             loop = asyncio.get_running_loop()
-        except RuntimeError:  # a simulated ring, advanced outside of a loop
+        except RuntimeError:  # its loop has ended, or a simulated ring runs without one
             asyncio.run(self._await_on_lost(lease, result))
         else:
             task = loop.create_task(self._await_on_lost(lease, result))
@@ -79,10 +96,13 @@ class AsyncHolder(Holder):
         return None if timeout is None else max(0.0, timeout - (time.monotonic() - began))
 
     async def _acquire(self, lease: Lease, timeout: float | None) -> bool:
-        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        future = lease.scheduler.new_future()
         try:
             lease.acquire(timeout, future)
-            result = await lease.scheduler.wait_async(future, acquire_seconds(timeout))
+            try:
+                result = await lease.scheduler.wait_async(future, acquire_seconds(timeout))
+            except TimeoutError:
+                raise Indeterminate(1, 0, (), STUCK) from None
             return self._acquired(lease, result)
         except BaseException:
             lease.release()
@@ -94,7 +114,7 @@ class AsyncHolder(Holder):
         if not lease.scheduler.serves(asyncio.get_running_loop()):
             lease.release()
             return
-        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        future = lease.scheduler.new_future()
         lease.release(future)
         with contextlib.suppress(TimeoutError):
             await lease.scheduler.wait_async(future, self._release_seconds())

@@ -95,11 +95,16 @@ class Holder(Handle, abc.ABC):
         lease = self._lease
         return lease if lease is not None and lease.wanted and not lease.inherited else None
 
+    def _way_to_application(self, scheduler: Scheduler) -> Callable[[Callable[[], None]], None]:
+        """What runs a callback of the present caller, when the scheduler has one."""
+        return partial(scheduler.call_application, blocks=self._blocks)
+
     def _new(self, kind: type[L]) -> L:
         scheduler = self._session.scheduler()
+        call_application = self._way_to_application(scheduler)
 
         def on_lost(lease: Lease) -> None:
-            scheduler.call_application(partial(self._call_on_lost, lease), blocks=self._blocks)
+            call_application(partial(self._call_on_lost, lease))
 
         return kind(scheduler, self._terms, self._queues.setdefault(scheduler, deque()), on_lost)
 

@@ -48,9 +48,27 @@ class Timer(Protocol):
         ...
 
 
+class ForeignFuture(asyncio.Future[Any]):
+    """A future that the thread of another event loop sets. The first outcome counts."""
+
+    def set_result(self, result: Any, /) -> None:
+        self._post(super().set_result, result)
+
+    def set_exception(self, exception: type | BaseException, /) -> None:
+        self._post(super().set_exception, exception)
+
+    def _post(self, settle: Callable[[Any], None], outcome: object) -> None:
+        def deliver() -> None:
+            if not self.done():
+                settle(outcome)
+
+        with contextlib.suppress(RuntimeError):  # its loop is closed
+            self.get_loop().call_soon_threadsafe(deliver)
+
+
 class Scheduler(abc.ABC):
-    """The event loop of one process, as leases and watches see it. Only ``post``, ``serves`` and
-    the waits may be called from outside the loop.
+    """The event loop of one process, as leases and watches see it. Only ``post``, ``serves``,
+    ``new_future`` and the waits may be called from outside the loop.
 
     Attributes:
         rng: the random source of the process.
@@ -113,9 +131,25 @@ class Scheduler(abc.ABC):
         """The result of a future that the loop sets. Raises ``TimeoutError`` after ``seconds``."""
         return future.wait(seconds)
 
+    def is_foreign(self, loop: asyncio.AbstractEventLoop) -> bool:
+        """Whether the tasks of this loop run on another thread than the scheduler."""
+        return False
+
+    def new_future(self) -> asyncio.Future[Any]:
+        """A future that the scheduler sets, for ``wait_async`` in the present task."""
+        loop = asyncio.get_running_loop()
+        return ForeignFuture(loop=loop) if self.is_foreign(loop) else loop.create_future()
+
     async def wait_async(self, future: asyncio.Future[Any], seconds: float | None) -> Any:
-        """``wait`` for a task. It shares the loop with the timers, so it needs no timeout."""
-        return await future
+        """``wait`` for a task. One that shares the loop with the timers needs no timeout."""
+        if seconds is None or not isinstance(future, ForeignFuture):
+            return await future
+        # Not ``asyncio.timeout``, which would discard a result that came while the loop was busy.
+        timer = future.get_loop().call_later(seconds, future.set_exception, TimeoutError)
+        try:
+            return await future
+        finally:
+            timer.cancel()
 
 
 class Task:
@@ -219,7 +253,10 @@ class LoopScheduler(Scheduler):
             self._loop.call_soon(action)
 
     def serves(self, loop: asyncio.AbstractEventLoop) -> bool:
-        return loop is self._loop and not self.closed
+        return (loop is self._loop or self._from_outside.alive) and not self.closed
+
+    def is_foreign(self, loop: asyncio.AbstractEventLoop) -> bool:
+        return loop is not self._loop
 
     def may_wait(self) -> bool:
         return super().may_wait() and (running_loop() is not self._loop or is_beside(self._loop))

@@ -77,7 +77,8 @@ class Access(abc.ABC):
 
     @property
     def connection(self) -> object:
-        """Equal for the handles that share a connection. Their atomic updates take turns."""
+        """The session that serves this access. Handles that share it take turns in their atomic
+        updates."""
         return self
 
     @abc.abstractmethod
@@ -110,7 +111,11 @@ class Access(abc.ABC):
         """Run requests concurrently. When all are done, the first error is raised."""
         raise NotImplementedError("this session is blocking, and cannot be awaited")
 
-    def for_threads(self) -> ViewAccess:
+    async def connect(self) -> None:
+        """Open the process for a task, if a call may do that. Raises as ``running`` does."""
+        self.running()
+
+    def for_threads(self) -> Access:
         """The access of the blocking view of an asyncio handle."""
         raise NotImplementedError("only asyncio handles have a blocking view")
 

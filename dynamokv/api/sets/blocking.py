@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator
-from typing import Any
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 from dynamokv.api.atomic.calls import Run
 from dynamokv.api.atomic.turns import run_steps
@@ -11,6 +12,9 @@ from dynamokv.api.calls import Key, Level, Scope
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.sessions.session import Access
+
+if TYPE_CHECKING:
+    from dynamokv.api.sets.asynchronous import AsyncSetBucket
 from dynamokv.api.sets import calls
 from dynamokv.durations import Duration
 
@@ -24,6 +28,16 @@ class SetBucket(Handle):
         self._run = run
         self._scope = scope
         self._session = session
+
+    @property
+    def asyncio(self) -> AsyncSetBucket:
+        """An asyncio version of this object, which shares its connection. Its calls can be awaited
+        on any event loop, and never block that loop."""
+        from dynamokv.api.sessions.any_loop import for_tasks, run_call
+        from dynamokv.api.sets.asynchronous import AsyncSetBucket
+
+        view = for_tasks(self._session)
+        return AsyncSetBucket(partial(run_call, view), self._scope, view)
 
     # --- generated: edit asynchronous.py ----------------------------------------------------------
 
