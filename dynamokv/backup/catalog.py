@@ -14,21 +14,27 @@ Rules:
     - Pruning deletes the files that no manifest refers to, and deletes manifests first. So an
       interrupted pruning leaves surplus files, never a backup with a missing file.
     - A file is deleted only if it has one of these names and starts with the magic bytes of a
-      backup, because other programs also name their folders after the time.
+      backup, because other programs also name their folders after the time. A folder without
+      such a file is no backup, and does not count for ``keep``.
+    - A folder that this user may not read may be a backup of another user. So no older backup is
+      taken for the latest, and no older data file is deleted, because that backup may refer to it.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 from dynamokv.backup import frames, lists
 from dynamokv.backup.frames import Kind
 from dynamokv.backup.lists import Entry
-from dynamokv.backup.targets import FILE_NAME, Target
+from dynamokv.backup.targets import BACKUP_NAME, FILE_NAME, AccessDenied, Target
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import BackupDamaged, BackupError
+from dynamokv.logs import get_logger
 
 MANIFEST: Final = "manifest"
 
@@ -37,6 +43,8 @@ CURE: Final = "restore another backup, or delete this file and make a new backup
 
 _TIME: Final = "%Y%m%dT%H%M%SZ"
 _FIELDS: Final = [bytes, str, int, int, int, list, list]
+
+_log = get_logger("dynamokv.backup")
 
 
 class Manifest(NamedTuple):
@@ -74,38 +82,59 @@ class Catalog:
     """The backups of a target, as of the last ``refresh``.
 
     Attributes:
-        sizes: of all files, by name.
+        sizes: of all files of backups, by name.
         finished, unfinished: names of backups, oldest first.
+        unreadable: names of the folders that this user may not read, oldest first.
     """
 
     def __init__(self, target: Target) -> None:
         self.target = target
+        self.unreadable: list[str] = []
+        self._verdicts: dict[str, bool] = {}
         self.refresh()
 
     def refresh(self) -> None:
         """Read the names of all files."""
-        sizes = self.target.names()
-        self.sizes = {name: size for name, size in sizes.items() if FILE_NAME.fullmatch(name)}
+        folders: dict[str, dict[str, int]] = defaultdict(dict)
+        for name, size in sorted(self.target.names().items()):
+            if BACKUP_NAME.fullmatch(folder := name.partition("/")[0]):
+                folders[folder][name] = size
+        self._taken = set(folders)
+        self.sizes: dict[str, int] = {}
+        for folder, sizes in folders.items():
+            files = {name: size for name, size in sizes.items() if FILE_NAME.fullmatch(name)}
+            if f"{folder}/" in sizes:
+                self._note_unreadable(folder)
+            elif files and self._is_backup(folder, files):
+                self.sizes |= files
         found = sorted({name.partition("/")[0] for name in self.sizes})
         self.finished = [name for name in found if f"{name}/{MANIFEST}" in self.sizes]
         self.unfinished = [name for name in found if f"{name}/{MANIFEST}" not in self.sizes]
 
     def new_name(self, wall_ms: int) -> str:
-        """A name for a backup that begins now. It sorts after all others, whatever the clock
-        says."""
-        name = datetime.fromtimestamp(wall_ms // 1000, UTC).strftime(_TIME)
-        last = max([*self.finished, *self.unfinished], default="")
-        if name > last:
-            return name
-        following = datetime.strptime(last, _TIME) + timedelta(seconds=1)
-        return following.strftime(_TIME)
+        """A name for a backup that begins now. It sorts after all other backups, whatever the clock
+        says, and no folder has it."""
+        moment = datetime.fromtimestamp(wall_ms // 1000, UTC)
+        for name in (*self.finished, *self.unfinished):
+            with suppress(ValueError):  # it is no time
+                moment = max(moment, datetime.strptime(name, _TIME).replace(tzinfo=UTC))
+        while moment.strftime(_TIME) in self._taken:
+            moment += timedelta(seconds=1)
+        return moment.strftime(_TIME)
 
     def chosen(self, name: str | None) -> str:
         """The finished backup of this name, by default the last one.
 
         Raises:
-            BackupError: there is none.
+            BackupError: there is none, or this user may not read it.
         """
+        latest = max([*self.finished, *self.unreadable], default=None)
+        if (wanted := name or latest) in self.unreadable:
+            others = f", or name one of {', '.join(self.finished)}" if self.finished else ""
+            raise BackupError(
+                f"the folder {wanted} may hold the backup to read, but access to it is denied: "
+                f"use the user or the credentials that wrote it{others}"
+            )
         if not self.finished:
             begun = ", only an unfinished backup" if self.unfinished else ""
             raise BackupError(
@@ -168,23 +197,55 @@ class Catalog:
 
         Raises:
             BackupDamaged: the needs of a backup are unknown. Nothing was deleted.
+            BackupError: a file cannot be deleted.
         """
         kept = self.finished if keep is None else self.finished[-keep:]
         gone = self.finished[: len(self.finished) - len(kept)]
         needed = {f"{backup}/{MANIFEST}" for backup in kept}
         for backup in kept:
             needed.update(self.manifest(backup).sizes)
+        unknown = max(self.unreadable, default="")
+        needed.update(name for name in self.sizes if name.endswith(".data") and name < unknown)
         manifests = [f"{backup}/{MANIFEST}" for backup in gone]
         others = [name for name in self.sizes if name not in needed and name not in manifests]
-        for name in filter(self._is_own, (*manifests, *others)):
-            self.target.delete(name)
+        try:
+            for name in (*manifests, *others):
+                if self._is_own(name, self.sizes[name]):
+                    self.target.delete(name)
+        except BackupError as error:
+            raise BackupError(
+                f"the new backup is complete, but older files remain, because {error}"
+            ) from error
         self.refresh()
         return [backup for backup in gone if backup not in self.finished]
 
-    def _is_own(self, name: str) -> bool:
+    def _is_backup(self, folder: str, files: dict[str, int]) -> bool:
+        """Whether a readable backup has written these files. One whose files are all damaged is
+        known by its names, so that the damage is reported."""
+        if folder not in self._verdicts:
+            try:
+                is_own = any(self._is_own(*file) for file in reversed(files.items()))
+            except AccessDenied:
+                self._note_unreadable(folder)
+                self._verdicts[folder] = False
+            else:
+                names = {f"{folder}/{MANIFEST}", f"{folder}/000001.list"}
+                self._verdicts[folder] = is_own or names <= files.keys()
+        return self._verdicts[folder]
+
+    def _is_own(self, name: str, size: int) -> bool:
         """Whether a backup has written this file."""
-        size = len(frames.MAGIC)
-        return self.sizes[name] >= size and self.target.read(name, 0, size) == frames.MAGIC
+        start = len(frames.MAGIC)
+        return size >= start and self.target.read(name, 0, start) == frames.MAGIC
+
+    def _note_unreadable(self, folder: str) -> None:
+        if folder not in self.unreadable:
+            self.unreadable = sorted([*self.unreadable, folder])
+            _log.warning(
+                "the folder %s in the backup location is skipped, because access to it is denied; "
+                "older data files are not deleted while it is there",
+                folder,
+            )
 
 
 def manifest_in(item: Any) -> Manifest:

@@ -5,7 +5,8 @@ Rules:
       nothing that a reader could mistake for more than it is.
     - Names are ``BACKUP/FILE``, with slashes, on every target.
     - A directory may hold files of other programs. Only folders that are named like backups are
-      opened, and an existing ``LOCK`` file is not written to.
+      opened, and an existing ``LOCK`` file is not written to. Such a folder may be unreadable, or
+      change while it is listed.
     - Errors of the disk or the network become a ``BackupError`` that names the target.
 """
 
@@ -19,8 +20,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, Protocol
 
+from dynamokv.backup.frames import MAGIC
 from dynamokv.errors import BackupError, DataDirLocked, DiskFull, StorageError, UsageError
-from dynamokv.storage.files import FULL, DirectoryLock, RealFiles
+from dynamokv.storage.files import FULL, DirectoryLock, RealFiles, whose
 from dynamokv.storage.lsm.atomic_files import write_file
 from dynamokv.storage.lsm.file_names import TEMPORARY
 
@@ -34,15 +36,21 @@ FILE_NAME: Final = re.compile(
 _SCHEME: Final = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
 
 
+class AccessDenied(BackupError):
+    """This user, or these credentials, may not use a file of the target."""
+
+
 class Target(Protocol):
     """Storage for the immutable files of backups."""
 
     def names(self) -> dict[str, int]:
-        """The size in bytes of each file in the folders of backups, by name. There may be more."""
+        """The size in bytes of each file in the folders of backups, by name. There may be more.
+        A folder that this user may not list appears as ``BACKUP/``."""
         ...
 
     def read(self, name: str, offset: int = 0, size: int | None = None) -> bytes:
-        """Read ``size`` bytes from ``offset``; by default all. Raises ``BackupError``."""
+        """Read ``size`` bytes from ``offset``; by default all. Raises ``BackupError``, or its
+        subclass ``AccessDenied``."""
         ...
 
     def write(self, name: str, data: bytes) -> None:
@@ -97,19 +105,24 @@ class DirectoryTarget:
             with self._explained("cannot be written"):
                 self._files.make_dir(path)
             self._lock = self._locked()
-            self._remove_unfinished()
-        elif not path.is_dir():
-            raise BackupError(f"{path} has no backups: there is no such directory")
+            try:
+                self._remove_unfinished()
+            except BaseException:
+                self.close()
+                raise
+        else:
+            with self._explained("cannot be read"):
+                if not path.is_dir():
+                    raise BackupError(f"{path} has no backups: there is no such directory")
 
     def names(self) -> dict[str, int]:
         """See ``Target``."""
         with self._explained("cannot be read"):
             return {
-                f"{folder.name}/{file.name}": file.stat().st_size
+                f"{folder.name}/{name}": size
                 for folder in sorted(self._path.iterdir())
-                if BACKUP_NAME.fullmatch(folder.name) and folder.is_dir()
-                for file in sorted(folder.iterdir())
-                if file.is_file()
+                if BACKUP_NAME.fullmatch(folder.name)
+                for name, size in _sizes_in(folder).items()
             }
 
     def read(self, name: str, offset: int = 0, size: int | None = None) -> bytes:
@@ -131,7 +144,7 @@ class DirectoryTarget:
     def delete(self, name: str) -> None:
         """See ``Target``. An empty folder goes with its last file."""
         path = self._path / name
-        with self._explained("cannot be written"):
+        with self._explained(f"cannot delete {name}"):
             if not path.exists():
                 return
             path.unlink()
@@ -161,7 +174,9 @@ class DirectoryTarget:
     def _remove_unfinished(self) -> None:
         for name in self.names():
             if name.endswith(TEMPORARY) and FILE_NAME.fullmatch(name.removesuffix(TEMPORARY)):
-                self.delete(name)
+                with suppress(AccessDenied):
+                    if self.read(name, 0, len(MAGIC)) == MAGIC:
+                        self.delete(name)
 
     @contextmanager
     def _explained(self, what: str) -> Iterator[None]:
@@ -174,6 +189,23 @@ class DirectoryTarget:
                     "again, which resumes where it stopped"
                 ) from error
             reason = error.strerror or errno.errorcode.get(error.errno or 0, "unknown error")
-            raise BackupError(
-                f"{self._path} {what}: {reason}; check the path, its permissions, and the disk"
+            kind = AccessDenied if isinstance(error, PermissionError) else BackupError
+            raise kind(
+                f"{self._path} {what}: {reason}{whose(error)}; check the path, its permissions, "
+                "and the disk"
             ) from error
+
+
+def _sizes_in(folder: Path) -> dict[str, int]:
+    """The size of each file in a folder; only the name ``""`` if this user may not list it."""
+    sizes = {}
+    try:
+        for file in sorted(folder.iterdir()):
+            with suppress(FileNotFoundError):
+                if file.is_file():
+                    sizes[file.name] = file.stat().st_size
+    except PermissionError:
+        return {"": 0}
+    except (FileNotFoundError, NotADirectoryError):
+        return {}
+    return sizes

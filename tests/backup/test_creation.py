@@ -87,7 +87,7 @@ def test_a_backup_deletes_the_temporary_files_of_backups_and_no_others(kv, tmp_p
     own, foreign = tmp_path / "20010101T000000Z" / "000001.data.tmp", tmp_path / "db" / "dump.tmp"
     for path in (own, foreign):
         path.parent.mkdir()
-        path.write_text("half")
+        path.write_text("dynamokv, half")
     (foreign.parent / "latest").symlink_to("nowhere")
     create(kv, tmp_path)
     assert not own.parent.exists()
