@@ -70,7 +70,7 @@ def _command(given: Sequence[str], output: Path) -> str:
 
 
 def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namespace:
-    """Parse the common options, and one for each number or list of names in ``Counts``."""
+    """Parse the common options, and one for each number, flag or list of names in ``Counts``."""
     parser = argparse.ArgumentParser(
         "python -m benchmarks",
         description=workload.__doc__ if workload else OVERVIEW,
@@ -94,6 +94,8 @@ def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namesp
             if type(value) in (int, float):
                 default = f"default: {value:,}"
                 counts.add_argument(option, type=type(value), metavar="N", help=default)
+            elif value is False:
+                counts.add_argument(option, action="store_true", default=None)
             elif isinstance(value, tuple) and {type(item) for item in value} == {str}:
                 some = f"only some of: {', '.join(value)}"
                 counts.add_argument(option, nargs="+", choices=value, metavar="NAME", help=some)

@@ -25,6 +25,7 @@ WORKLOADS: Final = {
     "backup": "write latency during a backup; size of an incremental backup",
     "synced": "what fsync costs a put",
     "elastic": "latency and correctness while members join, leave and are replaced",
+    "joining": "the rate of a join, against a Redis replica; a join under load",
     "newcomer": "a joining member is killed repeatedly and must resume its copy",
     "scale": "gossip, joins and memory of up to 1,000 members, in virtual time",
 }

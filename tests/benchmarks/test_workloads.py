@@ -23,7 +23,7 @@ from tests import waiting
 pytestmark = pytest.mark.program
 
 NEEDS_PROC = re.compile(r"\bcpu|\.memory\.|rocksdict\.amplification")
-NEEDS_REDIS = re.compile(r"copies\.(redis|.*\.speedup)")
+NEEDS_REDIS = re.compile(r"copies\.(redis|.*\.speedup)|joining\.redis\..*")
 
 
 def workload(name):
@@ -117,6 +117,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("watch", ()),
         ("limited", (".wait",)),
         ("switching", ()),
+        ("joining", (".missing", ".failed")),
         ("many", (".failed",)),
         ("trees", (".cost",)),
         ("storage", (".working",)),
