@@ -43,7 +43,7 @@ from dynamokv.backup.pace import Pace
 from dynamokv.backup.plain_values import CBOR_TYPES, JSON_TYPES, plain, stored, stored_in, value_of
 from dynamokv.backup.restoration import KEYS_A_REPORT, Restored
 from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows, single_version, split_name
-from dynamokv.backup.ring_writes import RingWrites
+from dynamokv.backup.ring_writes import RingWrites, check_limits
 from dynamokv.errors import SerializationError, UsageError
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_name
@@ -274,7 +274,9 @@ def _row_of(scope: Scope, found: Any) -> tuple[bytes, bytes]:
     data = sets.imported(value, scope.serializer) if is_set else stored_in(value)
     if data is None:
         data = (atomic_calls.encode if atomic else _encoded)(scope, value_of(value))
-    return name, single_version(1, data, _expires_ms(found.get("expires")))
+    record = single_version(1, data, _expires_ms(found.get("expires")))
+    check_limits(name, record, scope.clock.wall_ms())
+    return name, record
 
 
 def _flag(found: dict[Any, Any], field: str) -> bool:

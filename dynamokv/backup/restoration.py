@@ -115,7 +115,7 @@ def restore(
         BackupError: the backup does not exist, or the target cannot be read.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
-    writes = RingWrites(store, Pace(store, share), overwrite=overwrite)
+    writes = RingWrites(store, Pace(store, share), overwrite=overwrite, unique=True)
     with closing(open_target(place)) as target:
         catalog = Catalog(target)
         name = catalog.chosen(name)

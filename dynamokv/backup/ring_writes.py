@@ -8,6 +8,8 @@ Rules:
     - A set is merged, and written as a new one (``sets``).
     - A key that the ring has stays as it is, unless the caller wants it replaced. So an interrupted
       restore is simply repeated. Only a key with a part of its siblings is written again.
+    - Of a key that is added twice, the last record counts. It replaces the first one even if the
+      caller wants no replacements, because the ring did not have that key before.
     - An expiry stays at its moment. What has expired meanwhile is left out. If it is the newest of
       several siblings, a tombstone replaces it, because it hides the older ones.
     - An atomic key gets a version above the one in the backup, because ``compare_and_set`` and
@@ -23,6 +25,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final
 
+from dynamokv import limits
 from dynamokv.api.batches import together
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call, Scope
@@ -31,7 +34,8 @@ from dynamokv.api.replies import error_of, put_error
 from dynamokv.api.sessions.session import Access
 from dynamokv.backup import sets
 from dynamokv.backup.pace import Pace
-from dynamokv.backup.ring_rows import NO_ACTOR, ask_atomic
+from dynamokv.backup.ring_rows import NO_ACTOR, ask_atomic, single_version
+from dynamokv.backup.written_names import WrittenNames
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Dot, Version
 from dynamokv.errors import Indeterminate
@@ -56,7 +60,30 @@ CATCH_UP_MARGIN_SECONDS: Final = 0.1
 
 _NO_DOT: Final = Dot(NO_ACTOR, 0)
 
+_EXPIRED: Final = single_version(1, b"", 1)
+"""A record that is written as a delete."""
+
 _log = get_logger("dynamokv.backup")
+
+
+def check_limits(name: bytes, record: bytes, wall_ms: int) -> None:
+    """Check a record from outside. Members drop a request beyond their limits without an answer.
+
+    Raises:
+        ValueError: no ring would take it.
+    """
+    atomic, found = is_atomic_name(name), sets.set_of(record, wall_ms)
+    # A set is split into values that fit, and an atomic key has one byte for the kind of its value.
+    for version in records.decode(record).versions if found is None or atomic else found.others:
+        if len(version.value) > limits.VALUE_BYTES_MAX + atomic:
+            raise ValueError(
+                f"the value has {len(version.value):,} bytes, the limit is "
+                f"{limits.VALUE_BYTES_MAX:,}"
+            )
+        if atomic and version.expires_ms - wall_ms > limits.DURATION_MS_MAX:
+            raise ValueError(
+                "an atomic key must expire within 557 years (without an expiry, it stays for ever)"
+            )
 
 
 class RingWrites:
@@ -64,6 +91,7 @@ class RingWrites:
 
     Args:
         overwrite: replace the values of keys that the ring has.
+        unique: no key is added twice, so the written keys need not be remembered.
 
     Attributes:
         written: keys that were written.
@@ -71,12 +99,15 @@ class RingWrites:
         expired: keys that were left out.
     """
 
-    def __init__(self, store: BlockingStore, pace: Pace, *, overwrite: bool) -> None:
+    def __init__(
+        self, store: BlockingStore, pace: Pace, *, overwrite: bool, unique: bool = False
+    ) -> None:
         self.written = self.kept = self.expired = 0
         self._scope = store._scope
         self._session: Access = store._session
         self._pace = pace
         self._overwrite = overwrite
+        self._own = None if unique else WrittenNames()
         self._rows: dict[bytes, bytes] = {}
         self._bytes = 0
         self._catch_up_seconds = CATCH_UP_SECONDS
@@ -86,8 +117,6 @@ class RingWrites:
         """Write this record under this storage name, now or with later ones."""
         if is_lease_name(name):
             return
-        if name in self._rows:
-            self.flush()
         self._rows[name] = record
         self._bytes += len(record)
         if len(self._rows) >= WRITE_AT_ONCE or self._bytes >= WRITE_BYTES_AT_ONCE:
@@ -98,23 +127,31 @@ class RingWrites:
         wall_ms = self._scope.clock.wall_ms()
         rows, self._rows, self._bytes = self._rows, {}, 0
         living = {name: record for name, record in rows.items() if _has_value(record, wall_ms)}
+        again = set() if self._own is None else self._own.intersection(rows)
+        replaced = set(rows) if self._overwrite else again
+        wanted = dict.fromkeys(sorted(again), _EXPIRED) | living
         atomic = {
             name: records.decode(record).versions[0]
-            for name, record in living.items()
+            for name, record in wanted.items()
             if is_atomic_name(name)
         }
-        plain = {name: record for name, record in living.items() if name not in atomic}
-        written = 0
+        plain = {name: record for name, record in wanted.items() if name not in atomic}
+        written: list[bytes] = []
         if plain:
-            written += self._pace.run(lambda: self._write(plain, wall_ms))
+            written += self._pace.run(lambda: self._write(plain, wall_ms, replaced))
         if atomic:
-            written += self._restore_atomic(atomic)
-        self.written += written
-        self.kept += len(living) - written
+            written += self._restore_atomic(atomic, replaced)
+        if self._own is not None:
+            self._own.update(written)
+        self.written += len({*written} - again)
+        self.kept += len(living.keys() - written)
         self.expired += len(rows) - len(living)
 
-    def _write(self, saved: dict[bytes, bytes], saved_ms: int) -> Call[int]:
-        """Write records as they are at the time ``saved_ms``. Returns how many were written."""
+    def _write(
+        self, saved: dict[bytes, bytes], saved_ms: int, replaced: set[bytes]
+    ) -> Call[list[bytes]]:
+        """Write records as they are at the time ``saved_ms``; those of ``replaced`` even if the
+        ring has their keys. Returns the names that were written."""
         session, scope, names = self._session, self._scope, list(saved)
         found = yield from read_records(session, scope, names, Consistency.QUORUM, sealed=True)
         rows = {name: _versions_over(found[name][0], saved[name], saved_ms) for name in names}
@@ -122,7 +159,7 @@ class RingWrites:
         contexts = {
             name: token_of(record, seal)
             for name, (record, seal) in found.items()
-            if self._overwrite or not _is_there(record, rows[name], wall_ms)
+            if name in replaced or not _is_there(record, rows[name], wall_ms)
         }
         for turn in range(max(map(len, rows.values()))):
             alike: dict[tuple[bool, int], list[bytes]] = defaultdict(list)
@@ -139,7 +176,7 @@ class RingWrites:
             ]
             for reply in (yield requests) if requests else ():
                 _check(reply)
-        return len(contexts)
+        return list(contexts)
 
     def _requests(
         self,
@@ -164,14 +201,14 @@ class RingWrites:
             for part in parts
         ]
 
-    def _restore_atomic(self, rows: dict[bytes, Version]) -> int:
-        """Write atomic keys, with versions above those that they had. Returns how many."""
+    def _restore_atomic(self, rows: dict[bytes, Version], replaced: set[bytes]) -> list[bytes]:
+        """``_write`` for atomic keys, which get versions above those that they had."""
         scope, run = self._scope, self._pace.run
-        written, lag = run(lambda: _write_atomic(scope, rows, overwrite=self._overwrite))
+        written, lag = run(lambda: _write_atomic(scope, rows, replaced))
         while 0 < lag <= self._catch_up_seconds:
             self._catch_up_seconds -= lag + CATCH_UP_MARGIN_SECONDS
             self._pace.wait(lag + CATCH_UP_MARGIN_SECONDS)
-            _, lag = run(lambda: _write_atomic(scope, rows, overwrite=False))
+            _, lag = run(lambda: _write_atomic(scope, rows, set()))
         if lag and not self._has_warned:
             self._has_warned = True
             _log.warning(
@@ -183,14 +220,15 @@ class RingWrites:
 
 
 def _write_atomic(
-    scope: Scope, rows: dict[bytes, Version], *, overwrite: bool
-) -> Call[tuple[int, float]]:
-    """Write atomic keys. Returns how many got a new value, and by how many seconds their versions
+    scope: Scope, rows: dict[bytes, Version], replaced: set[bytes]
+) -> Call[tuple[list[bytes], float]]:
+    """Write atomic keys. Returns those that got a new value, and by how many seconds their versions
     are still behind those of the backup."""
     outcomes = yield from together(
-        [_write_key(scope, name, version, overwrite=overwrite) for name, version in rows.items()]
+        [_write_key(scope, name, it, overwrite=name in replaced) for name, it in rows.items()]
     )
-    return sum(written for written, _ in outcomes), max(lag for _, lag in outcomes)
+    written = [name for name, (is_written, _) in zip(rows, outcomes, strict=True) if is_written]
+    return written, max(lag for _, lag in outcomes)
 
 
 def _write_key(
