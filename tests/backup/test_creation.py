@@ -91,7 +91,7 @@ def test_a_backup_deletes_the_temporary_files_of_backups_and_no_others(kv, tmp_p
     (foreign.parent / "latest").symlink_to("nowhere")
     create(kv, tmp_path)
     assert not own.parent.exists()
-    assert foreign.read_text() == "half"
+    assert foreign.read_text() == "dynamokv, half"
 
 
 def test_only_so_many_backups_are_kept(filled: Any, tmp_path: Path) -> None:
