@@ -47,7 +47,7 @@ export PIP_USER := 0
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 
 .DEFAULT_GOAL := help
-.PHONY: help demo examples test check lowest newest nogil chaos nemesis sim mutants fuzz bench programs conformance scale format clean
+.PHONY: help demo docs examples test check lowest newest nogil chaos nemesis sim mutants fuzz bench programs conformance scale format clean
 .NOTPARALLEL:
 
 help: ## this list
@@ -80,6 +80,11 @@ check: $(READY_DEV) ## lint, format, types, layers, sizes
 	$(PY) -m mypy $(TYPED)
 	$(VENV)/bin/lint-imports --no-logo
 	$(PY) -m pytest -q tests/test_tidy.py
+
+docs: $(READY_DEV) ## build the documentation as a site with search, in build/site, and check it
+	NO_MKDOCS_2_WARNING=1 $(PY) -m mkdocs build
+	$(PY) -m pytest -q -m site tests/test_site.py
+	@echo 'To read it at http://127.0.0.1:8000, run: $(PY) -m http.server -b 127.0.0.1 -d build/site'
 
 lowest: .venv-lowest/.ready ## a slice of the tests, on the oldest Python and packages that are supported
 	$(VERSIONS_SLICE)

@@ -59,7 +59,10 @@ def test_every_page_can_be_found() -> None:
     start = ROOT / "docs" / "README.md"
     linked = {(start.parent / target).resolve() for target in LINK.findall(prose(start))}
     for page in PAGES:
-        if page.parent.name != "adr" and page not in (start, ROOT / "CHANGELOG.md"):
+        if page.parent.name not in ("adr", "reference") and page not in (
+            start,
+            ROOT / "CHANGELOG.md",
+        ):
             assert page in linked, f"docs/README.md does not lead to {page.relative_to(ROOT)}"
 
 
