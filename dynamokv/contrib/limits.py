@@ -1,0 +1,332 @@
+"""Storages for the library ``limits``, and so for Flask-Limiter and slowapi: docs/rate-limits.md.
+
+Importing this module registers the URL schemes ``dynamokv://`` and ``async+dynamokv://``.
+
+Each limit is one atomic key. A fixed window is a counter. The other two strategies are pure
+functions from a window to the next one, which ``update`` applies.
+
+Rules:
+    - A hit passes only after the ring has confirmed it. If its outcome is unknown, the call raises
+      and the hit may be counted: too few requests may pass, but never too many.
+    - A moving or sliding window writes nothing for a hit that it refuses, so a flood of requests
+      does not compete with those that may pass.
+    - Each strategy has its own keys, so that processes with different strategies can run together
+      during a deployment.
+    - The log of a moving window is bounded, because each hit rewrites it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import time
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from limits import aio, storage
+from limits.errors import ConfigurationError
+
+import dynamokv
+
+__all__ = ["AsyncDynamoKVStorage", "DynamoKVStorage"]
+
+BUCKET: Final = "LIMITS"
+"""The default ``key_prefix``, which is also that of the library's Redis storage."""
+
+KEY_BYTES_MAX: Final = 1000
+"""A longer key is hashed, to fit into the ring's 1,024 bytes together with its strategy."""
+
+EXACT_ENTRIES: Final = 200
+"""The log of a moving window has this many exact times. Further hits are rounded up to one of as
+many steps of the window. They count 0.5 % longer at most, and the log stays below 6 KB."""
+
+FIXED: Final = b"fixed"
+MOVING: Final = b"moving"
+SLIDING: Final = b"sliding"
+
+
+class DynamoKVStorage(
+    storage.Storage, storage.MovingWindowSupport, storage.SlidingWindowCounterSupport
+):
+    """The blocking storage, for all three strategies. It connects at its first call, and again in a
+    forked child.
+
+    Args:
+        uri: a URL for ``dynamokv.from_url``.
+        wrap_exceptions: raise ``limits.errors.StorageError`` instead of dynamokv's errors.
+        key_prefix: the name of the atomic bucket that holds the limits.
+        options: further settings for ``dynamokv.from_url``.
+
+    Raises:
+        limits.errors.ConfigurationError: the URL or an option is invalid.
+    """
+
+    STORAGE_SCHEME = ["dynamokv"]  # noqa: RUF012 (the base class declares it so)
+
+    def __init__(
+        self, uri: str, wrap_exceptions: bool = False, key_prefix: str = BUCKET, **options: Any
+    ) -> None:
+        super().__init__(uri, wrap_exceptions=wrap_exceptions)
+        self._kv, self._bucket = _open(uri, key_prefix, options)
+
+    @property
+    def base_exceptions(self) -> type[Exception]:
+        """The errors that ``wrap_exceptions`` wraps."""
+        return dynamokv.DynamoKVError
+
+    def incr(self, key: str, expiry: int, amount: int = 1) -> int:
+        """Add to a fixed window, which begins with its first hit, and return its count."""
+        return self._bucket.incr(_name(FIXED, key), amount, ttl=expiry)
+
+    def get(self, key: str) -> int:
+        """Return the count of a fixed window."""
+        return int(self._bucket.get(_name(FIXED, key), 0))
+
+    def get_expiry(self, key: str) -> float:
+        """Return the time at which a fixed window ends."""
+        return _end_of(self._bucket.read(_name(FIXED, key)))
+
+    def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
+        """Add a hit to a moving window if it fits, and return whether it did."""
+        hit = partial(_hit_moving, limit, expiry, amount)
+        try:
+            self._bucket.update(_name(MOVING, key), hit, ttl=_moving_ttl(expiry), renew=True)
+        except _Full:
+            return False
+        return True
+
+    def get_moving_window(self, key: str, limit: int, expiry: int) -> tuple[float, int]:
+        """Return the time of the oldest hit in a moving window, and the window's count."""
+        return _moving_stats(expiry, self._bucket.get(_name(MOVING, key)))
+
+    def acquire_sliding_window_entry(
+        self, key: str, limit: int, expiry: int, amount: int = 1
+    ) -> bool:
+        """Add a hit to a sliding window if it fits, and return whether it did."""
+        hit = partial(_hit_sliding, limit, expiry, amount)
+        try:
+            self._bucket.update(_name(SLIDING, key), hit, ttl=2 * expiry, renew=True)
+        except _Full:
+            return False
+        return True
+
+    def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
+        """Return the count and time to live of the previous period, then of the current one."""
+        return _sliding_stats(expiry, self._bucket.get(_name(SLIDING, key)))
+
+    def clear(self, key: str) -> None:
+        """Forget the hits of a fixed or moving window."""
+        self._bucket.batch_delete([_name(FIXED, key), _name(MOVING, key)]).raise_for_errors()
+
+    def clear_sliding_window(self, key: str, expiry: int) -> None:
+        """Forget the hits of a sliding window."""
+        self._bucket.delete(_name(SLIDING, key))
+
+    def reset(self) -> int:
+        """Forget all limits under this ``key_prefix``, and return how many there were."""
+        return self._bucket.clear()
+
+    def check(self) -> bool:
+        """Return whether the ring answers an atomic read."""
+        try:
+            self._bucket.get("check")
+        except dynamokv.DynamoKVError:
+            return False
+        return True
+
+    def close(self) -> None:
+        """Release the connection. Otherwise it is closed when the process exits."""
+        self._kv.close()
+
+
+class AsyncDynamoKVStorage(
+    aio.storage.Storage, aio.storage.MovingWindowSupport, aio.storage.SlidingWindowCounterSupport
+):
+    """The asyncio storage, for any event loop. Its arguments, and the limits that it sees, are
+    those of ``DynamoKVStorage``."""
+
+    STORAGE_SCHEME = ["async+dynamokv"]  # noqa: RUF012 (the base class declares it so)
+
+    def __init__(
+        self, uri: str, wrap_exceptions: bool = False, key_prefix: str = BUCKET, **options: Any
+    ) -> None:
+        super().__init__(uri, wrap_exceptions=wrap_exceptions)
+        self._kv, bucket = _open(uri.removeprefix("async+"), key_prefix, options)
+        self._bucket = bucket.asyncio
+
+    @property
+    def base_exceptions(self) -> type[Exception]:
+        """The errors that ``wrap_exceptions`` wraps."""
+        return dynamokv.DynamoKVError
+
+    async def incr(self, key: str, expiry: int, amount: int = 1) -> int:
+        """Add to a fixed window, which begins with its first hit, and return its count."""
+        return await self._bucket.incr(_name(FIXED, key), amount, ttl=expiry)
+
+    async def get(self, key: str) -> int:
+        """Return the count of a fixed window."""
+        return int(await self._bucket.get(_name(FIXED, key), 0))
+
+    async def get_expiry(self, key: str) -> float:
+        """Return the time at which a fixed window ends."""
+        return _end_of(await self._bucket.read(_name(FIXED, key)))
+
+    async def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
+        """Add a hit to a moving window if it fits, and return whether it did."""
+        hit = partial(_hit_moving, limit, expiry, amount)
+        try:
+            await self._bucket.update(_name(MOVING, key), hit, ttl=_moving_ttl(expiry), renew=True)
+        except _Full:
+            return False
+        return True
+
+    async def get_moving_window(self, key: str, limit: int, expiry: int) -> tuple[float, int]:
+        """Return the time of the oldest hit in a moving window, and the window's count."""
+        return _moving_stats(expiry, await self._bucket.get(_name(MOVING, key)))
+
+    async def acquire_sliding_window_entry(
+        self, key: str, limit: int, expiry: int, amount: int = 1
+    ) -> bool:
+        """Add a hit to a sliding window if it fits, and return whether it did."""
+        hit = partial(_hit_sliding, limit, expiry, amount)
+        try:
+            await self._bucket.update(_name(SLIDING, key), hit, ttl=2 * expiry, renew=True)
+        except _Full:
+            return False
+        return True
+
+    async def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
+        """Return the count and time to live of the previous period, then of the current one."""
+        return _sliding_stats(expiry, await self._bucket.get(_name(SLIDING, key)))
+
+    async def clear(self, key: str) -> None:
+        """Forget the hits of a fixed or moving window."""
+        deleted = await self._bucket.batch_delete([_name(FIXED, key), _name(MOVING, key)])
+        deleted.raise_for_errors()
+
+    async def clear_sliding_window(self, key: str, expiry: int) -> None:
+        """Forget the hits of a sliding window."""
+        await self._bucket.delete(_name(SLIDING, key))
+
+    async def reset(self) -> int:
+        """Forget all limits under this ``key_prefix``, and return how many there were."""
+        return await self._bucket.clear()
+
+    async def check(self) -> bool:
+        """Return whether the ring answers an atomic read."""
+        try:
+            await self._bucket.get("check")
+        except dynamokv.DynamoKVError:
+            return False
+        return True
+
+    async def close(self) -> None:
+        """Release the connection. Otherwise it is closed when the process exits."""
+        await asyncio.to_thread(self._kv.close)
+
+
+def _open(
+    url: str, bucket: str, settings: dict[str, Any]
+) -> tuple[dynamokv.Client | dynamokv.Node, dynamokv.AtomicBucket]:
+    try:
+        kv = dynamokv.from_url(url, **settings)
+        return kv, kv.atomic(bucket)
+    except dynamokv.UsageError as error:
+        raise ConfigurationError(str(error)) from error
+
+
+def _name(strategy: bytes, key: str) -> bytes:
+    """The atomic key of a limit. Requests choose parts of ``key``, so any text must do."""
+    encoded = key.encode(errors="surrogatepass")
+    if len(encoded) > KEY_BYTES_MAX:
+        return strategy + b"#" + hashlib.sha256(encoded).hexdigest().encode()
+    return strategy + b":" + encoded
+
+
+def _now_ms() -> int:
+    return int(time.time() * 1000)
+
+
+class _Full(Exception):
+    """The hit does not fit into its window. Raising it ends an ``update`` without a write."""
+
+
+# --- fixed window: a counter that expires ---------------------------------------------------------
+
+
+def _end_of(counter: dynamokv.AtomicEntry[Any]) -> float:
+    return time.time() + max(counter.ttl or 0, 0)
+
+
+# --- moving window: a log of [time in milliseconds, cost of the hits at that time] ----------------
+
+_Log = list[list[int]]
+
+
+def _recent(log: _Log | None, expiry: int, now: int) -> dict[int, int]:
+    return {at: cost for at, cost in log or () if at >= now - expiry * 1000}
+
+
+def _hit_moving(limit: int, expiry: int, amount: int, log: _Log | None) -> _Log:
+    now = _now_ms()
+    hits = _recent(log, expiry, now)
+    if sum(hits.values()) + amount > limit:
+        raise _Full
+    if len(hits) >= EXACT_ENTRIES:
+        now += -now % (expiry * 1000 // EXACT_ENTRIES)
+    hits[now] = hits.get(now, 0) + amount
+    return [[at, cost] for at, cost in hits.items() if cost > 0]
+
+
+def _moving_ttl(expiry: int) -> float:
+    """The log outlives its last hit, also if the time of that hit was rounded up."""
+    return expiry + expiry / EXACT_ENTRIES
+
+
+def _moving_stats(expiry: int, log: _Log | None) -> tuple[float, int]:
+    now = _now_ms()
+    hits = _recent(log, expiry, now)
+    return min(hits, default=now) / 1000, sum(hits.values())
+
+
+# --- sliding window counter: [start of the current period in milliseconds, two counts] ------------
+
+
+class _Periods(NamedTuple):
+    """The current period of a sliding window, and the count of the period before it."""
+
+    start: int
+    previous: int
+    current: int
+
+    @classmethod
+    def at(cls, now: int, length: int, stored: list[int] | None) -> _Periods:
+        """The first period begins with the first hit, as in the library's Redis storage."""
+        found = cls(*stored) if stored else cls(now, 0, 0)
+        if now >= found.start + 2 * length:
+            return cls(now, 0, 0)
+        if now >= found.start + length:
+            return cls(found.start + length, found.current, 0)
+        return found
+
+    def left(self, now: int, length: int) -> int:
+        """Milliseconds until the period ends. A clock that is behind sees all of it ahead."""
+        return min(self.start + length - now, length)
+
+
+def _hit_sliding(limit: int, expiry: int, amount: int, stored: list[int] | None) -> list[int]:
+    now, length = _now_ms(), expiry * 1000
+    periods = _Periods.at(now, length, stored)
+    weighted = periods.previous * periods.left(now, length) // length + periods.current
+    if weighted + amount > limit:
+        raise _Full
+    return [periods.start, periods.previous, periods.current + amount]
+
+
+def _sliding_stats(expiry: int, stored: list[int] | None) -> tuple[int, float, int, float]:
+    now, length = _now_ms(), expiry * 1000
+    periods = _Periods.at(now, length, stored)
+    if not (periods.previous or periods.current):
+        return 0, 0.0, 0, 0.0
+    left = periods.left(now, length) / 1000
+    return periods.previous, left if periods.previous else 0.0, periods.current, left + expiry
