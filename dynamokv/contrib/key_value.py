@@ -1,0 +1,202 @@
+"""A store for py-key-value, and so for FastMCP: docs/key-value.md.
+
+All collections share one atomic bucket, so every call sees the writes before it, and ``delete``
+says truly whether it deleted. An entry is the library's JSON document, as in its Redis store.
+
+Rules:
+    - No collection's prefix begins another's, whatever characters their names have.
+    - A name that is too long for the ring is hashed. Listings find it in the entry.
+    - A batch in which a key failed raises, and does not report that key as missing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+from collections.abc import Sequence
+from datetime import datetime
+from functools import partial
+from typing import Any, Final
+from urllib.parse import quote
+
+from key_value.aio.stores.base import (
+    BaseContextManagerStore,
+    BaseDestroyCollectionStore,
+    BaseDestroyStore,
+    BaseEnumerateKeysStore,
+    ManagedEntry,
+)
+
+import dynamokv
+
+__all__ = ["DynamoKVStore"]
+
+_STORES: Final = (dynamokv.BlockingStore, dynamokv.AsyncStore)
+
+COLLECTION_BYTES_MAX: Final = 200
+KEY_BYTES_MAX: Final = 800
+"""Longer names are hashed, so that both fit into the ring's 1,024 bytes."""
+
+KEYS_DEFAULT: Final = 10_000
+"""The most keys that a listing returns without a ``limit``, as in the library's own stores."""
+
+DELETES_AT_ONCE: Final = 1000
+"""A collection is destroyed in batches of this size, so that its size does not matter."""
+
+TTL_MIN: Final = 0.001
+"""For an entry that expires on its way to the ring. It must still replace the old value."""
+
+
+class DynamoKVStore(
+    BaseDestroyStore, BaseDestroyCollectionStore, BaseEnumerateKeysStore, BaseContextManagerStore
+):
+    """A py-key-value store in a ring. Pass either ``url`` or ``client``.
+
+    Args:
+        url: a URL for ``dynamokv.from_url``. The store connects at its first call, and again in a
+            forked child or after ``close()``. It can be used on any event loop.
+        client: a member or client of yours, blocking or asyncio. The store does not close it.
+        bucket: the name of the atomic bucket that holds all collections.
+        default_collection: the collection of calls that name none.
+        settings: further settings for ``dynamokv.from_url``.
+
+    Raises:
+        ConfigError: the arguments name no ring or two, or the URL or a setting is invalid.
+    """
+
+    def __init__(
+        self,
+        *,
+        url: str | None = None,
+        client: dynamokv.BlockingStore | dynamokv.AsyncStore | None = None,
+        bucket: str = "key-value",
+        default_collection: str | None = None,
+        **settings: Any,
+    ) -> None:
+        self._own: dynamokv.Client | dynamokv.Node | None = None
+        if url is not None and client is None:
+            self._connect = partial(dynamokv.from_url, url, **settings)
+            client = self._own = self._connect()
+        elif url is not None or settings or not isinstance(client, _STORES):
+            raise dynamokv.ConfigError(
+                "pass either url= with its settings, or a dynamokv member or client as client="
+            )
+        self._bucket_name = bucket
+        self._use(client)
+        super().__init__(
+            default_collection=default_collection,
+            client_provided_by_user=self._own is None,
+            stable_api=True,
+        )
+
+    async def close(self) -> None:
+        """Release the connection, unless it was passed as ``client``."""
+        await super().close()
+        if (used := self._own) is not None:
+            self._own = self._connect()
+            self._use(self._own)
+            await asyncio.to_thread(used.close)
+
+    async def __aexit__(self, *error: object) -> None:
+        await self.close()
+
+    def _use(self, kv: dynamokv.BlockingStore | dynamokv.AsyncStore) -> None:
+        awaitable = kv if isinstance(kv, dynamokv.AsyncStore) else kv.asyncio
+        self._bucket = awaitable.atomic(self._bucket_name)
+
+    async def _get_managed_entry(self, *, collection: str, key: str) -> ManagedEntry | None:
+        return self._load(await self._bucket.get(_name(collection, key)))
+
+    async def _get_managed_entries(
+        self, *, collection: str, keys: Sequence[str]
+    ) -> list[ManagedEntry | None]:
+        names = [_name(collection, key) for key in keys]
+        found = await self._bucket.batch_get(names)
+        found.raise_for_errors()
+        return [self._load(found[name]) for name in names]
+
+    async def _put_managed_entry(
+        self, *, collection: str, key: str, managed_entry: ManagedEntry
+    ) -> None:
+        document = self._dump(collection, key, managed_entry)
+        await self._bucket.put(_name(collection, key), document, ttl=_positive(managed_entry.ttl))
+
+    async def _put_managed_entries(
+        self,
+        *,
+        collection: str,
+        keys: Sequence[str],
+        managed_entries: Sequence[ManagedEntry],
+        ttl: float | None,
+        created_at: datetime,
+        expires_at: datetime | None,
+    ) -> None:
+        documents = {
+            _name(collection, key): self._dump(collection, key, entry)
+            for key, entry in zip(keys, managed_entries, strict=True)
+        }
+        (await self._bucket.batch_put(documents, ttl=_positive(ttl))).raise_for_errors()
+
+    async def _delete_managed_entry(self, *, key: str, collection: str) -> bool:
+        return await self._bucket.delete(_name(collection, key))
+
+    async def _delete_managed_entries(self, *, keys: Sequence[str], collection: str) -> int:
+        return await self._delete([_name(collection, key) for key in keys])
+
+    async def _get_collection_keys(self, *, collection: str, limit: int | None = None) -> list[str]:
+        prefix = _prefix(collection)
+        keys: list[str] = []
+        async for name in self._bucket.keys(prefix):
+            rest = str(name).removeprefix(prefix)
+            if rest.startswith(":"):
+                keys.append(rest[1:])
+            elif (document := await self._bucket.get(name)) is not None:
+                keys.append(json.loads(document)["key"])
+            if len(keys) >= (limit or KEYS_DEFAULT):
+                break
+        return keys
+
+    async def _delete_collection(self, *, collection: str) -> bool:
+        names: list[str | bytes] = []
+        deleted = 0
+        async for name in self._bucket.keys(_prefix(collection)):
+            names.append(name)
+            if len(names) == DELETES_AT_ONCE:
+                deleted += await self._delete(names)
+                names = []
+        return deleted + await self._delete(names) > 0
+
+    async def _delete_store(self) -> bool:
+        await self._bucket.clear()
+        return True
+
+    async def _delete(self, names: Sequence[str | bytes]) -> int:
+        deleted = await self._bucket.batch_delete(names)
+        deleted.raise_for_errors()
+        return sum(deleted.values())
+
+    def _dump(self, collection: str, key: str, entry: ManagedEntry) -> str:
+        return self._serialization_adapter.dump_json(entry, key=key, collection=collection)
+
+    def _load(self, document: str | None) -> ManagedEntry | None:
+        return None if document is None else self._serialization_adapter.load_json(document)
+
+
+def _prefix(collection: str) -> str:
+    """What the atomic keys of a collection begin with. Its only slash is its last character."""
+    quoted = quote(collection, safe="")
+    return f"{quoted}/" if len(quoted) <= COLLECTION_BYTES_MAX else f"{_hashed(collection)}/"
+
+
+def _name(collection: str, key: str) -> str:
+    fits = len(key.encode()) <= KEY_BYTES_MAX
+    return _prefix(collection) + (f":{key}" if fits else _hashed(key))
+
+
+def _hashed(name: str) -> str:
+    return "#" + hashlib.sha256(name.encode()).hexdigest()
+
+
+def _positive(ttl: float | None) -> float | None:
+    return None if ttl is None else max(ttl, TTL_MIN)

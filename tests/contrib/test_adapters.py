@@ -1,0 +1,58 @@
+"""The adapters for other libraries use the public API alone, and cost nothing until imported."""
+
+import ast
+
+import pytest
+
+import dynamokv
+from tests.documents import ROOT, run_python
+
+ADAPTERS = ["cachelib", "celery", "key_value", "limits"]
+
+
+def trespasses(text):
+    """What the source uses of dynamokv beyond ``__all__``, and private attributes of others."""
+    for node in ast.walk(ast.parse(text)):
+        match node:
+            case ast.Import(names=names):
+                for alias in names:
+                    if alias.name.startswith("dynamokv") and ast.unparse(alias) != "dynamokv":
+                        yield ast.unparse(alias)
+            case ast.ImportFrom(module="dynamokv", names=names):
+                yield from (it.name for it in names if it.name not in dynamokv.__all__)
+            case ast.ImportFrom(module=str(module)) if module.startswith("dynamokv."):
+                yield module
+            case ast.Attribute(value=ast.Name(id="dynamokv"), attr=name):
+                if name not in dynamokv.__all__:
+                    yield name
+            case ast.Attribute(value=owner, attr=name):
+                is_private = name.startswith("_") and not name.endswith("__")
+                if is_private and ast.unparse(owner) not in ("self", "cls", "super()"):
+                    yield name
+
+
+@pytest.mark.parametrize("name", ADAPTERS[2:])
+def test_an_adapter_uses_the_public_api_alone(name):
+    assert not list(trespasses((ROOT / "dynamokv" / "contrib" / f"{name}.py").read_text("utf-8")))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "import dynamokv.api.url",
+        "import dynamokv as d",
+        "from dynamokv import limits",
+        "from dynamokv.errors import UsageError",
+        "dynamokv.api.url",
+        "self._kv._session",
+    ],
+)
+def test_a_trespass_is_found(text):
+    assert list(trespasses(text))
+
+
+def test_dynamokv_loads_none_of_the_libraries(tmp_path):
+    script = "import sys; from dynamokv import *; print(*sys.modules)"
+    loaded = set(run_python("-c", script, cwd=tmp_path).stdout.split())
+    assert "dynamokv.api.public" in loaded
+    assert not loaded & {*ADAPTERS, "pydantic"}
