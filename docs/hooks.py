@@ -11,6 +11,7 @@ Rules:
 
 from __future__ import annotations
 
+import gc
 import posixpath
 import re
 from collections.abc import Iterator
@@ -82,6 +83,11 @@ def file_at(path: str, config: MkDocsConfig) -> File:
     if path.endswith((".md", ".css", ".png", ".svg")):
         return File(*where, inclusion=InclusionLevel.UNDEFINED)
     return SourceFile(*where, dest_uri=f"{path}.html", inclusion=InclusionLevel.NOT_IN_NAV)
+
+
+def on_startup(**_: object) -> None:
+    # The parsed source stays in memory, and frequent collections of it take a sixth of the build.
+    gc.set_threshold(100_000)
 
 
 def on_config(config: MkDocsConfig) -> None:
