@@ -77,7 +77,7 @@ test: $(READY_DEV) $(READY_SECOND) ## run the tests; the pure packages must be c
 check: $(READY_DEV) ## lint, format, types, layers, sizes
 	$(PY) -m ruff check .
 	$(PY) -m ruff format --check .
-	$(PY) -m mypy $(TYPED)
+	$(PY) -m mypy $(TYPED) tests/examples/typed_program.py
 	$(VENV)/bin/lint-imports --no-logo
 	$(PY) -m pytest -q tests/test_tidy.py
 

@@ -27,6 +27,7 @@ from dynamokv.errors import (
     Indeterminate,
     InvalidContext,
     InvalidKey,
+    InvalidValue,
     JoinError,
     JoinRefused,
     JoinTimeout,
@@ -46,7 +47,7 @@ from dynamokv.errors import (
     ValueTooLarge,
 )
 from dynamokv.resources import explained as _explained
-from dynamokv.types import Consistency, Durability, RateLimit
+from dynamokv.types import Consistency, Durability, Level, RateLimit
 
 # The package imports what a client needs, so that no import delays the first call. The core and the
 # store of a member are imported at the first use of ``join`` or another of their names, which
@@ -72,12 +73,14 @@ if _typing.TYPE_CHECKING:
         BlockingStore,
         Bucket,
         Client,
+        ClientSettings,
         DistributedKVStore,
         Election,
         Entry,
         Lock,
         Message,
         Node,
+        NodeSettings,
         Receipt,
         SetBucket,
         Subscription,
@@ -148,6 +151,7 @@ __all__ = [
     "ChangeTimeout",
     "Client",
     "ClientConfig",
+    "ClientSettings",
     "ClosedDuringWrite",
     "ClosedError",
     "ClusterMismatch",
@@ -167,14 +171,17 @@ __all__ = [
     "Indeterminate",
     "InvalidContext",
     "InvalidKey",
+    "InvalidValue",
     "JoinError",
     "JoinRefused",
     "JoinTimeout",
     "KeyTooLarge",
+    "Level",
     "Lock",
     "Message",
     "Node",
     "NodeConfig",
+    "NodeSettings",
     "Overloaded",
     "QuorumError",
     "RateLimit",

@@ -38,6 +38,11 @@ class SerializationError(UsageError):
     """The serializer cannot encode the given value, or cannot decode a stored value."""
 
 
+class InvalidValue(SerializationError):
+    """In a bucket with ``type=``, the given value or a stored value does not fit that type. The
+    message names the field."""
+
+
 class InvalidContext(UsageError):
     """The ``context`` argument of a write is damaged, or belongs to another key or ring. Pass
     ``read(key).context`` unchanged."""

@@ -7,7 +7,7 @@ and the wire format carries them unchanged.
 from __future__ import annotations
 
 from enum import Enum, IntEnum
-from typing import NewType
+from typing import Literal, NewType, TypeAlias
 
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import UsageError
@@ -51,6 +51,12 @@ class Consistency(IntEnum):
         raise UsageError(
             f"consistency must be ONE, TWO, QUORUM, ALL or a number of replicas, not {value!r}"
         )
+
+
+Level: TypeAlias = (
+    Consistency | Literal["one", "two", "quorum", "all", "ONE", "TWO", "QUORUM", "ALL"] | int
+)
+"""What ``consistency=`` accepts: a ``Consistency``, its name, or a number of replicas."""
 
 
 class RateLimit(NamedTuple):

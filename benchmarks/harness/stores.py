@@ -71,7 +71,8 @@ def store_of(handle: AsyncNode | DistributedKVStore) -> Store:
     def put(key: str) -> Awaitable[object]:
         return handle.put(key, VALUE)
 
-    turns, atomic, one = itertools.cycle((handle.get, put)), handle.atomic(), Consistency.ONE
+    mixed: list[Call] = [handle.get, put]
+    turns, atomic, one = itertools.cycle(mixed), handle.atomic(), Consistency.ONE
     named: dict[str, Call] = {
         "get": handle.get,
         "put": put,

@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, overload
 
 from dynamokv.api import batches, calls, listing, updates
 from dynamokv.api.blocking import BlockingStore, Bucket, CopiedBucket
 from dynamokv.api.calls import Call, Items, Key, Level, Scope
 from dynamokv.api.copies import copied
+from dynamokv.api.generics import V
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.replies import receipt_in
-from dynamokv.api.resolvers import Resolver
+from dynamokv.api.resolvers import Resolver, ResolverName
 from dynamokv.api.sessions.session import Access
 from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
 
 if TYPE_CHECKING:
-    from datetime import timedelta
+    from typing_extensions import TypeForm
 
     from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
     from dynamokv.api.cached.decorator import CacheDecorator
@@ -31,19 +32,48 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class AsyncStore(Handle):
+class AsyncStore(Handle, Generic[V]):
     """Base class of asyncio members, clients and buckets, with ``get``, ``put`` and the other
     key-value calls as coroutines. Await them on the event loop that opened the store; those
-    of ``kv.asyncio`` on any loop."""
+    of ``kv.asyncio`` on any loop. As an annotation, it accepts any asyncio store, including
+    those of ``dynamokv.testing``."""
 
     _scope: Scope
     _session: Access
 
     @property
-    def blocking(self) -> BlockingStore:
+    def blocking(self) -> BlockingStore[V]:
         """A blocking version of this object, for ``def`` handlers and other threads: call its
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         return Bucket(self._session.for_threads(), self._scope)
+
+    @overload
+    async def get(
+        self: AsyncStore[Never],
+        key: Key,
+        default: Any = None,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> Any: ...
+    @overload
+    async def get(
+        self,
+        key: Key,
+        default: None = None,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> V | None: ...
+    @overload
+    async def get(
+        self,
+        key: Key,
+        default: T,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> V | T: ...
 
     async def get(
         self,
@@ -80,7 +110,7 @@ class AsyncStore(Handle):
         *,
         consistency: Level | None = None,
         timeout: Duration | None = None,
-    ) -> Entry:
+    ) -> Entry[V]:
         """Read ``key`` like ``get``, but return its metadata as well as its value.
 
         Returns:
@@ -93,8 +123,13 @@ class AsyncStore(Handle):
         return await self._run(calls.read(self._scope, key, default, consistency, timeout))
 
     async def wait(
-        self, key: Key, seen: Entry | None, *, default: Any = None, timeout: Duration | None = None
-    ) -> Entry | None:
+        self,
+        key: Key,
+        seen: Entry[V] | None,
+        *,
+        default: Any = None,
+        timeout: Duration | None = None,
+    ) -> Entry[V] | None:
         """Wait until ``key`` differs from the entry ``seen``: until it is written, is deleted or
         expires. If it differs already, return at once.
 
@@ -117,7 +152,7 @@ class AsyncStore(Handle):
         async with AsyncWatch(self, KeyWatcher, key, default, seen) as watch:
             return await watch.get(timeout)
 
-    def watch(self, key: Key, default: Any = None) -> AsyncWatch[Entry]:
+    def watch(self, key: Key, default: Any = None) -> AsyncWatch[Entry[V]]:
         """Return an iterator over the states of ``key``: its present ``Entry``, and then one for
         each later write, delete or expiry. It may skip states, but never goes back, and always
         reaches the latest one. ``default`` and the errors are those of ``wait``."""
@@ -126,7 +161,7 @@ class AsyncStore(Handle):
 
         return AsyncWatch(self, KeyWatcher, key, default)
 
-    async def publish(self, channel: Key, value: Any, *, timeout: Duration | None = None) -> None:
+    async def publish(self, channel: Key, value: V, *, timeout: Duration | None = None) -> None:
         """Send ``value`` to all present subscribers of ``channel``, in any process of the ring.
         Nothing is stored, and each subscriber gets the message at most once.
 
@@ -142,7 +177,7 @@ class AsyncStore(Handle):
         """
         await self._run(calls.publish(self._scope, channel, value, timeout))
 
-    def subscribe(self, *channels: Key) -> AsyncSubscription:
+    def subscribe(self, *channels: Key) -> AsyncSubscription[V]:
         """Return a subscription to these channels, for use as a context manager. Inside the block,
         iterate over it or call its ``get``: each message that is published from then on arrives,
         or a later ``Message`` has ``missed`` set.
@@ -158,7 +193,7 @@ class AsyncStore(Handle):
     async def put(
         self,
         key: Key,
-        value: Any,
+        value: V,
         *,
         context: bytes | None = None,
         ttl: Duration | None = None,
@@ -210,9 +245,9 @@ class AsyncStore(Handle):
     async def update(
         self,
         key: Key,
-        fn: Callable[[Any], Any],
+        fn: Callable[[V], V],
         *,
-        default: Any = None,
+        default: V | None = None,
         ttl: Duration | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
@@ -255,6 +290,34 @@ class AsyncStore(Handle):
         """
         return await self._run(updates.touch(self._scope, key, ttl, consistency, timeout))
 
+    @overload
+    async def batch_get(
+        self: AsyncStore[Never],
+        keys: Iterable[Key],
+        default: Any = None,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> BatchResult[Any]: ...
+    @overload
+    async def batch_get(
+        self,
+        keys: Iterable[Key],
+        default: None = None,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> BatchResult[V | None]: ...
+    @overload
+    async def batch_get(
+        self,
+        keys: Iterable[Key],
+        default: T,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> BatchResult[V | T]: ...
+
     async def batch_get(
         self,
         keys: Iterable[Key],
@@ -272,7 +335,7 @@ class AsyncStore(Handle):
 
     async def batch_put(
         self,
-        items: Items,
+        items: Items[V],
         *,
         ttl: Duration | None = None,
         consistency: Level | None = None,
@@ -299,6 +362,11 @@ class AsyncStore(Handle):
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
         return await self._run(batches.batch_delete(self._session, options, keys, timeout))
 
+    @overload
+    def keys(self, prefix: str = "", *, after: Key | None = None) -> AsyncIterator[str]: ...
+    @overload
+    def keys(self, prefix: bytes, *, after: Key | None = None) -> AsyncIterator[bytes]: ...
+
     def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
         """Iterate over the keys that start with ``prefix``, in a fixed but unsorted order. Each key
         is yielded once; keys that are written or deleted during the iteration may be left out.
@@ -312,9 +380,16 @@ class AsyncStore(Handle):
         """
         return self._paged(Pages(self._scope, prefix, after), Pages.keys)
 
+    @overload
     def items(
-        self, prefix: Key = "", *, after: Key | None = None
-    ) -> AsyncIterator[tuple[Key, Any]]:
+        self, prefix: str = "", *, after: Key | None = None
+    ) -> AsyncIterator[tuple[str, V]]: ...
+    @overload
+    def items(
+        self, prefix: bytes, *, after: Key | None = None
+    ) -> AsyncIterator[tuple[bytes, V]]: ...
+
+    def items(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[tuple[Key, V]]:
         """Iterate over (key, value) pairs for the keys that start with ``prefix``. Values are read
         page by page, so the result is not a snapshot. See ``keys`` for ``after`` and errors."""
         return self._paged(Pages(self._scope, prefix, after), Pages.items)
@@ -330,11 +405,37 @@ class AsyncStore(Handle):
         count is exact up to about 4,000 keys; larger counts are accurate to a few percent."""
         return await self._run(listing.estimated_count(self._session, self._scope))
 
+    @overload
     def bucket(
         self,
         name: Key,
         *,
-        resolver: str | Resolver | None = None,
+        type: None = None,
+        resolver: ResolverName | Resolver | None = None,
+        ttl: Duration | None = None,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+        max_stale: Duration | None = None,
+    ) -> AsyncBucket[Any]: ...
+    @overload
+    def bucket(
+        self,
+        name: Key,
+        *,
+        type: TypeForm[T],
+        resolver: ResolverName | Callable[[list[T]], T] | None = None,
+        ttl: Duration | None = None,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+        max_stale: Duration | None = None,
+    ) -> AsyncBucket[T]: ...
+
+    def bucket(
+        self,
+        name: Key,
+        *,
+        type: object = None,
+        resolver: ResolverName | Resolver | None = None,
         ttl: Duration | None = None,
         consistency: Level | None = None,
         timeout: Duration | None = None,
@@ -344,6 +445,9 @@ class AsyncStore(Handle):
         This call sends no request, so you can repeat it for each use.
 
         Args:
+            type: the type of the values, such as a dataclass or a pydantic model. Values are
+                validated, and stored in their plain form. It needs the extra ``typed``, and is not
+                inherited.
             resolver: combines the values of concurrent writes: ``"latest"``, ``"union"``,
                 ``"merge"``, ``"keep_all"``, or a function from a list of values to one value.
             ttl, consistency, timeout: defaults for the bucket's calls; None inherits the store's.
@@ -352,27 +456,54 @@ class AsyncStore(Handle):
                 after this time at the latest. It is not inherited.
         """
         scope = self._scope.within(name, resolver, ttl, consistency, timeout)
+        if type is not None:
+            scope = scope.typed(type)
         if max_stale is None:
             return AsyncBucket(self, scope)
         return AsyncCopiedBucket(self, scope, max_stale)
+
+    @overload
+    def atomic(
+        self,
+        name: Key = "",
+        *,
+        type: None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+        max_stale: None = None,
+    ) -> AsyncAtomicBucket[Any]: ...
+    @overload
+    def atomic(
+        self,
+        name: Key = "",
+        *,
+        type: TypeForm[T],
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+        max_stale: None = None,
+    ) -> AsyncAtomicBucket[T]: ...
 
     def atomic(
         self,
         name: Key = "",
         *,
+        type: object = None,
         ttl: Duration | None = None,
         timeout: Duration | None = None,
         max_stale: None = None,
     ) -> AsyncAtomicBucket:
         """Return the atomic bucket ``name``: a separate namespace of linearizable keys, with
-        ``incr``, ``add`` and ``compare_and_set``. ``ttl`` and ``timeout`` set defaults in
-        seconds. Atomic keys have no local copies, so ``max_stale`` raises ``UsageError``."""
+        ``incr``, ``add`` and ``compare_and_set``. ``type``, ``ttl`` and ``timeout`` are those of
+        ``bucket``. Atomic keys have no local copies, so ``max_stale`` raises ``UsageError``."""
         # Imported at the first use, because every application waits for its imports.
         from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
 
         if max_stale is not None:
             raise UsageError(calls.NO_ATOMIC_COPIES)
-        return AsyncAtomicBucket(self._run, self._scope.atomic(name, ttl, timeout), self._session)
+        scope = self._scope.atomic(name, ttl, timeout)
+        if type is not None:
+            scope = scope.typed(type)
+        return AsyncAtomicBucket(self._run, scope, self._session)
 
     def sets(
         self,
@@ -420,11 +551,11 @@ class AsyncStore(Handle):
 
     def cached(
         self,
-        ttl: float | timedelta | None = None,
+        ttl: Duration | None = None,
         *,
         key: Callable[..., object] | None = None,
         name: str | None = None,
-        lock_ttl: float | timedelta = 10.0,
+        lock_ttl: Duration = 10.0,
     ) -> CacheDecorator:
         """Return a decorator that caches the results of a function, method or coroutine function.
         When many callers miss at once, one of them computes for the whole ring. If the ring is
@@ -444,7 +575,7 @@ class AsyncStore(Handle):
 
         return CacheDecorator(self, ttl, key, name, lock_ttl)
 
-    def __aiter__(self) -> AsyncIterator[Key]:
+    def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()
 
     async def _paged(
@@ -477,17 +608,17 @@ class AsyncStore(Handle):
         await self._session.connect()
 
 
-class AsyncView(AsyncStore):
+class AsyncView(AsyncStore[V]):
     """The asyncio view of a blocking store, which ``kv.asyncio`` returns."""
 
-    def __init__(self, store: BlockingStore) -> None:
+    def __init__(self, store: BlockingStore[V]) -> None:
         from dynamokv.api.sessions.any_loop import for_tasks
 
         self._session = for_tasks(store._session)
         self._scope = store._scope
 
 
-class AsyncBucket(AsyncStore):
+class AsyncBucket(AsyncStore[V]):
     """A namespace of keys with its own default settings, returned by ``kv.bucket(name)`` in the
     asyncio API. It has the same key-value methods as ``kv``, such as ``get`` and ``put``."""
 
@@ -497,7 +628,7 @@ class AsyncBucket(AsyncStore):
         self._scope = scope
 
     @property
-    def blocking(self) -> Bucket:
+    def blocking(self) -> Bucket[V]:
         """A blocking version of this object, for ``def`` handlers and other threads: call its
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         return Bucket(self._session.for_threads(), self._scope)
@@ -514,7 +645,7 @@ class AsyncCopiedBucket(AsyncBucket):
         self._max_stale = copied.checked(max_stale)
 
     @property
-    def blocking(self) -> Bucket:
+    def blocking(self) -> Bucket[V]:
         """A blocking version of this object, for ``def`` handlers and other threads. It uses the
         same local copies. Its methods raise ``UsageError`` on the event loop's own thread."""
         return CopiedBucket(self._session.for_threads(), self._scope, self._max_stale)

@@ -4,21 +4,22 @@ except for the bodies of ``get``, ``put`` and ``bucket``."""
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, overload
 
 from dynamokv.api import batches, calls, listing, updates
 from dynamokv.api.calls import Call, Items, Key, Level, Scope
 from dynamokv.api.copies import copied
+from dynamokv.api.generics import V
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
-from dynamokv.api.resolvers import Resolver
+from dynamokv.api.resolvers import Resolver, ResolverName
 from dynamokv.api.sessions.session import Access
 from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
 
 if TYPE_CHECKING:
-    from datetime import timedelta
+    from typing_extensions import TypeForm
 
     from dynamokv.api.asynchronous import AsyncBucket, AsyncStore
     from dynamokv.api.atomic.blocking import AtomicBucket
@@ -30,19 +31,20 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_MISSING = object()
+_MISSING: Any = object()
 
 
-class BlockingStore(Handle):
+class BlockingStore(Handle, Generic[V]):
     """Base class of blocking members, clients and buckets, with ``get``, ``put`` and the other
     key-value calls. It is thread-safe, and works like a mapping: ``kv[key]``, ``key in kv``.
-    ``len(kv)`` is not supported, because no member knows the exact number of keys."""
+    ``len(kv)`` is not supported, because no member knows the exact number of keys. As an
+    annotation, it accepts any blocking store, including those of ``dynamokv.testing``."""
 
     _scope: Scope
     _session: Access
 
     @property
-    def asyncio(self) -> AsyncStore:
+    def asyncio(self) -> AsyncStore[V]:
         """An asyncio version of this object, which shares its connection. Its calls can be awaited
         on any event loop, and never block that loop."""
         from dynamokv.api.asynchronous import AsyncView
@@ -50,6 +52,34 @@ class BlockingStore(Handle):
         return AsyncView(self)
 
     # --- generated: edit asynchronous.py ----------------------------------------------------------
+
+    @overload
+    def get(
+        self: BlockingStore[Never],
+        key: Key,
+        default: Any = None,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> Any: ...
+    @overload
+    def get(
+        self,
+        key: Key,
+        default: None = None,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> V | None: ...
+    @overload
+    def get(
+        self,
+        key: Key,
+        default: T,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> V | T: ...
 
     def get(
         self,
@@ -78,7 +108,7 @@ class BlockingStore(Handle):
         *,
         consistency: Level | None = None,
         timeout: Duration | None = None,
-    ) -> Entry:
+    ) -> Entry[V]:
         """Read ``key`` like ``get``, but return its metadata as well as its value.
 
         Returns:
@@ -91,8 +121,13 @@ class BlockingStore(Handle):
         return self._run(calls.read(self._scope, key, default, consistency, timeout))
 
     def wait(
-        self, key: Key, seen: Entry | None, *, default: Any = None, timeout: Duration | None = None
-    ) -> Entry | None:
+        self,
+        key: Key,
+        seen: Entry[V] | None,
+        *,
+        default: Any = None,
+        timeout: Duration | None = None,
+    ) -> Entry[V] | None:
         """Wait until ``key`` differs from the entry ``seen``: until it is written, is deleted or
         expires. If it differs already, return at once.
 
@@ -115,7 +150,7 @@ class BlockingStore(Handle):
         with Watch(self, KeyWatcher, key, default, seen) as watch:
             return watch.get(timeout)
 
-    def watch(self, key: Key, default: Any = None) -> Watch[Entry]:
+    def watch(self, key: Key, default: Any = None) -> Watch[Entry[V]]:
         """Return an iterator over the states of ``key``: its present ``Entry``, and then one for
         each later write, delete or expiry. It may skip states, but never goes back, and always
         reaches the latest one. ``default`` and the errors are those of ``wait``."""
@@ -124,7 +159,7 @@ class BlockingStore(Handle):
 
         return Watch(self, KeyWatcher, key, default)
 
-    def publish(self, channel: Key, value: Any, *, timeout: Duration | None = None) -> None:
+    def publish(self, channel: Key, value: V, *, timeout: Duration | None = None) -> None:
         """Send ``value`` to all present subscribers of ``channel``, in any process of the ring.
         Nothing is stored, and each subscriber gets the message at most once.
 
@@ -140,7 +175,7 @@ class BlockingStore(Handle):
         """
         self._run(calls.publish(self._scope, channel, value, timeout))
 
-    def subscribe(self, *channels: Key) -> Subscription:
+    def subscribe(self, *channels: Key) -> Subscription[V]:
         """Return a subscription to these channels, for use as a context manager. Inside the block,
         iterate over it or call its ``get``: each message that is published from then on arrives,
         or a later ``Message`` has ``missed`` set.
@@ -156,7 +191,7 @@ class BlockingStore(Handle):
     def put(
         self,
         key: Key,
-        value: Any,
+        value: V,
         *,
         context: bytes | None = None,
         ttl: Duration | None = None,
@@ -198,9 +233,9 @@ class BlockingStore(Handle):
     def update(
         self,
         key: Key,
-        fn: Callable[[Any], Any],
+        fn: Callable[[V], V],
         *,
-        default: Any = None,
+        default: V | None = None,
         ttl: Duration | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
@@ -243,6 +278,34 @@ class BlockingStore(Handle):
         """
         return self._run(updates.touch(self._scope, key, ttl, consistency, timeout))
 
+    @overload
+    def batch_get(
+        self: BlockingStore[Never],
+        keys: Iterable[Key],
+        default: Any = None,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> BatchResult[Any]: ...
+    @overload
+    def batch_get(
+        self,
+        keys: Iterable[Key],
+        default: None = None,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> BatchResult[V | None]: ...
+    @overload
+    def batch_get(
+        self,
+        keys: Iterable[Key],
+        default: T,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> BatchResult[V | T]: ...
+
     def batch_get(
         self,
         keys: Iterable[Key],
@@ -260,7 +323,7 @@ class BlockingStore(Handle):
 
     def batch_put(
         self,
-        items: Items,
+        items: Items[V],
         *,
         ttl: Duration | None = None,
         consistency: Level | None = None,
@@ -287,6 +350,11 @@ class BlockingStore(Handle):
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
         return self._run(batches.batch_delete(self._session, options, keys, timeout))
 
+    @overload
+    def keys(self, prefix: str = "", *, after: Key | None = None) -> Iterator[str]: ...
+    @overload
+    def keys(self, prefix: bytes, *, after: Key | None = None) -> Iterator[bytes]: ...
+
     def keys(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[Key]:
         """Iterate over the keys that start with ``prefix``, in a fixed but unsorted order. Each key
         is yielded once; keys that are written or deleted during the iteration may be left out.
@@ -300,7 +368,12 @@ class BlockingStore(Handle):
         """
         return self._paged(Pages(self._scope, prefix, after), Pages.keys)
 
-    def items(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[tuple[Key, Any]]:
+    @overload
+    def items(self, prefix: str = "", *, after: Key | None = None) -> Iterator[tuple[str, V]]: ...
+    @overload
+    def items(self, prefix: bytes, *, after: Key | None = None) -> Iterator[tuple[bytes, V]]: ...
+
+    def items(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[tuple[Key, V]]:
         """Iterate over (key, value) pairs for the keys that start with ``prefix``. Values are read
         page by page, so the result is not a snapshot. See ``keys`` for ``after`` and errors."""
         return self._paged(Pages(self._scope, prefix, after), Pages.items)
@@ -316,11 +389,37 @@ class BlockingStore(Handle):
         count is exact up to about 4,000 keys; larger counts are accurate to a few percent."""
         return self._run(listing.estimated_count(self._session, self._scope))
 
+    @overload
     def bucket(
         self,
         name: Key,
         *,
-        resolver: str | Resolver | None = None,
+        type: None = None,
+        resolver: ResolverName | Resolver | None = None,
+        ttl: Duration | None = None,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+        max_stale: Duration | None = None,
+    ) -> Bucket[Any]: ...
+    @overload
+    def bucket(
+        self,
+        name: Key,
+        *,
+        type: TypeForm[T],
+        resolver: ResolverName | Callable[[list[T]], T] | None = None,
+        ttl: Duration | None = None,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+        max_stale: Duration | None = None,
+    ) -> Bucket[T]: ...
+
+    def bucket(
+        self,
+        name: Key,
+        *,
+        type: object = None,
+        resolver: ResolverName | Resolver | None = None,
         ttl: Duration | None = None,
         consistency: Level | None = None,
         timeout: Duration | None = None,
@@ -330,6 +429,9 @@ class BlockingStore(Handle):
         This call sends no request, so you can repeat it for each use.
 
         Args:
+            type: the type of the values, such as a dataclass or a pydantic model. Values are
+                validated, and stored in their plain form. It needs the extra ``typed``, and is not
+                inherited.
             resolver: combines the values of concurrent writes: ``"latest"``, ``"union"``,
                 ``"merge"``, ``"keep_all"``, or a function from a list of values to one value.
             ttl, consistency, timeout: defaults for the bucket's calls; None inherits the store's.
@@ -338,27 +440,54 @@ class BlockingStore(Handle):
                 after this time at the latest. It is not inherited.
         """
         scope = self._scope.within(name, resolver, ttl, consistency, timeout)
+        if type is not None:
+            scope = scope.typed(type)
         if max_stale is None:
             return Bucket(self._session, scope)
         return CopiedBucket(self._session, scope, max_stale)
+
+    @overload
+    def atomic(
+        self,
+        name: Key = "",
+        *,
+        type: None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+        max_stale: None = None,
+    ) -> AtomicBucket[Any]: ...
+    @overload
+    def atomic(
+        self,
+        name: Key = "",
+        *,
+        type: TypeForm[T],
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+        max_stale: None = None,
+    ) -> AtomicBucket[T]: ...
 
     def atomic(
         self,
         name: Key = "",
         *,
+        type: object = None,
         ttl: Duration | None = None,
         timeout: Duration | None = None,
         max_stale: None = None,
     ) -> AtomicBucket:
         """Return the atomic bucket ``name``: a separate namespace of linearizable keys, with
-        ``incr``, ``add`` and ``compare_and_set``. ``ttl`` and ``timeout`` set defaults in
-        seconds. Atomic keys have no local copies, so ``max_stale`` raises ``UsageError``."""
+        ``incr``, ``add`` and ``compare_and_set``. ``type``, ``ttl`` and ``timeout`` are those of
+        ``bucket``. Atomic keys have no local copies, so ``max_stale`` raises ``UsageError``."""
         # Imported at the first use, because every application waits for its imports.
         from dynamokv.api.atomic.blocking import AtomicBucket
 
         if max_stale is not None:
             raise UsageError(calls.NO_ATOMIC_COPIES)
-        return AtomicBucket(self._run, self._scope.atomic(name, ttl, timeout), self._session)
+        scope = self._scope.atomic(name, ttl, timeout)
+        if type is not None:
+            scope = scope.typed(type)
+        return AtomicBucket(self._run, scope, self._session)
 
     def sets(
         self,
@@ -406,11 +535,11 @@ class BlockingStore(Handle):
 
     def cached(
         self,
-        ttl: float | timedelta | None = None,
+        ttl: Duration | None = None,
         *,
         key: Callable[..., object] | None = None,
         name: str | None = None,
-        lock_ttl: float | timedelta = 10.0,
+        lock_ttl: Duration = 10.0,
     ) -> CacheDecorator:
         """Return a decorator that caches the results of a function, method or coroutine function.
         When many callers miss at once, one of them computes for the whole ring. If the ring is
@@ -432,26 +561,30 @@ class BlockingStore(Handle):
 
     # --- written by hand --------------------------------------------------------------------------
 
-    def __iter__(self) -> Iterator[Key]:
+    def __iter__(self) -> Iterator[str]:
         return self.keys()
 
-    def __getitem__(self, key: Key) -> Any:
-        value = self.get(key, _MISSING)
+    def __getitem__(self, key: Key) -> V:
+        value: V = self.get(key, _MISSING)
         if value is _MISSING:
             raise KeyError(key)
         return value
 
-    def __setitem__(self, key: Key, value: Any) -> None:
+    def __setitem__(self, key: Key, value: V) -> None:
         self.put(key, value)
 
     def __delitem__(self, key: Key) -> None:
-        entry = self.read(key)
+        entry = self._read_plain(key)
         if not entry.exists:
             raise KeyError(key)
         self.delete(key, context=entry.context)
 
     def __contains__(self, key: Key) -> bool:
-        return self.read(key).exists
+        return self._read_plain(key).exists
+
+    def _read_plain(self, key: Key) -> Entry:
+        """``read``, which also succeeds for a value that does not fit the bucket's type."""
+        return self._run(calls.read(self._scope.untyped(), key, None, None, None))
 
     def _paged(self, found: Pages, page: Callable[[Pages, Access], Call[list[T]]]) -> Iterator[T]:
         while not found.over:
@@ -475,7 +608,7 @@ class BlockingStore(Handle):
             raise
 
 
-class Bucket(BlockingStore):
+class Bucket(BlockingStore[V]):
     """A namespace of keys with its own default settings, returned by ``kv.bucket(name)`` in the
     blocking API. It has the same key-value methods as ``kv``, such as ``get`` and ``put``."""
 
@@ -484,7 +617,7 @@ class Bucket(BlockingStore):
         self._scope = scope
 
     @property
-    def asyncio(self) -> AsyncBucket:
+    def asyncio(self) -> AsyncBucket[V]:
         """An asyncio version of this object, which shares its connection. Its calls can be awaited
         on any event loop, and never block that loop."""
         from dynamokv.api.asynchronous import AsyncBucket
@@ -501,7 +634,7 @@ class CopiedBucket(Bucket):
         self._max_stale = copied.checked(max_stale)
 
     @property
-    def asyncio(self) -> AsyncBucket:
+    def asyncio(self) -> AsyncBucket[V]:
         """An asyncio version of this object, for any event loop. It uses the same local copies."""
         from dynamokv.api.asynchronous import AsyncCopiedBucket
 

@@ -15,16 +15,26 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar
 from weakref import ref
 
 from dynamokv import errors, limits
+from dynamokv.api.generics import V
 from dynamokv.api.receipts import Entry, Receipt
 from dynamokv.api.replies import error_of, hex_of, receipt_in
-from dynamokv.api.resolvers import Resolver, keep_all, latest, resolver_of
-from dynamokv.api.values import CBOR, decode_value, encode_value
+from dynamokv.api.resolvers import (
+    Resolver,
+    ResolverName,
+    keep_all,
+    latest,
+    merge,
+    resolver_of,
+    union,
+)
+from dynamokv.api.values import CBOR, TypedSerializer, decode_value, encode_value
 from dynamokv.classes import NamedTuple
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.durations import Duration, timedelta
 from dynamokv.ports import Clock, Serializer
 from dynamokv.runtime.clocks import SystemClock
 from dynamokv.types import Consistency
+from dynamokv.types import Level as Level
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
@@ -32,10 +42,7 @@ from dynamokv.wire import record as records
 from dynamokv.wire.context import SEAL_BYTES, token_of
 
 Key: TypeAlias = str | bytes
-Level: TypeAlias = Consistency | str | int
-Items: TypeAlias = (
-    Mapping[str, Any] | Mapping[bytes, Any] | Mapping[Key, Any] | Iterable[tuple[Key, Any]]
-)
+Items: TypeAlias = Mapping[str, V] | Mapping[bytes, V] | Mapping[Key, V] | Iterable[tuple[Key, V]]
 """A mapping type is invariant in its keys, so each kind of mapping is listed."""
 
 T = TypeVar("T")
@@ -139,7 +146,14 @@ class Scope(NamedTuple):
         """The result of the bucket's resolver for these siblings."""
         if len(values) > 1 and self.resolver is keep_all:
             raise errors.SiblingsError(values, context)
-        return values[0] if len(values) == 1 else self.resolver(values)
+        if len(values) == 1:
+            return values[0]
+        typed = self.serializer
+        if type(typed) is TypedSerializer and self.resolver in (union, merge):
+            # These know no classes. In the plain form, they merge an object field by field.
+            plain = self.resolver([typed.value_type.to_plain(value) for value in values])
+            return typed.value_type.from_plain(plain)
+        return self.resolver(values)
 
     def note_writes(self, names: list[bytes]) -> None:
         """Tell the local copies that a write of these keys has ended, with whatever outcome."""
@@ -150,12 +164,13 @@ class Scope(NamedTuple):
     def within(
         self,
         name: Key,
-        resolver: str | Resolver | None,
+        resolver: ResolverName | Resolver | None,
         ttl: Duration | None,
         consistency: Level | None,
         timeout: Duration | None,
     ) -> Scope:
-        """The settings of a bucket. Values that are None are inherited."""
+        """The settings of a bucket. Values that are None are inherited; a type never is."""
+        serializer = self.serializer
         # The first fields, without ``_replace``: that would cost more than a hit of a local copy.
         changed = (
             row_keys.name_of(_bucket_bytes(name), b""),
@@ -163,16 +178,28 @@ class Scope(NamedTuple):
             self.ttl_ms if ttl is None else milliseconds("ttl", ttl),
             self.level if consistency is None else self.level_of(consistency),
             self.budget_ms if timeout is None else self.budget_of(timeout),
+            serializer.inner if type(serializer) is TypedSerializer else serializer,
         )
         return _new(Scope, changed + self[len(changed) :])
 
     def atomic(self, name: Key, ttl: Duration | None, timeout: Duration | None) -> Scope:
         """The settings of an atomic bucket; the one without a name is ``""``."""
-        return self._replace(
+        return self.untyped()._replace(
             prefix=row_keys.atomic_name(_bucket_bytes(name) if name else b"", b""),
             ttl_ms=self.ttl_ms if ttl is None else milliseconds("ttl", ttl),
             budget_ms=self.budget_of(timeout),
         )
+
+    def typed(self, annotation: object) -> Scope:
+        """These settings, for values of this type. Raises ``UsageError`` if it is not supported."""
+        from dynamokv.api.typed import value_type  # it imports pydantic
+
+        return self._replace(serializer=TypedSerializer(value_type(annotation), self.serializer))
+
+    def untyped(self) -> Scope:
+        """These settings, for plain values."""
+        typed = self.serializer
+        return self._replace(serializer=typed.inner) if type(typed) is TypedSerializer else self
 
 
 def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> Scope:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from dynamokv.api import calls
 from dynamokv.api.copies.metrics import with_own_metrics
@@ -21,6 +21,9 @@ from dynamokv.runtime import owners
 from dynamokv.runtime.startup.client import open_client
 from dynamokv.wire.messages import Management
 
+if TYPE_CHECKING:
+    from dynamokv.config.keywords import ClientOverrides
+
 CONNECT_SECONDS = 10.0
 THREAD_NAME = "dynamokv-client"
 
@@ -29,7 +32,7 @@ def load_config(
     nodes: Sequence[str],
     cluster: str,
     config: ClientConfig | str | Path | None,
-    overrides: dict[str, Any],
+    overrides: ClientOverrides,
 ) -> ClientConfig:
     """The settings of a client. Arguments that were not given come from the environment, the file
     and the defaults."""
@@ -56,7 +59,7 @@ class DistributedKVStore(AsyncManagement, AsyncClosing):
         cluster: str = DEFAULT_CLUSTER,
         config: ClientConfig | str | Path | None = None,
         timeout: Duration = CONNECT_SECONDS,
-        **overrides: Any,
+        **overrides: Unpack[ClientOverrides],
     ) -> None:
         self.config = load_config(nodes, cluster, config, overrides)
         self._scope = calls.scope_of(self.config)
@@ -126,7 +129,7 @@ class Client(BlockingManagement, ThreadHandle):
         cluster: str = DEFAULT_CLUSTER,
         config: ClientConfig | str | Path | None = None,
         timeout: Duration = CONNECT_SECONDS,
-        **overrides: Any,
+        **overrides: Unpack[ClientOverrides],
     ) -> None:
         self.config = load_config(nodes, cluster, config, overrides)
         self._scope = calls.scope_of(self.config)
@@ -178,7 +181,7 @@ def connect(
     cluster: str = DEFAULT_CLUSTER,
     config: ClientConfig | str | Path | None = None,
     timeout: Duration = CONNECT_SECONDS,
-    **overrides: Any,
+    **overrides: Unpack[ClientOverrides],
 ) -> Client:
     """Connect to a ring, and return a blocking ``Client``, which stores no data itself.
 

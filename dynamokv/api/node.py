@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self, cast
+from typing import TYPE_CHECKING, Any, Self, Unpack, cast
 
 from dynamokv.api import calls
 from dynamokv.api.copies.metrics import with_own_metrics
@@ -26,6 +26,7 @@ from dynamokv.types import RateLimit
 from dynamokv.wire.messages import Management
 
 if TYPE_CHECKING:
+    from dynamokv.config.keywords import NodeOverrides
     from dynamokv.runtime.shared.host import WorkerRuntime
 
 JOIN_SECONDS = 30.0
@@ -40,7 +41,7 @@ def load_config(
     zone: str | None,
     weight: int,
     config: NodeConfig | str | Path | None,
-    overrides: dict[str, Any],
+    overrides: NodeOverrides,
 ) -> NodeConfig:
     """The settings of a member. Arguments that were not given come from the environment, the file
     and the defaults."""
@@ -97,7 +98,7 @@ class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
         weight: int = DEFAULT_WEIGHT,
         config: NodeConfig | str | Path | None = None,
         timeout: Duration = JOIN_SECONDS,
-        **overrides: Any,
+        **overrides: Unpack[NodeOverrides],
     ) -> None:
         self.config = load_config(
             address, seeds, data_dir, cluster, zone, weight, config, overrides
@@ -201,7 +202,7 @@ class Node(BlockingManagement, Limiting, ThreadHandle):
         weight: int = DEFAULT_WEIGHT,
         config: NodeConfig | str | Path | None = None,
         timeout: Duration = JOIN_SECONDS,
-        **overrides: Any,
+        **overrides: Unpack[NodeOverrides],
     ) -> None:
         self.config = load_config(
             address, seeds, data_dir, cluster, zone, weight, config, overrides
@@ -290,7 +291,7 @@ def join(
     weight: int = DEFAULT_WEIGHT,
     config: NodeConfig | str | Path | None = None,
     timeout: Duration = JOIN_SECONDS,
-    **overrides: Any,
+    **overrides: Unpack[NodeOverrides],
 ) -> Node:
     """Make this process a member of the ring, and return a ``Node`` once it can serve requests.
 
@@ -337,7 +338,7 @@ async def join_async(
     weight: int = DEFAULT_WEIGHT,
     config: NodeConfig | str | Path | None = None,
     timeout: Duration = JOIN_SECONDS,
-    **overrides: Any,
+    **overrides: Unpack[NodeOverrides],
 ) -> AsyncNode:
     """Make this process a member of the ring, on the running event loop. Return an ``AsyncNode``
     once it can serve requests. Arguments and errors are those of ``join``."""

@@ -19,6 +19,7 @@ from dynamokv.api.secrets import new_secret, public_key
 from dynamokv.api.sets.asynchronous import AsyncSetBucket
 from dynamokv.api.sets.blocking import SetBucket
 from dynamokv.api.url import from_url
+from dynamokv.config.keywords import ClientSettings, NodeSettings
 
 __all__ = [
     "AsyncAtomicBucket",
@@ -36,12 +37,14 @@ __all__ = [
     "BlockingStore",
     "Bucket",
     "Client",
+    "ClientSettings",
     "DistributedKVStore",
     "Election",
     "Entry",
     "Lock",
     "Message",
     "Node",
+    "NodeSettings",
     "Receipt",
     "SetBucket",
     "Subscription",

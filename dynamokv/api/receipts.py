@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic
 
+from dynamokv.api.generics import V
 from dynamokv.classes import ByFields
-
-V = TypeVar("V")
 
 
 # Not frozen, because that would add a tenth to the cost of a put.
@@ -48,11 +47,11 @@ class Receipt:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False, repr=False)
-class Entry(ByFields):
+class Entry(ByFields, Generic[V]):
     """The result of ``read``: a key's ``value``, all its concurrent ``values`` (siblings), its
     ``ttl``, and the ``context`` to pass to ``put``."""
 
-    values: list[Any]
+    values: list[V]
     """All concurrent values of the key, newest first, before the resolver combines them."""
 
     receipt: Receipt
@@ -84,7 +83,7 @@ class Entry(ByFields):
         return self.receipt.context
 
     @property
-    def value(self) -> Any:
+    def value(self) -> V | Any:
         """The key's value, or the caller's ``default`` if the key does not exist. The bucket's
         resolver combines concurrent values; the resolver ``keep_all`` raises ``SiblingsError``."""
         return self.resolve(self.values, self.context) if self.exists else self.default

@@ -9,11 +9,12 @@ communication.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias
+from typing import Any, Literal, TypeAlias
 
 from dynamokv.errors import UsageError
 
 Resolver: TypeAlias = Callable[[list[Any]], Any]
+ResolverName: TypeAlias = Literal["latest", "keep_all", "union", "merge"]
 
 
 def latest(values: list[Any]) -> Any:

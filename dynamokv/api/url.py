@@ -12,7 +12,7 @@ import math
 import re
 from collections.abc import Hashable
 from dataclasses import fields
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Unpack
 from urllib.parse import unquote
 
 from dynamokv.api.client import CONNECT_SECONDS, Client
@@ -24,6 +24,7 @@ from dynamokv.security.secret import SECRET_PREFIX
 
 if TYPE_CHECKING:
     from dynamokv.api.node import Node
+    from dynamokv.config.keywords import UrlSettings
 
 FORMS: Final = (
     "write dynamokv://host:port,host:port for a client, or dynamokv:///absolute/data/dir for the "
@@ -40,7 +41,7 @@ class Url(NamedTuple):
     settings: dict[str, Any]
 
 
-def from_url(url: str, **settings: Any) -> Client | Node:
+def from_url(url: str, **settings: Unpack[UrlSettings]) -> Client | Node:
     """Return a blocking client or member for a URL, such as ``dynamokv://host:7401``.
 
     The handle connects at its first call, and again in a forked child; ``start()`` connects at

@@ -30,13 +30,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import cache
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import cbor2
 
 from dynamokv import limits
 from dynamokv.errors import SerializationError, ValueTooLarge
 from dynamokv.ports import Serializer
+
+if TYPE_CHECKING:
+    from dynamokv.api.typed import ValueType
 
 PLAIN = frozenset({type(None), bool, int, float, str, bytes})
 """Immutable types that contain no other values."""
@@ -173,6 +176,30 @@ class Undecoded:
         return _OWN + data
 
 
+class TypedSerializer:
+    """The serializer of a bucket with ``type=``. It passes plain values to the store's serializer,
+    so that they are stored exactly as a bucket without a type would store them. Unlike an
+    application's serializer, it deals with marks and errors itself."""
+
+    __slots__ = ("inner", "value_type")
+
+    def __init__(self, value_type: ValueType, inner: Serializer) -> None:
+        self.value_type = value_type
+        self.inner = inner
+
+    def to_plain(self, value: object) -> Any:
+        """The plain form. A custom serializer may support no other types than JSON's."""
+        return self.value_type.to_plain(value, prefer_json=self.inner is not CBOR)
+
+    def dumps(self, value: object, /) -> bytes:
+        """The stored form, with its mark."""
+        return encode_value(self.to_plain(value), self.inner)
+
+    def loads(self, data: bytes, /) -> object:
+        """The value of a stored form."""
+        return self.value_type.from_plain(decode_value(data, self.inner))
+
+
 def encode_value(value: object, serializer: Serializer) -> bytes:
     """The stored form of a value.
 
@@ -183,9 +210,12 @@ def encode_value(value: object, serializer: Serializer) -> bytes:
     try:
         data = serializer.dumps(value)
     except Exception as error:  # an application's serializer may raise anything
+        if type(serializer) is TypedSerializer:
+            raise
         cure = (
             "store None, bool, int, float, str, bytes, list, dict, set, datetime, date, Decimal or "
-            "UUID, or pass serializer="
+            "UUID. For dataclasses, pydantic models and enums, use kv.bucket(name, type=...) or "
+            "kv.atomic(name, type=...); for other classes, pass serializer="
             if serializer is CBOR
             else "store a value that your serializer supports"
         )
@@ -195,7 +225,7 @@ def encode_value(value: object, serializer: Serializer) -> bytes:
     if type(data) is not bytes:
         raise SerializationError(f"serializer.dumps() must return bytes, not {_type_name(data)}")
     if serializer is not CBOR and len(data) <= _MARKED_BYTES_MAX:
-        return _OWN + data
+        return data if type(serializer) is TypedSerializer else _OWN + data
     if len(data) > limits.VALUE_BYTES_MAX:
         raise ValueTooLarge(
             f"the value has {len(data):,} bytes encoded, the limit is {limits.VALUE_BYTES_MAX:,}: "
@@ -214,6 +244,8 @@ def decode_value(data: bytes, serializer: Serializer) -> Any:
                 if data[:1] >= _NESTED:
                     return _load_closed(data)
                 return _loads(data) if len(data) < _LARGE_BYTES else _load_large(data)
+        elif type(serializer) is TypedSerializer:
+            return serializer.loads(data)
         elif data[:_MARK_BYTES] == _OWN:
             return serializer.loads(data[_MARK_BYTES:])
         elif data.endswith((_DEFAULT, _DEFAULT_WITH_TUPLES)):
@@ -222,6 +254,8 @@ def decode_value(data: bytes, serializer: Serializer) -> Any:
             )
         return serializer.loads(data)
     except Exception as error:  # as above
+        if type(serializer) is TypedSerializer:
+            raise
         _raise_interrupt(error)
         if data.startswith(SET_HEADER):
             raise SerializationError(

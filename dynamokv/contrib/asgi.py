@@ -17,11 +17,12 @@ import asyncio
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, MutableMapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, Unpack
 
 from dynamokv.api.background import STARTUP_WAIT_SECONDS, BackgroundAsyncNode, calls_wait_for_join
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.node import AsyncNode, refresh
+from dynamokv.config.keywords import NodeSettings
 from dynamokv.contrib import web
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
 from dynamokv.durations import Duration
@@ -102,7 +103,7 @@ def lifespan(
     address: str | None = None,
     *,
     startup_wait: Duration | None = STARTUP_WAIT_SECONDS,
-    **settings: Any,
+    **settings: Unpack[NodeSettings],
 ) -> Callable[[Any], AbstractAsyncContextManager[None]]:
     """The ``lifespan`` of an application that is a member: its store is ``app.state.kv``.
 

@@ -13,10 +13,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from http import HTTPStatus
-from typing import Any
+from typing import Any, Unpack
 
 from dynamokv.api.background import STARTUP_WAIT_SECONDS, BackgroundNode
 from dynamokv.api.node import Node
+from dynamokv.config.keywords import NodeSettings
 from dynamokv.contrib import web
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
 from dynamokv.durations import Duration
@@ -65,7 +66,7 @@ def join_in_background(
     address: str | None = None,
     *,
     startup_wait: Duration | None = STARTUP_WAIT_SECONDS,
-    **settings: Any,
+    **settings: Unpack[NodeSettings],
 ) -> Node:
     """Like ``dynamokv.join``, but blocks for at most ``startup_wait`` seconds.
 

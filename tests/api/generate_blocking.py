@@ -25,6 +25,7 @@ BY_HAND = {"BlockingStore.get", "BlockingStore.put", "BlockingStore.bucket"}
 
 REPLACEMENTS = (
     (r"\b(async|await) ", ""),
+    (r"\bAsyncStore\b", "BlockingStore"),
     (r"\bAsync(?=[A-Z])", ""),
     (r"\.asynchronous\b", ".blocking"),
     (r"\brun_steps_async\b", "run_steps"),
@@ -33,12 +34,14 @@ REPLACEMENTS = (
 
 
 def public_methods(text, class_name):
-    """By name: the lines of each method's signature and docstring, and those of its body."""
+    """By name: the lines of each method's overloads, signature and docstring, and of its body."""
     [kind] = [it for it in ast.parse(text).body if getattr(it, "name", "") == class_name]
     found = {}
     for method in kind.body:
         if not getattr(method, "name", "_").startswith("_"):
             first = min(it.lineno for it in (method, *method.decorator_list)) - 1
+            if method.name in found:
+                first = found[method.name][0].start
             body = method.body[0].end_lineno
             found[method.name] = slice(first, body), slice(body, method.end_lineno)
     return found

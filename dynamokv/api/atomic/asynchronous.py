@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable
-from typing import Any
+from typing import Any, Generic, Never, overload
 
 from dynamokv.api import listing
 from dynamokv.api.atomic import batches, calls, updates
@@ -11,9 +11,10 @@ from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.atomic.calls import AsyncRun, AtomicEntry
 from dynamokv.api.atomic.turns import run_steps_async
 from dynamokv.api.blocking import Bucket
-from dynamokv.api.calls import Items, Key, Scope
+from dynamokv.api.calls import Items, Key, Scope, T
 from dynamokv.api.feeds.watch import AsyncWatch
 from dynamokv.api.feeds.watcher import AtomicWatcher
+from dynamokv.api.generics import V
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
@@ -21,7 +22,7 @@ from dynamokv.api.sessions.session import Access
 from dynamokv.durations import Duration
 
 
-class AsyncAtomicBucket(Handle):
+class AsyncAtomicBucket(Handle, Generic[V]):
     """A namespace of linearizable keys, as returned by ``kv.atomic(name)``: every call sees all
     writes that were acknowledged before it. Each call needs a majority of the key's replicas.
     ``ttl`` and ``timeout`` arguments are in seconds; None uses the bucket's default."""
@@ -32,11 +33,16 @@ class AsyncAtomicBucket(Handle):
         self._session = session
 
     @property
-    def blocking(self) -> AtomicBucket:
+    def blocking(self) -> AtomicBucket[V]:
         """A blocking version of this object, for ``def`` handlers and other threads: call its
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         view = self._session.for_threads()
         return AtomicBucket(Bucket(view, self._scope)._run, self._scope, view)
+
+    @overload
+    def keys(self, prefix: str = "", *, after: Key | None = None) -> AsyncIterator[str]: ...
+    @overload
+    def keys(self, prefix: bytes, *, after: Key | None = None) -> AsyncIterator[bytes]: ...
 
     async def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
         """Iterate over the keys that start with ``prefix``, in a fixed but unsorted order. To
@@ -47,9 +53,18 @@ class AsyncAtomicBucket(Handle):
             for key in await self._run(found.keys(self._session)):
                 yield key
 
+    @overload
+    def items(
+        self, prefix: str = "", *, after: Key | None = None
+    ) -> AsyncIterator[tuple[str, V]]: ...
+    @overload
+    def items(
+        self, prefix: bytes, *, after: Key | None = None
+    ) -> AsyncIterator[tuple[bytes, V]]: ...
+
     async def items(
         self, prefix: Key = "", *, after: Key | None = None
-    ) -> AsyncIterator[tuple[Key, Any]]:
+    ) -> AsyncIterator[tuple[Key, V]]:
         """Iterate over (key, value) pairs for the keys that start with ``prefix``. Values are read
         page by page, so the result is not a snapshot. See ``keys`` for ``after`` and errors."""
         found = Pages(self._scope, prefix, after)
@@ -63,6 +78,21 @@ class AsyncAtomicBucket(Handle):
         above that, it is an estimate within a few percent."""
         return await self._run(listing.estimated_count(self._session, self._scope))
 
+    @overload
+    async def get(
+        self: AsyncAtomicBucket[Never],
+        key: Key,
+        default: Any = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> Any: ...
+    @overload
+    async def get(
+        self, key: Key, default: None = None, *, timeout: Duration | None = None
+    ) -> V | None: ...
+    @overload
+    async def get(self, key: Key, default: T, *, timeout: Duration | None = None) -> V | T: ...
+
     async def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Return the current value of ``key``, or ``default`` if the key does not exist. Raises
         ``ReadFailed`` or ``Unavailable`` unless a majority of the key's replicas answers."""
@@ -70,7 +100,7 @@ class AsyncAtomicBucket(Handle):
 
     async def read(
         self, key: Key, default: Any = None, *, timeout: Duration | None = None
-    ) -> AtomicEntry[Any]:
+    ) -> AtomicEntry[V]:
         """Return an ``AtomicEntry`` with the value of ``key``, its time to live, and the
         ``version`` to pass to ``compare_and_set``. Arguments and errors are those of ``get``."""
         return await self._run(calls.read(self._scope, key, default, timeout))
@@ -78,18 +108,18 @@ class AsyncAtomicBucket(Handle):
     async def wait(
         self,
         key: Key,
-        seen: AtomicEntry[Any] | None,
+        seen: AtomicEntry[V] | None,
         *,
         default: Any = None,
         timeout: Duration | None = None,
-    ) -> AtomicEntry[Any] | None:
+    ) -> AtomicEntry[V] | None:
         """Wait until ``key`` has another version than the entry ``seen``, and return its new entry,
         or None if it has not changed within ``timeout`` seconds. Arguments and errors are those of
         the store's ``wait``."""
         async with AsyncWatch(self, AtomicWatcher, key, default, seen) as watch:
             return await watch.get(timeout)
 
-    def watch(self, key: Key, default: Any = None) -> AsyncWatch[AtomicEntry[Any]]:
+    def watch(self, key: Key, default: Any = None) -> AsyncWatch[AtomicEntry[V]]:
         """Return an iterator over the states of ``key``: its present ``AtomicEntry``, and then one
         for each later write, delete or expiry. It may skip states, but never goes back."""
         return AsyncWatch(self, AtomicWatcher, key, default)
@@ -97,7 +127,7 @@ class AsyncAtomicBucket(Handle):
     async def put(
         self,
         key: Key,
-        value: Any,
+        value: V,
         *,
         ttl: Duration | None = None,
         request: Key | None = None,
@@ -133,7 +163,7 @@ class AsyncAtomicBucket(Handle):
     async def add(
         self,
         key: Key,
-        value: Any,
+        value: V,
         *,
         ttl: Duration | None = None,
         request: Key | None = None,
@@ -147,7 +177,7 @@ class AsyncAtomicBucket(Handle):
     async def compare_and_set(
         self,
         key: Key,
-        value: Any,
+        value: V,
         version: int,
         *,
         ttl: Duration | None = None,
@@ -160,6 +190,21 @@ class AsyncAtomicBucket(Handle):
         version = calls.required_version(version)
         options: Any = {"version": version, "ttl": ttl, "request": request, "timeout": timeout}
         return (await self._run(calls.write(self._scope, key, value, **options))).applied
+
+    @overload
+    async def pop(
+        self: AsyncAtomicBucket[Never],
+        key: Key,
+        default: Any = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> Any: ...
+    @overload
+    async def pop(
+        self, key: Key, default: None = None, *, timeout: Duration | None = None
+    ) -> V | None: ...
+    @overload
+    async def pop(self, key: Key, default: T, *, timeout: Duration | None = None) -> V | T: ...
 
     async def pop(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Atomically delete ``key`` and return its value, or ``default`` if the key does not exist.
@@ -213,13 +258,13 @@ class AsyncAtomicBucket(Handle):
     async def update(
         self,
         key: Key,
-        fn: Callable[[Any], Any],
+        fn: Callable[[V], V],
         *,
-        default: Any = None,
+        default: V | None = None,
         ttl: Duration | None = None,
         renew: bool = False,
         timeout: Duration | None = None,
-    ) -> Any:
+    ) -> V:
         """Atomically replace the value of ``key`` with ``fn(value)``, and return the new value. If
         another write changes the key first, ``fn`` is called again after a backoff.
 
@@ -238,7 +283,25 @@ class AsyncAtomicBucket(Handle):
         steps = updates.update(
             self._session.connection, self._scope, key, fn, default, ttl, timeout, renew
         )
-        return await run_steps_async(steps, self._run, self._session)
+        value: V = await run_steps_async(steps, self._run, self._session)
+        return value
+
+    @overload
+    async def batch_get(
+        self: AsyncAtomicBucket[Never],
+        keys: Iterable[Key],
+        default: Any = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> BatchResult[Any]: ...
+    @overload
+    async def batch_get(
+        self, keys: Iterable[Key], default: None = None, *, timeout: Duration | None = None
+    ) -> BatchResult[V | None]: ...
+    @overload
+    async def batch_get(
+        self, keys: Iterable[Key], default: T, *, timeout: Duration | None = None
+    ) -> BatchResult[V | T]: ...
 
     async def batch_get(
         self, keys: Iterable[Key], default: Any = None, *, timeout: Duration | None = None
@@ -248,7 +311,7 @@ class AsyncAtomicBucket(Handle):
         return await self._run(batches.batch_get(self._scope, keys, default, timeout))
 
     async def batch_put(
-        self, items: Items, *, ttl: Duration | None = None, timeout: Duration | None = None
+        self, items: Items[V], *, ttl: Duration | None = None, timeout: Duration | None = None
     ) -> BatchResult[int]:
         """Write a mapping or (key, value) pairs, and return a dict with each key's new version.
         This is not a transaction: if a key fails, its exception is put in the result's
@@ -267,5 +330,5 @@ class AsyncAtomicBucket(Handle):
         during the call may remain. After an error, call ``clear`` again to delete the rest."""
         return await self._run(batches.clear(self._session, self._scope))
 
-    def __aiter__(self) -> AsyncIterator[Key]:
+    def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()

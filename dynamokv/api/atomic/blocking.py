@@ -4,28 +4,29 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Generic, Never, overload
 
 from dynamokv.api import listing
 from dynamokv.api.atomic import batches, calls, updates
 from dynamokv.api.atomic.calls import AtomicEntry, Run
 from dynamokv.api.atomic.turns import run_steps
-from dynamokv.api.calls import Items, Key, Scope
+from dynamokv.api.calls import Items, Key, Scope, T
 from dynamokv.api.feeds.watch import Watch
 from dynamokv.api.feeds.watcher import AtomicWatcher
+from dynamokv.api.generics import V
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.session import Access
+from dynamokv.durations import Duration
 
 if TYPE_CHECKING:
     from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
-from dynamokv.durations import Duration
 
-_MISSING = object()
+_MISSING: Any = object()
 
 
-class AtomicBucket(Handle):
+class AtomicBucket(Handle, Generic[V]):
     """A namespace of linearizable keys, as returned by ``kv.atomic(name)``: every call sees all
     writes that were acknowledged before it. Each call needs a majority of the key's replicas.
     ``ttl`` and ``timeout`` arguments are in seconds; None uses the bucket's default."""
@@ -36,7 +37,7 @@ class AtomicBucket(Handle):
         self._session = session
 
     @property
-    def asyncio(self) -> AsyncAtomicBucket:
+    def asyncio(self) -> AsyncAtomicBucket[V]:
         """An asyncio version of this object, which shares its connection. Its calls can be awaited
         on any event loop, and never block that loop."""
         from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
@@ -47,6 +48,11 @@ class AtomicBucket(Handle):
 
     # --- generated: edit asynchronous.py ----------------------------------------------------------
 
+    @overload
+    def keys(self, prefix: str = "", *, after: Key | None = None) -> Iterator[str]: ...
+    @overload
+    def keys(self, prefix: bytes, *, after: Key | None = None) -> Iterator[bytes]: ...
+
     def keys(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[Key]:
         """Iterate over the keys that start with ``prefix``, in a fixed but unsorted order. To
         resume an iteration, pass the last key that you received as ``after``. Raises ``ReadFailed``
@@ -55,7 +61,12 @@ class AtomicBucket(Handle):
         while not found.over:
             yield from self._run(found.keys(self._session))
 
-    def items(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[tuple[Key, Any]]:
+    @overload
+    def items(self, prefix: str = "", *, after: Key | None = None) -> Iterator[tuple[str, V]]: ...
+    @overload
+    def items(self, prefix: bytes, *, after: Key | None = None) -> Iterator[tuple[bytes, V]]: ...
+
+    def items(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[tuple[Key, V]]:
         """Iterate over (key, value) pairs for the keys that start with ``prefix``. Values are read
         page by page, so the result is not a snapshot. See ``keys`` for ``after`` and errors."""
         found = Pages(self._scope, prefix, after)
@@ -68,6 +79,21 @@ class AtomicBucket(Handle):
         above that, it is an estimate within a few percent."""
         return self._run(listing.estimated_count(self._session, self._scope))
 
+    @overload
+    def get(
+        self: AtomicBucket[Never],
+        key: Key,
+        default: Any = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> Any: ...
+    @overload
+    def get(
+        self, key: Key, default: None = None, *, timeout: Duration | None = None
+    ) -> V | None: ...
+    @overload
+    def get(self, key: Key, default: T, *, timeout: Duration | None = None) -> V | T: ...
+
     def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Return the current value of ``key``, or ``default`` if the key does not exist. Raises
         ``ReadFailed`` or ``Unavailable`` unless a majority of the key's replicas answers."""
@@ -75,7 +101,7 @@ class AtomicBucket(Handle):
 
     def read(
         self, key: Key, default: Any = None, *, timeout: Duration | None = None
-    ) -> AtomicEntry[Any]:
+    ) -> AtomicEntry[V]:
         """Return an ``AtomicEntry`` with the value of ``key``, its time to live, and the
         ``version`` to pass to ``compare_and_set``. Arguments and errors are those of ``get``."""
         return self._run(calls.read(self._scope, key, default, timeout))
@@ -83,18 +109,18 @@ class AtomicBucket(Handle):
     def wait(
         self,
         key: Key,
-        seen: AtomicEntry[Any] | None,
+        seen: AtomicEntry[V] | None,
         *,
         default: Any = None,
         timeout: Duration | None = None,
-    ) -> AtomicEntry[Any] | None:
+    ) -> AtomicEntry[V] | None:
         """Wait until ``key`` has another version than the entry ``seen``, and return its new entry,
         or None if it has not changed within ``timeout`` seconds. Arguments and errors are those of
         the store's ``wait``."""
         with Watch(self, AtomicWatcher, key, default, seen) as watch:
             return watch.get(timeout)
 
-    def watch(self, key: Key, default: Any = None) -> Watch[AtomicEntry[Any]]:
+    def watch(self, key: Key, default: Any = None) -> Watch[AtomicEntry[V]]:
         """Return an iterator over the states of ``key``: its present ``AtomicEntry``, and then one
         for each later write, delete or expiry. It may skip states, but never goes back."""
         return Watch(self, AtomicWatcher, key, default)
@@ -102,7 +128,7 @@ class AtomicBucket(Handle):
     def put(
         self,
         key: Key,
-        value: Any,
+        value: V,
         *,
         ttl: Duration | None = None,
         request: Key | None = None,
@@ -138,7 +164,7 @@ class AtomicBucket(Handle):
     def add(
         self,
         key: Key,
-        value: Any,
+        value: V,
         *,
         ttl: Duration | None = None,
         request: Key | None = None,
@@ -152,7 +178,7 @@ class AtomicBucket(Handle):
     def compare_and_set(
         self,
         key: Key,
-        value: Any,
+        value: V,
         version: int,
         *,
         ttl: Duration | None = None,
@@ -165,6 +191,21 @@ class AtomicBucket(Handle):
         version = calls.required_version(version)
         options: Any = {"version": version, "ttl": ttl, "request": request, "timeout": timeout}
         return (self._run(calls.write(self._scope, key, value, **options))).applied
+
+    @overload
+    def pop(
+        self: AtomicBucket[Never],
+        key: Key,
+        default: Any = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> Any: ...
+    @overload
+    def pop(
+        self, key: Key, default: None = None, *, timeout: Duration | None = None
+    ) -> V | None: ...
+    @overload
+    def pop(self, key: Key, default: T, *, timeout: Duration | None = None) -> V | T: ...
 
     def pop(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Atomically delete ``key`` and return its value, or ``default`` if the key does not exist.
@@ -218,13 +259,13 @@ class AtomicBucket(Handle):
     def update(
         self,
         key: Key,
-        fn: Callable[[Any], Any],
+        fn: Callable[[V], V],
         *,
-        default: Any = None,
+        default: V | None = None,
         ttl: Duration | None = None,
         renew: bool = False,
         timeout: Duration | None = None,
-    ) -> Any:
+    ) -> V:
         """Atomically replace the value of ``key`` with ``fn(value)``, and return the new value. If
         another write changes the key first, ``fn`` is called again after a backoff.
 
@@ -243,7 +284,25 @@ class AtomicBucket(Handle):
         steps = updates.update(
             self._session.connection, self._scope, key, fn, default, ttl, timeout, renew
         )
-        return run_steps(steps, self._run, self._session)
+        value: V = run_steps(steps, self._run, self._session)
+        return value
+
+    @overload
+    def batch_get(
+        self: AtomicBucket[Never],
+        keys: Iterable[Key],
+        default: Any = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> BatchResult[Any]: ...
+    @overload
+    def batch_get(
+        self, keys: Iterable[Key], default: None = None, *, timeout: Duration | None = None
+    ) -> BatchResult[V | None]: ...
+    @overload
+    def batch_get(
+        self, keys: Iterable[Key], default: T, *, timeout: Duration | None = None
+    ) -> BatchResult[V | T]: ...
 
     def batch_get(
         self, keys: Iterable[Key], default: Any = None, *, timeout: Duration | None = None
@@ -253,7 +312,7 @@ class AtomicBucket(Handle):
         return self._run(batches.batch_get(self._scope, keys, default, timeout))
 
     def batch_put(
-        self, items: Items, *, ttl: Duration | None = None, timeout: Duration | None = None
+        self, items: Items[V], *, ttl: Duration | None = None, timeout: Duration | None = None
     ) -> BatchResult[int]:
         """Write a mapping or (key, value) pairs, and return a dict with each key's new version.
         This is not a transaction: if a key fails, its exception is put in the result's
@@ -274,16 +333,16 @@ class AtomicBucket(Handle):
 
     # --- written by hand --------------------------------------------------------------------------
 
-    def __iter__(self) -> Iterator[Key]:
+    def __iter__(self) -> Iterator[str]:
         return self.keys()
 
-    def __getitem__(self, key: Key) -> Any:
-        value = self.get(key, _MISSING)
+    def __getitem__(self, key: Key) -> V:
+        value: V = self.get(key, _MISSING)
         if value is _MISSING:
             raise KeyError(key)
         return value
 
-    def __setitem__(self, key: Key, value: Any) -> None:
+    def __setitem__(self, key: Key, value: V) -> None:
         """Store a value. ``bucket[key] += 1`` is two calls and is not atomic: use ``incr``."""
         self.put(key, value)
 

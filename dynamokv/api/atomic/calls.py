@@ -9,8 +9,9 @@ from xxhash import xxh3_128_digest
 
 from dynamokv import errors, gil
 from dynamokv.api.calls import Call, Key, Scope, milliseconds
+from dynamokv.api.generics import V
 from dynamokv.api.replies import error_of
-from dynamokv.api.values import decode_value, encode_value
+from dynamokv.api.values import TypedSerializer, decode_value, encode_value
 from dynamokv.durations import Duration
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
@@ -42,7 +43,7 @@ class AsyncRun(Protocol):
         ...
 
 
-class AtomicEntry(Generic[T]):
+class AtomicEntry(Generic[V]):
     """The result of ``read`` on an atomic bucket: a key's value, version and time to live.
 
     Attributes:
@@ -53,8 +54,8 @@ class AtomicEntry(Generic[T]):
 
     __slots__ = ("ttl", "value", "version")
 
-    def __init__(self, value: T, version: int, ttl: float | None) -> None:
-        self.value = value
+    def __init__(self, value: V, version: int, ttl: float | None) -> None:
+        self.value: V | Any = value
         self.version = version
         self.ttl = ttl
 
@@ -142,6 +143,12 @@ def increment(
     timeout: Duration | None = None,
 ) -> Call[int]:
     """The new value."""
+    typed = scope.serializer
+    if type(typed) is TypedSerializer and not typed.value_type.is_integer:
+        raise errors.UsageError(
+            f"incr() and decr() cannot check their result against type={typed.value_type.name}: "
+            "use update(), or a bucket with type=int"
+        )
     for name, number in (("delta", delta), ("default", default)):
         if type(number) is not int or abs(number) > INTEGER_MAX:
             raise errors.UsageError(f"{name} must be a 64-bit integer, not {number!r}")
@@ -230,13 +237,20 @@ def required_version(version: int) -> int:
 
 def encode(scope: Scope, value: Any) -> bytes:
     """What an atomic key holds for a value."""
+    serializer = scope.serializer
+    if type(serializer) is TypedSerializer:
+        value, serializer = serializer.to_plain(value), serializer.inner
     if type(value) is int and abs(value) <= INTEGER_MAX:
         return atomic.integer(value)
-    return VALUE + encode_value(value, scope.serializer)
+    return VALUE + encode_value(value, serializer)
 
 
 def decode(scope: Scope, content: bytes) -> Any:
     """The value that an atomic key holds."""
-    if content[:1] == INTEGER:
-        return atomic.integer_in(content)
-    return decode_value(content[1:], scope.serializer)
+    serializer = scope.serializer
+    if content[:1] != INTEGER:
+        return decode_value(content[1:], serializer)
+    number = atomic.integer_in(content)
+    return (
+        serializer.value_type.from_plain(number) if type(serializer) is TypedSerializer else number
+    )

@@ -6,11 +6,12 @@ import copy
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Self, TypeAlias
+from typing import Generic, Self, TypeAlias
 
 from dynamokv.api.calls import Key, nothing
 from dynamokv.api.feeds.inbox import CLOSED, Inbox
 from dynamokv.api.feeds.watch import Store, seconds_to_wait
+from dynamokv.api.generics import V
 from dynamokv.api.handles import Handle
 from dynamokv.api.locks.lease import Future
 from dynamokv.api.sessions.scheduler import Action
@@ -26,7 +27,7 @@ _Begin: TypeAlias = Callable[[Future], Action]
 
 
 @dataclass(frozen=True, slots=True)
-class Message:
+class Message(Generic[V]):
     """A published value, as a subscriber receives it.
 
     Attributes:
@@ -35,12 +36,12 @@ class Message:
         missed: True if messages before this one may have been lost.
     """
 
-    value: Any
+    value: V
     channel: Key
     missed: bool = False
 
 
-class BaseSubscription(Handle):
+class BaseSubscription(Handle, Generic[V]):
     """What both kinds of subscription share."""
 
     _inbox: Inbox | None = None
@@ -97,7 +98,7 @@ class BaseSubscription(Handle):
         began = now()
         return lambda: None if seconds is None else max(0.0, began + seconds - now())
 
-    def _message(self, channel: Key, record: bytes, missed: bool) -> Message:
+    def _message(self, channel: Key, record: bytes, missed: bool) -> Message[V]:
         try:
             value = decode_value(decode_message(record)[3], self._store._scope.serializer)
         except DynamoKVError:
@@ -112,7 +113,7 @@ def _checked(result: bool | DynamoKVError) -> bool:
     return result
 
 
-class Subscription(BaseSubscription):
+class Subscription(BaseSubscription[V]):
     """The messages of some channels, as returned by ``kv.subscribe(channel)``. Iterate over it, or
     call ``get``. After an error, the subscription continues with the next call."""
 
@@ -126,7 +127,7 @@ class Subscription(BaseSubscription):
         named, inbox = self._named(channels), self._running()
         self._wait(inbox, partial(inbox.add, named))
 
-    def get(self, timeout: Duration | None = None) -> Message | None:
+    def get(self, timeout: Duration | None = None) -> Message[V] | None:
         """Wait for the next message, and return it.
 
         Args:
@@ -162,7 +163,7 @@ class Subscription(BaseSubscription):
     def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> Message:
+    def __next__(self) -> Message[V]:
         try:
             message = self.get()
         except ClosedError:
@@ -180,7 +181,7 @@ class Subscription(BaseSubscription):
         self.close()
 
 
-class AsyncSubscription(BaseSubscription):
+class AsyncSubscription(BaseSubscription[V]):
     """The messages of some channels, as returned by ``kv.subscribe(channel)`` in the asyncio API.
     It stands once ``async with`` has been entered, or ``add`` has returned. Otherwise it is like
     ``Subscription``. A call that is cancelled loses no message."""
@@ -193,7 +194,7 @@ class AsyncSubscription(BaseSubscription):
         await self._wait(inbox, partial(inbox.add, self._unstarted | named))
         self._unstarted = {}
 
-    async def get(self, timeout: Duration | None = None) -> Message | None:
+    async def get(self, timeout: Duration | None = None) -> Message[V] | None:
         """Wait for the next message, and return it, or None if none has come within ``timeout``
         seconds. The errors are those of ``Subscription.get``."""
         left = self._deadline(timeout)
@@ -219,7 +220,7 @@ class AsyncSubscription(BaseSubscription):
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> Message:
+    async def __anext__(self) -> Message[V]:
         try:
             message = await self.get()
         except ClosedError:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Hashable
-from typing import Any
+from typing import Any, overload
 
 from dynamokv.api.atomic.calls import AsyncRun
 from dynamokv.api.atomic.turns import run_steps_async
@@ -89,6 +89,11 @@ class AsyncSetBucket(Handle):
         with calls.Change(self._scope, key, (), None, None, consistency, timeout) as change:
             await run_steps_async(change.in_turn(self._session), self._run, self._session)
 
+    @overload
+    def keys(self, prefix: str = "", *, after: Key | None = None) -> AsyncIterator[str]: ...
+    @overload
+    def keys(self, prefix: bytes, *, after: Key | None = None) -> AsyncIterator[bytes]: ...
+
     async def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
         """Iterate over the keys that start with ``prefix`` and have items, in a fixed but unsorted
         order. To resume an iteration, pass the last key that you received as ``after``. The errors
@@ -97,6 +102,15 @@ class AsyncSetBucket(Handle):
         while not pages.over:
             for key, _ in await self._run(calls.page(self._session, self._scope, pages)):
                 yield key
+
+    @overload
+    def items(
+        self, prefix: str = "", *, after: Key | None = None
+    ) -> AsyncIterator[tuple[str, set[Any]]]: ...
+    @overload
+    def items(
+        self, prefix: bytes, *, after: Key | None = None
+    ) -> AsyncIterator[tuple[bytes, set[Any]]]: ...
 
     async def items(
         self, prefix: Key = "", *, after: Key | None = None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, overload
 
 from dynamokv.api.atomic.calls import Run
 from dynamokv.api.atomic.turns import run_steps
@@ -12,11 +12,11 @@ from dynamokv.api.calls import Key, Level, Scope
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.sessions.session import Access
+from dynamokv.durations import Duration
 
 if TYPE_CHECKING:
     from dynamokv.api.sets.asynchronous import AsyncSetBucket
 from dynamokv.api.sets import calls
-from dynamokv.durations import Duration
 
 
 class SetBucket(Handle):
@@ -96,6 +96,11 @@ class SetBucket(Handle):
         with calls.Change(self._scope, key, (), None, None, consistency, timeout) as change:
             run_steps(change.in_turn(self._session), self._run, self._session)
 
+    @overload
+    def keys(self, prefix: str = "", *, after: Key | None = None) -> Iterator[str]: ...
+    @overload
+    def keys(self, prefix: bytes, *, after: Key | None = None) -> Iterator[bytes]: ...
+
     def keys(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[Key]:
         """Iterate over the keys that start with ``prefix`` and have items, in a fixed but unsorted
         order. To resume an iteration, pass the last key that you received as ``after``. The errors
@@ -104,6 +109,15 @@ class SetBucket(Handle):
         while not pages.over:
             for key, _ in self._run(calls.page(self._session, self._scope, pages)):
                 yield key
+
+    @overload
+    def items(
+        self, prefix: str = "", *, after: Key | None = None
+    ) -> Iterator[tuple[str, set[Any]]]: ...
+    @overload
+    def items(
+        self, prefix: bytes, *, after: Key | None = None
+    ) -> Iterator[tuple[bytes, set[Any]]]: ...
 
     def items(
         self, prefix: Key = "", *, after: Key | None = None

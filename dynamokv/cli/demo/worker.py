@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from dynamokv import Bucket, DynamoKVError, Node, NodeConfig, Receipt
+from dynamokv import Bucket, DynamoKVError, Level, Node, NodeConfig, Receipt
 from dynamokv.runtime.latency import percentile
 
 Result = dict[str, Any]
@@ -52,23 +52,25 @@ class Worker:
             "states": {key: member["state"] for key, member in status["members"].items()},
         }
 
-    def put(self, key: str, value: Any, level: str, context: str = "", bucket: str = "") -> Result:
+    def put(
+        self, key: str, value: Any, level: Level, context: str = "", bucket: str = ""
+    ) -> Result:
         """Write a value."""
         seen = bytes.fromhex(context) or None
         return _told(self._store(bucket).put(key, value, consistency=level, context=seen))
 
-    def read(self, key: str, level: str, bucket: str = "") -> Result:
+    def read(self, key: str, level: Level, bucket: str = "") -> Result:
         """The value, its siblings and the context."""
         entry = self._store(bucket).read(key, consistency=level)
         return {**_told(entry.receipt), "value": entry.value, "values": entry.values}
 
-    def read_many(self, keys: list[str], level: str) -> Result:
+    def read_many(self, keys: list[str], level: Level) -> Result:
         """Many keys at once."""
         found = self.node.batch_get(keys, consistency=level)
         found.raise_for_errors()
         return {"values": [found[key] for key in keys]}
 
-    def append(self, key: str, item: str, level: str, bucket: str) -> Result:
+    def append(self, key: str, item: str, level: Level, bucket: str) -> Result:
         """Append an item to a list by ``update``, which also merges its siblings."""
         return _told(
             self._store(bucket).update(key, lambda items: [*items, item], consistency=level)
@@ -79,13 +81,13 @@ class Worker:
         kept = self.node.status()["hints"]
         return {"counts": {target: entry["keys"] for target, entry in kept.items()}}
 
-    def measure_get(self, keys: list[str], level: str, count: int, seconds: float) -> Result:
+    def measure_get(self, keys: list[str], level: Level, count: int, seconds: float) -> Result:
         """Latencies of ``get``, one call after the other."""
         return _measured(
             lambda turn: self.node.get(keys[turn % len(keys)], consistency=level), count, seconds
         )
 
-    def measure_put(self, keys: list[str], level: str, count: int, seconds: float) -> Result:
+    def measure_put(self, keys: list[str], level: Level, count: int, seconds: float) -> Result:
         """Latencies of ``put``, one call after the other."""
         value = "x" * 100
         return _measured(

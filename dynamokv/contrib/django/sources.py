@@ -375,8 +375,8 @@ def _opened(config: ClientConfig | NodeConfig, timeout: float) -> BlockingStore:
         hosts = quote(",".join(config.nodes))
         return dynamokv.from_url(f"dynamokv://{hosts}", config=config, timeout=timeout).start()
     # The keyword replaces the directory of the URL, also by None for a member in memory.
-    settings = {"config": config, "data_dir": config.data_dir, "timeout": timeout}
-    return dynamokv.from_url("dynamokv:///data_dir", **settings).start()
+    url = "dynamokv:///data_dir"
+    return dynamokv.from_url(url, config=config, data_dir=config.data_dir, timeout=timeout).start()
 
 
 def _has_lost_member(store: BlockingStore) -> bool:

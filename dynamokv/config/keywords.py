@@ -1,0 +1,105 @@
+"""The settings as keyword arguments, for type checkers: ``**settings: Unpack[NodeSettings]``.
+
+Each key is a field of ``NodeConfig`` or ``ClientConfig``, with the types that its parser accepts.
+A function must not have a parameter that its ``**`` also has. So the ``Overrides`` leave out what
+``join`` and ``connect`` name themselves, and the ``Settings`` have all their keywords.
+
+``import dynamokv`` does not load this module.
+"""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Literal, TypeAlias, TypedDict
+
+from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.durations import Duration
+from dynamokv.ports import Serializer, StorageEngine
+from dynamokv.security.secret import Secret
+from dynamokv.types import Durability, Level, RateLimit
+
+_Seconds: TypeAlias = Duration | str
+_Bytes: TypeAlias = int | str
+_Rate: TypeAlias = RateLimit | str | float
+"""Text has a unit: ``"500ms"``, ``"64MiB"``, ``"100/s"``."""
+
+
+class _Common(TypedDict, total=False):
+    secret: str | Secret | Sequence[str | Secret]
+    secret_file: str | Path | None
+    authorized_keys: str | Path | None
+    consistency: Level
+    request_timeout: _Seconds
+    in_flight_max: int
+    in_flight_bytes_max: _Bytes
+    local_copies_max: int
+    local_copies_bytes_max: _Bytes
+    switch_interval: _Seconds | None
+    serializer: Serializer | None
+
+
+class ClientOverrides(_Common, total=False):
+    """The fields of ``ClientConfig`` that are no parameters of ``connect``."""
+
+    zone: str | None
+
+
+class NodeOverrides(_Common, total=False):
+    """The fields of ``NodeConfig`` that are no parameters of ``join``."""
+
+    advertise: str | None
+    shared: bool | Literal["attach"]
+    insecure: bool
+    durability: Durability | Literal["fsync", "interval", "os"]
+    fsync_interval: _Seconds
+    hedge_after: _Seconds
+    partitions: int
+    n: int
+    expect_members: int | None
+    replace: str | None
+    wait: bool
+    sibling_cap: int
+    max_clock_drift: _Seconds
+    rate_limit: _Rate | None
+    client_rate_limit: _Rate | None
+    bucket_rate_limits: Mapping[str, _Rate] | Iterable[tuple[str, _Rate]] | str
+    background_bytes_per_second: _Bytes
+    tree_check_interval: _Seconds
+    hint_bytes: _Bytes
+    hint_bytes_per_target: _Bytes
+    tombstone_grace: _Seconds
+    memtable_bytes: _Bytes
+    cache_bytes: _Bytes
+    engine: Callable[[Path], StorageEngine] | None
+
+
+class _Member(NodeOverrides, total=False):
+    seeds: Sequence[str]
+    data_dir: str | Path | None
+    cluster: str
+    zone: str | None
+    weight: int
+    timeout: Duration
+
+
+class NodeSettings(_Member, total=False):
+    """The keywords of ``join`` after ``address``. Annotate a dict of settings with it, so that a
+    type checker checks them: ``join(address, **settings)``."""
+
+    config: NodeConfig | str | Path | None
+
+
+class ClientSettings(ClientOverrides, total=False):
+    """The keywords of ``connect`` after ``nodes``. Annotate a dict of settings with it, so that a
+    type checker checks them: ``connect(nodes, **settings)``."""
+
+    cluster: str
+    config: ClientConfig | str | Path | None
+    timeout: Duration
+
+
+class UrlSettings(_Member, total=False):
+    """The keywords of ``from_url``, whose URL may name a member or a client."""
+
+    address: str
+    nodes: Sequence[str]
+    config: NodeConfig | ClientConfig | str | Path | None
