@@ -5,11 +5,20 @@ on their storage engines, or on their disks.
 """
 
 from dynamokv.backup.creation import Progress, Summary, create
-from dynamokv.backup.exchange import FORMATS, export_to, import_from
+from dynamokv.backup.exchange import (
+    FORMATS,
+    IMPORT_FORMATS,
+    Copied,
+    export_to,
+    import_from,
+    import_redis,
+)
 from dynamokv.backup.restoration import Found, Restored, find, restore, verify
 
 __all__ = [
     "FORMATS",
+    "IMPORT_FORMATS",
+    "Copied",
     "Found",
     "Progress",
     "Restored",
@@ -18,6 +27,7 @@ __all__ = [
     "export_to",
     "find",
     "import_from",
+    "import_redis",
     "restore",
     "verify",
 ]

@@ -13,13 +13,25 @@ from __future__ import annotations
 import argparse
 import io
 import os
+import re
 import sys
 from collections.abc import Callable, Sequence
 from typing import Final, NoReturn
 
 from dynamokv import DynamoKVError, UsageError, __version__
 from dynamokv.classes import NamedTuple
-from dynamokv.cli import backups, data_files, demo, keygen, keys, member, members, status, watch
+from dynamokv.cli import (
+    backups,
+    data_files,
+    demo,
+    exchange,
+    keygen,
+    keys,
+    member,
+    members,
+    status,
+    watch,
+)
 from dynamokv.cli.text import printable
 from dynamokv.security.secret import masked
 
@@ -28,6 +40,8 @@ EXIT_FAILED = 1
 EXIT_USAGE = 2
 EXIT_INTERRUPTED = 130
 """128 plus the number of SIGINT, as in shells."""
+
+_URL_PASSWORD: Final = re.compile(r"(?<=://)\S+(?=@)|(?<=password=)[^\s&]+")
 
 
 class Command(NamedTuple):
@@ -77,10 +91,10 @@ COMMANDS: Final = (
             "read a whole backup, and check that it can be restored"),
     Command("restore", backups.restore_arguments, backups.restore,
             "write the keys of a backup into a ring of any size"),
-    Command("export", backups.export_arguments, backups.export,
-            "write all keys and values of a ring to a JSON Lines or CBOR file", add_json=False),
-    Command("import", backups.import_arguments, backups.import_,
-            "load the keys and values of a JSON Lines or CBOR file into a ring"),
+    Command("export", exchange.export_arguments, exchange.export,
+            "write the keys and values of a ring to a JSON Lines or CBOR file", add_json=False),
+    Command("import", exchange.import_arguments, exchange.import_,
+            "load a JSON, CSV or CBOR file, or the strings of a Redis server, into a ring"),
     Command("keygen", keygen.add_arguments, keygen.run,
             "generate a secret that encrypts a ring's traffic and authenticates its peers"),
     Command("inspect", data_files.inspect_arguments, data_files.inspect,
@@ -141,8 +155,9 @@ def _failed(error: Exception, code: int) -> int:
 
 
 def _one_line(message: str) -> str:
-    """A message may repeat any argument, also a secret that was given in the wrong position."""
-    return printable(masked(message))
+    """A message may repeat any argument, also a secret or a URL with a password that was given in
+    the wrong position."""
+    return printable(_URL_PASSWORD.sub("...", masked(message)))
 
 
 def _close_stdout() -> None:

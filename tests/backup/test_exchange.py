@@ -18,7 +18,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynamokv import UsageError, backup
-from dynamokv.backup.exchange import FORMATS
+from dynamokv.backup.exchange import FORMATS, entries
 from dynamokv.backup.plain_values import CBOR_TYPES, JSON_TYPES, plain, value_of
 from dynamokv.testing.ring import Ring
 
@@ -136,7 +136,10 @@ def test_files_are_read_as_people_save_them(kv: Any, data: bytes) -> None:
         ("[1]", "must be an object with 'key' and 'value', not list"),
         ('{"key": "x"}', "the entry has no 'value'"),
         ('{"value": 1}', "the entry has no 'key'"),
-        ('{"key": "x", "value": 1, "ttl": 5}', "field 'ttl': an entry may have bucket, key, value"),
+        ('{"key": "x", "value": 1, "tll": 5}', "field 'tll': an entry may have bucket, key, value"),
+        ('{"key": "x", "value": 1, "ttl": 0}', "'ttl' must be a positive number of seconds"),
+        ('{"key": "x", "value": 1, "ttl": "5"}', "'ttl' must be a positive number of seconds"),
+        ('{"key": "x", "value": 1, "ttl": 5, "expires": ""}', "'ttl' or 'expires', but not both"),
         ('{"key": "", "value": 1}', "the key is empty"),
         ('{"key": 5, "value": 1}', "a key must be str or bytes"),
         ('{"key": "x", "value": 1, "bucket": 7}', "a bucket's name must be str or bytes"),
@@ -191,6 +194,131 @@ def test_a_file_is_left_open(kv: Any) -> None:
 def test_the_format_is_known(kv: Any) -> None:
     with pytest.raises(UsageError, match="format must be jsonl or cbor, not 'csv'"):
         exported(kv, "csv")
+
+
+def test_a_ttl_counts_from_the_import(kv: Any) -> None:
+    ttls = {"a": 60, "b": 90.5, "c": None, "d": -1}
+    array = [{"key": key, "value": 1, "ttl": ttl} for key, ttl in ttls.items()]
+    load(kv, json.dumps(array), format="json")
+    assert [kv.read(key).ttl for key in "ab"] == pytest.approx([60, 90.5], abs=1)
+    assert [kv.read(key).ttl for key in "cd"] == [None, None]
+
+
+@pytest.mark.parametrize(
+    ("format", "data"),
+    [
+        ("jsonl", '{"key": "a", "value": "old"}\n{"key": "a", "value": "new"}'),
+        ("json", '{"a": "old", "a": "new"}'),
+        ("csv", "key,value\na,old\na,new"),
+    ],
+)
+def test_the_last_entry_of_a_key_counts(kv: Any, format: str, data: str) -> None:
+    assert load(kv, data, format=format)[1:] == (1, 0, 0)
+    assert kv["a"] == "new"
+
+
+def test_an_object_maps_keys_to_ordinary_json(kv: Any) -> None:
+    pairs = {"user:1": {"$ref": "a"}, "ttl": [1.5, None]}
+    load(kv, json.dumps(pairs, indent=2), format="json")
+    assert dict(kv) == pairs
+
+
+def test_cells_stay_text(kv: Any) -> None:
+    load(kv, 'sep=;\r\nKey;Value;TTL;bucket\r\n007;1,50;60;\r\n2;"";;b\r\n;;;\r\n', format="csv")
+    assert (kv["007"], kv.bucket("b")["2"]) == ("1,50", "")
+    assert kv.read("007").ttl == pytest.approx(60, abs=1)
+
+
+def test_the_rows_of_a_table_become_dicts(kv: Any) -> None:
+    load(kv, "name,key,Zip,\nAda,7,01234,\n", format="csv")
+    assert dict(kv) == {"7": {"name": "Ada", "Zip": "01234"}}
+
+
+def test_a_cell_may_be_as_large_as_a_value(kv: Any) -> None:
+    value = ("x" * 999 + "\n") * 1000
+    load(kv, f'key,value\na,"{value}"\n', format="csv")
+    assert kv["a"] == value
+
+
+@pytest.mark.parametrize(
+    ("format", "data", "named"),
+    [
+        ("jsonl", '[{"key": "a", "value": 1}]', "line 1: .*not jsonl .*json for an array"),
+        ("json", '{"kye": "a", "value": 1}', "line 1: the entry has no 'key'"),
+        ("json", '{"id": 1}\n{"id": 2}', "line 1: the entry has no 'key'"),
+        ("json", '[\n{"key": "a"}]', "line 2, entry 1: the entry has no 'value'"),
+        ("json", '{\n"a": 1,\n}', "line 1: the text is not valid JSON: .* in line 3"),
+        ("json", '{\n"": 1}', "line 2, entry 1: the key is empty"),
+        ("json", "key,value\na,1", "line 1: .*not json .*csv"),
+        ("csv", "a,1\n", "line 1: the first row must name the columns"),
+        ("csv", "key\na\n", "line 1: the file has no column 'value'"),
+        ("csv", "key,value,Value\n", "line 1: two columns have the same name"),
+        ("csv", "key,value,tll\n", "line 1: unknown column 'tll'"),
+        ("csv", "key,value\na,1,50\n", "line 2: the row has 3 cells, but the first row has 2"),
+        ("csv", "key,value,\na,1,50\n", "line 2: .* a column without a name"),
+        ("csv", 'key,value\na,"1\nb,2\n', "line 2: the row is not valid CSV"),
+        ("csv", "key,value,ttl\na,1,soon\n", "line 2: the field 'ttl' must be .*'soon'"),
+    ],
+)
+def test_a_misread_file_writes_nothing(kv: Any, format: str, data: str, named: str) -> None:
+    with pytest.raises(UsageError, match=f"^{named}"):
+        load(kv, data, format=format)
+    assert not list(kv)
+
+
+def test_a_refusal_does_not_repeat_a_large_entry(kv: Any) -> None:
+    with pytest.raises(UsageError, match=r"^line 1: ") as caught:
+        load(kv, json.dumps({"key": "a", "value": 1, "expires": "x" * 100_000}))
+    assert len(str(caught.value)) < 1000
+
+
+def test_a_value_of_too_many_parts_is_refused_before_it_is_copied(kv: Any, monkeypatch) -> None:
+    monkeypatch.setattr(entries, "PARTS_MAX", 10)
+    with pytest.raises(UsageError, match="line 1: the value has more than 10 parts"):
+        load(kv, json.dumps({"key": "a", "value": {"a": [[0] * 5] * 2}}))
+
+
+def test_an_import_has_a_bucket_for_entries_without_one(kv: Any) -> None:
+    data = '{"key": "a", "value": 1}\n{"key": "b", "value": 2, "bucket": "own", "atomic": false}'
+    load(kv, data, bucket="counts", atomic=True)
+    assert (kv.atomic("counts").incr("a"), kv.bucket("own")["b"]) == (2, 2)
+
+
+@pytest.mark.parametrize("file", ["keys.jsonl", io.StringIO("{}")])
+def test_an_import_needs_a_binary_file(kv: Any, file: Any) -> None:
+    with pytest.raises(UsageError, match="must be a file in binary mode"):
+        backup.import_from(kv, file)
+
+
+@pytest.mark.parametrize(
+    ("bucket", "keys"),
+    [("a", "123"), (b"ab", "4"), ("", "56"), (["ab", "", "ab"], "456"), ("none", ""), ([], "")],
+)
+def test_an_export_chooses_buckets(kv: Any, bucket: Any, keys: str) -> None:
+    kv.bucket("a").put("1", 0)
+    kv.atomic("a").put("2", 0)
+    kv.sets("a").add("3", 0)
+    kv.bucket("ab").put("4", 0)
+    kv.put("5", 0)
+    kv.atomic("").put("6", 0)
+    file = io.BytesIO()
+    assert backup.export_to(kv, file, bucket=bucket, share=1) == len(keys)
+    assert sorted(json.loads(line)["key"] for line in file.getvalue().splitlines()) == list(keys)
+
+
+@pytest.mark.parametrize("format", FORMATS)
+def test_a_failed_export_cannot_be_taken_for_a_whole_one(kv: Any, format: str) -> None:
+    def interrupt(progress: backup.Progress) -> None:
+        if progress.keys:
+            raise KeyboardInterrupt
+
+    kv.put("a", 1)
+    file = io.BytesIO()
+    with pytest.raises(KeyboardInterrupt):
+        backup.export_to(kv, file, format=format, share=1, progress=interrupt)
+    assert b"the export failed here" in file.getvalue()
+    with pytest.raises(UsageError, match=r"^(line|object) 2: "):
+        load(kv, file.getvalue(), format=format)
 
 
 atoms = (

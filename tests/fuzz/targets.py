@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import gzip
+import json
 from collections.abc import Callable
+from decimal import Decimal
 from pathlib import Path
 from typing import Final, NamedTuple
+
+import cbor2
 
 import dynamokv
 from dynamokv.storage.lsm.manifest.codec import encode_edit
@@ -19,6 +24,7 @@ GOLDEN: Final = Path(__file__).parents[1] / "golden"
 
 BLOCK: Final = encode_block([b"a", b"bb", b"ccc"], [b"1", None, b"3" * 40], b"tag")
 LINES: Final = b'{"key": "a", "value": 1}\n{"key": {"$bytes": "AA=="}}\n'
+ENTRY: Final = {"bucket": "b", "key": "a", "value": {"$set": [1]}, "ttl": 5, "set": True}
 
 Run = Callable[[bytes], object]
 
@@ -49,6 +55,10 @@ def _store_file(kind: str) -> Target:
     return Target(
         lambda: [disk.store()[disk.file_of_store(kind)]], lambda: disk.StoreFile(kind), 200
     )
+
+
+def _imported(format: str, *samples: bytes) -> Target:
+    return Target(lambda: list(samples), lambda: text.imported(format), 1000)
 
 
 def _settings() -> list[bytes]:
@@ -83,7 +93,10 @@ TARGETS: Final[dict[str, Target]] = {
     "settings": Target(_settings, lambda: text.settings),
     "file": Target(_settings, text.File, 500),
     "keys": Target(_keys, lambda: text.keys),
-    "lines": Target(
-        lambda: [b'{"key": "a", "value": 1}\n{"key": {"$bytes": "AA=="}}\n'], lambda: text.lines
+    "lines": _imported(
+        "jsonl", LINES, gzip.compress(LINES, mtime=0), LINES.decode().encode("utf-16")
     ),
+    "json": _imported("json", LINES, json.dumps([ENTRY] * 2).encode(), b'{"a": 1.5, "b": [{}]}'),
+    "csv": _imported("csv", b'key;value;ttl\r\na;"1\n""";5\r\n', b"sep=,\nkey,set,x\na,true,b"),
+    "cbor": _imported("cbor", cbor2.dumps(ENTRY) * 2, cbor2.dumps(ENTRY | {"value": {Decimal(1)}})),
 }

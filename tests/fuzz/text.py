@@ -5,14 +5,18 @@ from __future__ import annotations
 import io
 import tempfile
 import weakref
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from dynamokv import config
-from dynamokv.backup import exchange
+from dynamokv.api.calls import Scope
+from dynamokv.backup.exchange import imports
+from dynamokv.backup.exchange.entries import row_of
+from dynamokv.backup.exchange.streams import FAULTS, InvalidEntry, content_of
 from dynamokv.config.sources import decoded
-from dynamokv.errors import ConfigError
+from dynamokv.errors import ConfigError, UsageError
 from dynamokv.security.keyring import read_authorized
 from dynamokv.security.secret import Secret
 
@@ -56,8 +60,13 @@ def keys(data: bytes) -> None:
         Secret.parse(decoded(data))
 
 
-def lines(data: bytes) -> None:
-    """A file to import in JSON Lines: each line is an object, or refused."""
-    for _, parse in exchange._lines(io.BufferedReader(io.BytesIO(data))):
-        with suppress(ValueError):
-            parse()
+def imported(format: str) -> Callable[[bytes], None]:
+    """A file to import: its entries become rows, until one is refused."""
+
+    def run(data: bytes) -> None:
+        with suppress(InvalidEntry, UsageError):
+            for _, entry in imports._READERS[format](content_of(io.BytesIO(data))):
+                with suppress(*FAULTS):
+                    row_of(Scope(), entry, {})
+
+    return run

@@ -1,0 +1,190 @@
+"""Entries: the form of a key in an exported file, and their conversion from and to rows.
+
+::
+
+    {"bucket": "carts", "key": "ada", "value": ["tea"], "expires": "2026-12-20T12:00:00.000+00:00"}
+
+``bucket`` and ``expires`` are left out if there is none; ``"atomic": true`` marks an atomic key,
+and ``"set": true`` a set of ``kv.sets``. An import also takes ``ttl``, in seconds. Values have
+their ``plain_values``. One that another serializer has made is ``{"$stored": base64}``.
+
+Rules:
+    - An entry has the newest value of a key. Only a backup keeps its siblings. Those of a set
+      are merged.
+    - An unknown field is refused, so that a misspelt ``ttl`` does not make a key permanent.
+"""
+
+from __future__ import annotations
+
+import reprlib
+from datetime import UTC, datetime, timedelta
+from itertools import chain
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.calls import Key, Scope, milliseconds
+from dynamokv.api.listing import shown
+from dynamokv.api.values import decode_value, encode_value
+from dynamokv.backup import sets
+from dynamokv.backup.plain_values import plain, stored, stored_in, value_of
+from dynamokv.backup.ring_rows import single_version, split_name
+from dynamokv.backup.ring_writes import check_limits
+from dynamokv.classes import NamedTuple
+from dynamokv.errors import SerializationError
+from dynamokv.wire import record as records
+from dynamokv.wire.keys import is_atomic_name
+
+FIELDS: Final = ("bucket", "key", "value", "expires", "ttl", "atomic", "set")
+
+NO_TTL: Final = -1
+"""What Redis reports as the ``ttl`` of a key without an expiry."""
+
+PARTS_MAX: Final = 2 * limits.VALUE_BYTES_MAX
+"""Items in the lists and dicts of an entry. Each takes a stored byte, except for type tags."""
+
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_MILLISECOND: Final = timedelta(milliseconds=1)
+
+
+class Foreign(NamedTuple):
+    """A value that no export has written, so that a dict such as ``{"$ref": "a"}`` is no tag."""
+
+    value: Any
+
+
+def bucket_scope(scope: Scope, bucket: Key, atomic: bool) -> Scope:
+    """The scope of a bucket; ``""`` for the keys without one. Raises ``UsageError``."""
+    if atomic:
+        return scope.atomic(bucket, None, None)
+    return scope.within(bucket, None, None, None, None) if bucket else scope
+
+
+# --- from the ring --------------------------------------------------------------------------------
+
+
+def entry_of(
+    scope: Scope, name: bytes, record: bytes, types: frozenset[type]
+) -> dict[str, Any] | None:
+    """The entry of a key; None if its newest version is a delete or has expired, and for an empty
+    set."""
+    wall_ms, atomic = scope.clock.wall_ms(), is_atomic_name(name)
+    newest, merged = records.newest_first(record)[0], sets.set_of(record, wall_ms)
+    if merged is not None and newest not in merged.others:
+        if not merged.state.adds:
+            return None
+        value = sets.exported(merged.state, scope.serializer, types)
+        return (
+            _place_of(name, types) | {"value": value} | _expiry(merged.expires_ms) | {"set": True}
+        )
+    if not newest.alive(wall_ms):
+        return None
+    try:
+        value = plain((atomic_calls.decode if atomic else _decoded)(scope, newest.value), types)
+    except (SerializationError, TypeError):
+        value = stored(newest.value)
+    found = _place_of(name, types) | {"value": value} | _expiry(newest.expires_ms)
+    return found | {"atomic": True} if atomic else found
+
+
+def _place_of(name: bytes, types: frozenset[type]) -> dict[str, Any]:
+    """The fields for the bucket and the key."""
+    prefix, key = split_name(name)
+    bucket = {"bucket": plain(shown(prefix[1:]), types)} if prefix[1:] else {}
+    return bucket | {"key": plain(shown(key), types)}
+
+
+def _expiry(expires_ms: int) -> dict[str, Any]:
+    """The field for the expiry time, if there is one."""
+    if not expires_ms:
+        return {}
+    return {"expires": (_EPOCH + expires_ms * _MILLISECOND).isoformat(timespec="milliseconds")}
+
+
+def _decoded(scope: Scope, data: bytes) -> Any:
+    return decode_value(data, scope.serializer)
+
+
+# --- into the ring --------------------------------------------------------------------------------
+
+
+def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, bytes]:
+    """The storage name and the record of an entry. ``defaults`` has fields that it may lack.
+
+    Raises:
+        ValueError, TypeError, ArithmeticError, RecursionError: it is faulty.
+    """
+    _check_fields(found)
+    found = defaults | found
+    bucket = value_of(found.get("bucket", ""))
+    atomic, is_set = _flag(found, "atomic"), _flag(found, "set")
+    if is_set and (atomic or not bucket):
+        raise ValueError("a set must have a 'bucket', and cannot be atomic")
+    scope = bucket_scope(scope, bucket, atomic)
+    name, value = scope.name(value_of(found["key"])), found["value"]
+    is_foreign = type(value) is Foreign
+    if is_foreign:
+        value = value.value
+    _check_parts(value)
+    data = sets.imported(value, scope.serializer) if is_set else stored_in(value)
+    if data is None:
+        value = value_of(value, lenient=is_foreign)
+        data = (atomic_calls.encode if atomic else _encoded)(scope, value)
+    wall_ms = scope.clock.wall_ms()
+    record = single_version(1, data, _expires_ms(found.get("expires"), found.get("ttl"), wall_ms))
+    check_limits(name, record, wall_ms)
+    return name, record
+
+
+def _check_fields(found: Any) -> None:
+    if type(found) is not dict:
+        raise ValueError(
+            f"an entry must be an object with 'key' and 'value', not {type(found).__name__}"
+        )
+    if missing := [name for name in ("key", "value") if name not in found]:
+        raise ValueError(f"the entry has no {missing[0]!r} field")
+    if unknown := [name for name in found if name not in FIELDS]:
+        raise ValueError(
+            f"unknown field {reprlib.repr(unknown[0])}: an entry may have {', '.join(FIELDS)}"
+        )
+    if any(type(found.get(name)) is list for name in ("bucket", "key")):
+        raise ValueError("a key or a bucket's name must be str or bytes, not list")
+
+
+def _check_parts(value: Any) -> None:
+    """Refuse a value of too many parts before it is converted, which would copy it."""
+    level, parts = [value], 0
+    while level := [it for it in level if type(it) in (list, dict)]:
+        parts += sum(map(len, level))
+        if parts > PARTS_MAX:
+            raise ValueError(
+                f"the value has more than {PARTS_MAX:,} parts, and may have "
+                f"{limits.VALUE_BYTES_MAX:,} bytes at most"
+            )
+        level = list(chain.from_iterable(it.values() if type(it) is dict else it for it in level))
+
+
+def _flag(found: dict[Any, Any], field: str) -> bool:
+    flag = found.get(field, False)
+    if type(flag) is not bool:
+        raise ValueError(f"the field {field!r} must be true or false, not {reprlib.repr(flag)}")
+    return flag
+
+
+def _encoded(scope: Scope, value: Any) -> bytes:
+    return encode_value(value, scope.serializer)
+
+
+def _expires_ms(expires: Any, ttl: Any, wall_ms: int) -> int:
+    if ttl is not None and ttl != NO_TTL:
+        if expires is not None:
+            raise ValueError("an entry may have 'ttl' or 'expires', but not both")
+        return wall_ms + milliseconds("the field 'ttl'", ttl)
+    if expires is None:
+        return 0
+    moment = datetime.fromisoformat(expires) if type(expires) is str else expires
+    if type(moment) is not datetime or moment.tzinfo is None:
+        raise ValueError(
+            f"the field 'expires' must be an ISO 8601 time with a time zone, not {expires!r}"
+        )
+    return max(1, (moment - _EPOCH) // _MILLISECOND)

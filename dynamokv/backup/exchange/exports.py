@@ -1,0 +1,103 @@
+"""Exports: the entries of a ring as JSON Lines, or as a CBOR sequence (RFC 8742).
+
+Rules:
+    - A failed export ends with an entry that is cut off. Otherwise the reader of a pipe could not
+      tell it from a whole export.
+    - Only the chosen buckets are listed, so that their export does not cost as much as that of all.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Any, BinaryIO, Final
+
+import cbor2
+
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.calls import Key, Scope
+from dynamokv.backup.creation import SHARE, Progress, Report
+from dynamokv.backup.exchange.entries import bucket_scope, entry_of
+from dynamokv.backup.pace import Pace
+from dynamokv.backup.plain_values import CBOR_TYPES, JSON_TYPES
+from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows
+from dynamokv.errors import UsageError
+from dynamokv.wire.keys import ROW_PREFIX_BYTES
+
+FORMATS: Final = ("jsonl", "cbor")
+
+_CONTROLS: Final = re.compile(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+"""Control characters that JSON allows unescaped, but that steer a terminal or end a line."""
+
+_FAILED: Final = {"error": "the export failed here, and is incomplete"}
+
+
+def export_to(
+    store: BlockingStore,
+    file: BinaryIO,
+    *,
+    format: str = "jsonl",
+    bucket: Key | Iterable[Key] | None = None,
+    share: float = SHARE,
+    progress: Report = lambda _: None,
+) -> int:
+    """Write the keys and values of the ring to a file, as JSON Lines or CBOR.
+
+    If a key has several concurrent values (siblings), only the newest value is exported. The
+    siblings of a set are merged. If the export fails, the file ends with an incomplete entry, so
+    that no reader takes it for a whole export.
+
+    Args:
+        store: a member or client of the ring.
+        file: a file opened for writing in binary mode, such as one of ``gzip.open``.
+        format: ``"jsonl"`` or ``"cbor"``.
+        bucket: export only the bucket of this name, or those of several names, including atomic
+            buckets and sets. ``""`` stands for the keys without a bucket. None exports all keys.
+        share: the fraction of time spent sending requests, above 0 and at most 1. The export pauses
+            for the rest, to limit the load on the ring.
+        progress: called with a ``Progress`` after each page of keys.
+
+    Returns:
+        The number of keys written.
+
+    Raises:
+        UsageError: ``format``, ``bucket`` or ``share`` is invalid.
+        QuorumError, Overloaded: the ring did not answer for two minutes.
+    """
+    if format not in FORMATS:
+        raise UsageError(f"format must be {' or '.join(FORMATS)}, not {format!r}")
+    encode, types = (_json_line, JSON_TYPES) if format == "jsonl" else (cbor2.dumps, CBOR_TYPES)
+    pace, prefixes, written = Pace(store, share), _prefixes(store._scope, bucket), 0
+    try:
+        for finished, prefix in enumerate(prefixes):
+            rows = RingRows(store, pace)
+            rows.scope = rows.scope._replace(prefix=prefix)
+            for page in rows.pages():
+                for start in range(0, len(page), READ_AT_ONCE):
+                    for key, record in rows.records(page[start : start + READ_AT_ONCE]).items():
+                        if entry := entry_of(rows.scope, key[ROW_PREFIX_BYTES:], record, types):
+                            file.write(encode(entry))
+                            written += 1
+                progress(Progress((finished + rows.done) / len(prefixes), written, 0))
+    except BaseException:
+        with suppress(OSError, TypeError, ValueError):  # the file itself may be what has failed
+            file.write(encode(_FAILED)[:-2])
+        raise
+    return written
+
+
+def _prefixes(scope: Scope, bucket: Key | Iterable[Key] | None) -> list[bytes]:
+    """The prefixes of the storage names to list."""
+    if bucket is None:
+        return [b""]
+    is_one = isinstance(bucket, (str, bytes)) or not isinstance(bucket, Iterable)
+    names: Any = [bucket] if is_one else bucket
+    scopes = [bucket_scope(scope, name, atomic) for name in names for atomic in (False, True)]
+    return list(dict.fromkeys(it.prefix for it in scopes))
+
+
+def _json_line(found: dict[str, Any]) -> bytes:
+    line = json.dumps(found, ensure_ascii=False)
+    return _CONTROLS.sub(lambda it: f"\\u{ord(it[0]):04x}", line).encode() + b"\n"

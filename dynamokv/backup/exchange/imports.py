@@ -1,0 +1,119 @@
+"""Imports: the entries of a file, written to a ring as they are read.
+
+Rules:
+    - A faulty entry is named by its position. The entries before it were written, and the import
+      can be repeated.
+    - JSON Lines has one entry on each line, and nothing else. Documents have their own format,
+      ``json``.
+"""
+
+from __future__ import annotations
+
+from typing import BinaryIO, Final
+
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.calls import Key
+from dynamokv.backup.creation import Progress, Report
+from dynamokv.backup.exchange import cbor_reader, csv_reader, json_reader
+from dynamokv.backup.exchange.entries import bucket_scope, row_of
+from dynamokv.backup.exchange.redis_import import import_redis, is_redis_url
+from dynamokv.backup.exchange.streams import FAULTS, InvalidEntry, content_of
+from dynamokv.backup.pace import Pace
+from dynamokv.backup.restoration import KEYS_A_REPORT, Restored
+from dynamokv.backup.ring_writes import RingWrites
+from dynamokv.errors import UsageError
+
+_READERS: Final = {
+    "jsonl": json_reader.read_lines,
+    "json": json_reader.read_document,
+    "csv": csv_reader.read_rows,
+    "cbor": cbor_reader.read_items,
+}
+
+IMPORT_FORMATS: Final = tuple(_READERS)
+
+MESSAGE_CHARACTERS_MAX: Final = 400
+"""Of the reason for a refusal, which may quote megabytes of the entry."""
+
+
+def import_from(
+    store: BlockingStore,
+    file: BinaryIO | str,
+    *,
+    format: str = "jsonl",
+    bucket: Key = "",
+    atomic: bool = False,
+    overwrite: bool = False,
+    share: float = 1.0,
+    progress: Report = lambda _: None,
+) -> Restored:
+    """Load the keys and values of a file into the ring. An import is safe to repeat.
+
+    If the file has a key several times, its last entry counts.
+
+    Args:
+        store: a member or client of the ring.
+        file: a file opened for reading in binary mode, which may be compressed with gzip. Or the
+            URL of a Redis server, for which ``import_redis`` has more options.
+        format: ``"jsonl"``, ``"json"`` (also an array of entries, or an object of keys and values),
+            ``"csv"`` or ``"cbor"``.
+        bucket: the bucket for the entries that name none.
+        atomic: make atomic keys of the entries that have no field ``atomic``.
+        overwrite: replace the values of keys that already exist in the ring. By default, existing
+            keys are skipped.
+        share: the fraction of time spent sending requests, above 0 and at most 1.
+        progress: called with a ``Progress`` after every 1,024 keys.
+
+    Returns:
+        A ``Restored`` with the numbers of written, skipped and expired keys.
+
+    Raises:
+        UsageError: an argument or an entry of the file is invalid. The message gives the entry's
+            line or number; all earlier entries were imported.
+        BackupError: the file cannot be read.
+        QuorumError, Overloaded: the ring did not answer for two minutes.
+    """
+    if isinstance(file, str) and is_redis_url(file):
+        copied = import_redis(
+            store,
+            file,
+            bucket=bucket,
+            atomic=atomic,
+            overwrite=overwrite,
+            share=share,
+            progress=progress,
+        )
+        return Restored("", copied.written, copied.kept, copied.expired)
+    if format not in _READERS:
+        raise UsageError(f"format must be one of {', '.join(IMPORT_FORMATS)}, not {format!r}")
+    scope, defaults, count = store._scope, {"bucket": bucket, "atomic": atomic}, 0
+    bucket_scope(scope, bucket, atomic)  # a wrong name is no fault of the first entry
+    writes = RingWrites(store, Pace(store, share), overwrite=overwrite)
+    try:
+        for where, entry in _READERS[format](content_of(file)):
+            try:
+                row = row_of(scope, entry, defaults)
+            except FAULTS as error:
+                raise InvalidEntry(f"{where}: {error}") from error
+            writes.add(*row)
+            count += 1
+            if not count % KEYS_A_REPORT:
+                progress(Progress(0.0, count, 0))
+    except InvalidEntry as error:
+        writes.flush()
+        raise _refusal(error, count, format) from error.__cause__
+    writes.flush()
+    return Restored("", writes.written, writes.kept, writes.expired)
+
+
+def _refusal(error: InvalidEntry, imported: int, format: str) -> UsageError:
+    reason = str(error)[:MESSAGE_CHARACTERS_MAX]
+    if imported:
+        return UsageError(
+            f"{reason}; all earlier entries were imported: correct this entry, and import the file "
+            "again"
+        )
+    return UsageError(
+        f"{reason}; nothing was imported: correct this entry, or give the file's format if it is "
+        f"not {format} (jsonl, json for an array or object, csv, cbor), and import the file again"
+    )

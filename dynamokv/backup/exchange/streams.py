@@ -1,0 +1,219 @@
+"""The bytes and the text of a file to import, read piece by piece with bounded memory.
+
+Rules:
+    - gzip and UTF-16 are recognised by their first bytes, so that they also work in a pipe. So are
+      files that cannot be imported, such as a Redis dump, and the error says what to do instead.
+    - An entry has a maximum size, which includes the blank space before it. So an endless or
+      highly compressed file is refused after a few megabytes.
+    - Damage is reported when the reader reaches it, so that all entries before it are imported and
+      the error has the right line.
+    - The caller's file is only read: it need not be seekable, and stays open.
+"""
+
+from __future__ import annotations
+
+import codecs
+import gzip
+import io
+import re
+import zlib
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, Final, TypeAlias
+
+from dynamokv import limits
+from dynamokv.errors import BackupError, UsageError
+
+ENTRY_CHARACTERS_MAX: Final = 8 * limits.VALUE_BYTES_MAX
+"""An entry as text. JSON needs up to seven characters for a byte of a stored list or string."""
+
+CHUNK_BYTES: Final = 64 * limits.KiB
+
+FAULTS: Final = (ValueError, TypeError, ArithmeticError, RecursionError)
+"""What the libraries raise for entries that they cannot read, among them those nested too deep."""
+
+Entries: TypeAlias = Iterator[tuple[str, Any]]
+"""What a reader yields: where an entry begins in its file, and the entry."""
+
+_HEAD_BYTES: Final = 64
+_GZIP: Final = b"\x1f\x8b"
+_UTF_16: Final = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
+_SPACE: Final = re.compile(r"\s*")
+_LINE_END: Final = re.compile(r"\r\n?|\n")
+
+_FROM_A_SERVER: Final = (
+    "which only Redis can read: start a server on it (redis-server --port 6390 --dir FOLDER {}), "
+    "and import redis://127.0.0.1:6390"
+)
+_OTHER_FILES: Final = {
+    rb"REDIS\d{4}|VALKEY\d{3}": "a Redis dump (RDB), " + _FROM_A_SERVER.format("--dbfilename NAME"),
+    rb"\*\d+\r\n\$\d+\r\n|#TS:\d+\r\n|file \S+ seq \d": (
+        "part of a Redis append-only file (AOF), " + _FROM_A_SERVER.format("--appendonly yes")
+    ),
+    rb"dynamokv[\x00-\x08]": "part of a backup: pass the backup's location to `dynamokv restore`",
+    rb"PK\x03\x04": "a ZIP archive or a spreadsheet: unpack it, or save the sheet as CSV",
+    rb"\x28\xb5\x2f\xfd|\xfd7zXZ|BZh\d1AY": "compressed, but not with gzip: decompress it first",
+}
+
+
+class InvalidEntry(Exception):
+    """An entry that cannot be imported. The text begins with its position."""
+
+
+class TooLarge(ValueError):
+    """An entry does not end within its bound."""
+
+    def __init__(self, bound: int) -> None:
+        super().__init__(
+            f"the entry does not end within {bound // limits.MiB} MiB, and a value may have "
+            f"{limits.VALUE_BYTES_MAX // limits.MiB} MiB at most"
+        )
+
+
+@contextmanager
+def located(where: Callable[[], str]) -> Iterator[None]:
+    """Turn the faults of a block into an ``InvalidEntry`` at this position."""
+    try:
+        yield
+    except FAULTS as error:
+        raise InvalidEntry(f"{where()}: {error}") from error
+
+
+class Content(io.RawIOBase):
+    """The bytes of a file, whose start can be looked at first. Reads raise ``ValueError`` for
+    damaged gzip data, and ``BackupError`` if the file cannot be read.
+
+    Attributes:
+        head: the first bytes.
+    """
+
+    def __init__(self, file: Any) -> None:
+        self._read = getattr(file, "read1", file.read)
+        self.head = b""
+        while len(self.head) < _HEAD_BYTES and (data := self._next(_HEAD_BYTES)):
+            self.head += data
+        self._unread = self.head
+
+    def readable(self) -> bool:
+        """See ``io.RawIOBase``."""
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        """See ``io.RawIOBase``."""
+        data = self._unread[: len(buffer)] or self._next(len(buffer))
+        self._unread = self._unread[len(data) :]
+        buffer[: len(data)] = data
+        return len(data)
+
+    def _next(self, size: int) -> bytes:
+        try:
+            data: bytes = self._read(size)
+        except (EOFError, zlib.error, gzip.BadGzipFile) as error:
+            raise ValueError(f"the gzip data is cut off or damaged ({error})") from error
+        except OSError as error:
+            raise BackupError(f"the file cannot be read: {error.strerror or error}") from error
+        return data
+
+
+def content_of(file: Any) -> Content:
+    """The bytes of a file, decompressed.
+
+    Raises:
+        UsageError: it is no binary file, or one of a kind that cannot be imported.
+        InvalidEntry: its compression is damaged.
+    """
+    if isinstance(file, io.TextIOBase) or not hasattr(file, "read"):
+        raise UsageError(
+            "file must be a file in binary mode, such as open(path, 'rb'), or a redis:// URL, not "
+            f"this {type(file).__name__}"
+        )
+    with located(lambda: "the start of the file"):
+        content = Content(file)
+        if content.head.startswith(_GZIP):
+            content = Content(gzip.GzipFile(fileobj=io.BufferedReader(content), mode="rb"))
+    for pattern, what in _OTHER_FILES.items():
+        if re.match(pattern, content.head):
+            raise UsageError(f"the file is {what}")
+    return content
+
+
+class Text:
+    """A window on the text of a file. Its methods raise ``ValueError`` for damage, and for an
+    entry that is too large.
+
+    Attributes:
+        buffer, at: the text that was read, and where its unused part begins.
+        line: the number of the line at ``at``.
+        entry_size: the characters that were used up since ``begin_entry``.
+    """
+
+    def __init__(self, content: Content) -> None:
+        self.buffer, self.at, self.line = "", 0, 1
+        self._pieces = _decoded(content)
+        self.entry_size = 0
+        self._damage: ValueError | None = None
+
+    def begin_entry(self) -> None:
+        """Count the size of an entry from here."""
+        self.entry_size = 0
+
+    def take(self, size: int) -> str:
+        """Use up this many characters of the buffer."""
+        taken = self.buffer[self.at : self.at + size]
+        self.at += size
+        self.entry_size += size
+        self.line += taken.count("\n") + taken.count("\r") - taken.count("\r\n")
+        return taken
+
+    def read_more(self) -> bool:
+        """Extend the buffer; False at the end of the file. Its unused part is doubled, so that
+        parsing an entry again after each extension takes linear time."""
+        unused = len(self.buffer) - self.at
+        room = ENTRY_CHARACTERS_MAX - self.entry_size - unused
+        if room < 0:
+            raise TooLarge(ENTRY_CHARACTERS_MAX)
+        pieces, missing = [], min(unused, room)
+        try:
+            for piece in filter(None, self._pieces):
+                pieces.append(piece)
+                if (missing := missing - len(piece)) < 0:
+                    break
+        except ValueError as error:
+            self._damage = error
+        if pieces:
+            self.buffer, self.at = "".join([self.buffer[self.at :], *pieces]), 0
+        elif self._damage:
+            raise self._damage
+        return bool(pieces)
+
+    def skip_space(self) -> str:
+        """Use up blank space. Returns the next character, or ``""`` at the end of the file."""
+        while True:
+            if (space := _SPACE.match(self.buffer, self.at)) and space.end() > self.at:
+                self.take(space.end() - self.at)
+            if self.at < len(self.buffer) or not self.read_more():
+                return self.buffer[self.at : self.at + 1]
+
+    def peek_line(self) -> str:
+        """The rest of the line with its line end, or ``""`` at the end of the file."""
+        while not (end := _LINE_END.search(self.buffer, self.at)):
+            if not self.read_more():
+                return self.buffer[self.at :]
+        return self.buffer[self.at : end.end()]
+
+
+def _decoded(content: Content) -> Iterator[str]:
+    """The text in pieces, none of which ends between a CR and its LF."""
+    encoding = _UTF_16.get(content.head[:2], "utf-8")
+    if content.head.startswith(mark := "\ufeff".encode(encoding)):
+        content.read(len(mark))
+    decoder = codecs.getincrementaldecoder(encoding)()
+    whole_ends = io.IncrementalNewlineDecoder(None, translate=False)
+    try:
+        while data := content.read(CHUNK_BYTES):
+            yield whole_ends.decode(decoder.decode(data))
+        yield whole_ends.decode(decoder.decode(b"", final=True), final=True)
+    except UnicodeDecodeError as error:
+        yield whole_ends.decode(error.object[: error.start].decode(encoding), final=True)
+        name = encoding.upper()[:6]
+        raise ValueError(f"the text is not valid {name}: save the file as UTF-8") from None

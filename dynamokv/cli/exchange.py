@@ -1,0 +1,204 @@
+"""The commands ``export`` and ``import``.
+
+Rules:
+    - The ending of a file's name gives its format, also before ``.gz``. Any other file is imported
+      as ``json``, which includes JSON Lines.
+    - An option that does not apply to the source is refused, not ignored.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gzip
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from os import fsencode
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+from dynamokv import backup
+from dynamokv.backup.creation import SHARE
+from dynamokv.backup.exchange.redis_import import is_redis_url
+from dynamokv.cli import connection
+from dynamokv.cli.backups import add_overwrite, add_share, outcome, reporting
+from dynamokv.cli.demo.process import exit_on_sigterm
+from dynamokv.cli.export_files import STANDARD, written
+from dynamokv.cli.text import show
+from dynamokv.errors import BackupError, UsageError
+
+GZIP_LEVEL: Final = 6
+"""The default of the program gzip. That of the module, 9, is slower for little gain."""
+
+_FORMATS: Final = {
+    ".jsonl": "jsonl",
+    ".ndjson": "jsonl",
+    ".csv": "csv",
+    ".tsv": "csv",
+    ".cbor": "cbor",
+}
+
+
+def export_arguments(parser: argparse.ArgumentParser) -> None:
+    connection.add_ring(parser)
+    _add_file(parser, "FILE", "file to write; .gz compresses it (default: standard output)")
+    _add_format(parser, backup.FORMATS, "jsonl")
+    parser.add_argument(
+        "--bucket",
+        action="append",
+        type=fsencode,
+        metavar="NAME",
+        help="export only this bucket, with its atomic keys and sets; may be repeated, and '' "
+        "means the keys without a bucket (default: all keys)",
+    )
+    add_share(parser, SHARE)
+
+
+def export(arguments: argparse.Namespace) -> int:
+    if "://" in arguments.file:
+        raise UsageError("an export cannot be written to a URL: give a file, or use a pipe")
+    with (
+        exit_on_sigterm(),
+        connection.connected(arguments, [arguments.ring]) as client,
+        written(arguments.file) as plain,
+        _compressed(plain, arguments.file) as file,
+        reporting(sys.stderr) as report,
+    ):
+        count = backup.export_to(
+            client,
+            file,
+            format=_format_of(arguments, backup.FORMATS, "jsonl"),
+            bucket=arguments.bucket,
+            share=arguments.share,
+            progress=report,
+        )
+    print(f"{count:,} keys written", file=sys.stderr)
+    return 0
+
+
+def _compressed(file: BinaryIO, name: str) -> AbstractContextManager[Any]:
+    if name.lower().endswith(".gz"):
+        return gzip.GzipFile("", "wb", GZIP_LEVEL, file)
+    return nullcontext(file)
+
+
+def import_arguments(parser: argparse.ArgumentParser) -> None:
+    connection.add_ring(parser)
+    _add_file(
+        parser,
+        "SOURCE",
+        "a file, which may be compressed with gzip, or a redis://, rediss:// or unix:// URL "
+        "(default: standard input)",
+    )
+    _add_format(parser, backup.IMPORT_FORMATS, "json, which includes JSON Lines")
+    parser.add_argument(
+        "--bucket",
+        default="",
+        type=fsencode,
+        metavar="NAME",
+        help="bucket for the keys that name none (default: no bucket)",
+    )
+    parser.add_argument(
+        "--atomic",
+        action="store_true",
+        help="create atomic keys; integers from Redis become counters for incr",
+    )
+    parser.add_argument(
+        "--match",
+        type=fsencode,
+        metavar="PATTERN",
+        help="Redis only: copy the keys that match this pattern, such as 'user:*' (default: all)",
+    )
+    parser.add_argument(
+        "--text", action="store_true", help="Redis only: store values as str (default: bytes)"
+    )
+    add_overwrite(parser)
+    add_share(parser, 1.0)
+
+
+def import_(arguments: argparse.Namespace) -> int:
+    if is_redis_url(arguments.ring):
+        if arguments.file != STANDARD:
+            raise UsageError("the ring comes first: dynamokv import RING redis://HOST:PORT")
+        arguments.ring, arguments.file = connection.FROM_SETTINGS, arguments.ring
+    if is_redis_url(arguments.file):
+        return _import_redis(arguments)
+    if arguments.match is not None or arguments.text:
+        raise UsageError("--match and --text apply to a Redis server, not to a file")
+    with (
+        connection.connected(arguments, [arguments.ring]) as client,
+        _read(arguments.file) as file,
+        reporting(sys.stderr) as report,
+    ):
+        format = _format_of(arguments, backup.IMPORT_FORMATS, "json")
+        done = backup.import_from(
+            client, file, format=format, progress=report, **_options(arguments)
+        )
+    show(arguments, outcome(done[1:]), done._asdict())
+    return 0
+
+
+def _import_redis(arguments: argparse.Namespace) -> int:
+    if arguments.format:
+        raise UsageError("--format applies to a file, not to a Redis server")
+    with (
+        connection.connected(arguments, [arguments.ring]) as client,
+        reporting(sys.stderr) as report,
+    ):
+        done = backup.import_redis(
+            client,
+            arguments.file,
+            match="*" if arguments.match is None else arguments.match,
+            text=arguments.text,
+            progress=report,
+            **_options(arguments),
+        )
+    kind = "str" if arguments.text else "bytes (--text makes them str)"
+    counters = "integers are int, other " if arguments.atomic else ""
+    lines = [outcome(done[:3]), f"{counters}values are {kind}"]
+    if done.unsupported:
+        counts = "; ".join(f"{reason}: {count:,}" for reason, count in done.unsupported.items())
+        lines.append(f"{sum(done.unsupported.values()):,} keys not copied ({counts})")
+    show(arguments, "\n".join(lines), done._asdict())
+    return 0
+
+
+def _options(arguments: argparse.Namespace) -> dict[str, Any]:
+    """The options of an import from any source."""
+    return {name: getattr(arguments, name) for name in ("bucket", "atomic", "overwrite", "share")}
+
+
+def _add_file(parser: argparse.ArgumentParser, name: str, help: str) -> None:
+    # With nargs="?", Python 3.11 would refuse the file after an option.
+    parser.add_argument("file", default=STANDARD, metavar=f"[{name}]", help=help).required = False
+
+
+def _add_format(parser: argparse.ArgumentParser, formats: Sequence[str], default: str) -> None:
+    parser.add_argument(
+        "--format",
+        choices=formats,
+        help=f"file format (default: by the ending of the file's name, otherwise {default})",
+    )
+
+
+def _format_of(arguments: argparse.Namespace, formats: Sequence[str], default: str) -> str:
+    found = _FORMATS.get(Path(arguments.file.lower().removesuffix(".gz")).suffix, default)
+    return arguments.format or (found if found in formats else default)
+
+
+@contextmanager
+def _read(name: str) -> Iterator[BinaryIO]:
+    if name == STANDARD:
+        yield sys.stdin.buffer
+        return
+    if "://" in name:
+        raise UsageError(
+            "only redis://, rediss:// and unix:// URLs can be imported: download the file, or pipe "
+            "it to the command"
+        )
+    try:
+        file = Path(name).open("rb")  # noqa: SIM115 (errors of the ring are not about this file)
+    except OSError as error:
+        raise BackupError(f"{name} cannot be read: {error.strerror}") from error
+    with file:
+        yield file

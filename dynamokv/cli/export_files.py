@@ -1,0 +1,76 @@
+"""The file that an export writes: private, and there whole or not at all.
+
+Rules:
+    - A new file is readable by its owner only, as the files of a data directory are.
+    - A replaced file keeps its permissions, and a symbolic link keeps pointing to it.
+    - The file is written under a hidden name, private in any case, and is synced and renamed when
+      it is complete. So a failed export overwrites nothing, and a killed one looks like none.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from dynamokv.errors import BackupError, DynamoKVError
+from dynamokv.storage.files import RealFiles
+
+STANDARD: Final = "-"
+
+NAME_CHARACTERS: Final = 50
+"""Of the file's name in the temporary name, which must fit into 255 bytes."""
+
+
+@contextmanager
+def written(name: str) -> Iterator[BinaryIO]:
+    """The file of this name, or standard output. Raises ``BackupError``."""
+    if name == STANDARD:
+        yield sys.stdout.buffer
+        return
+    path = Path(name)
+    try:
+        is_special = path.exists() and not path.is_file()
+        with path.open("wb") if is_special else _replaced(Path(os.path.realpath(path))) as file:
+            yield file
+    except DynamoKVError:
+        raise  # some errors of the ring are timeouts, and so an OSError as well
+    except OSError as error:
+        raise BackupError(f"{name} cannot be written: {error.strerror}") from error
+
+
+@contextmanager
+def _replaced(path: Path) -> Iterator[BinaryIO]:
+    """A new file, which takes this path when the block ends without an error."""
+    descriptor, name = tempfile.mkstemp(".part", f".{path.name[:NAME_CHARACTERS]}.", path.parent)
+    part = Path(name)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            yield file
+            file.flush()
+            with closing(RealFiles().open_append(part)) as same:
+                same.sync()
+            with suppress(FileNotFoundError):
+                _copy_permissions(path.stat(), descriptor)
+        part.replace(path)
+    except BaseException:
+        part.unlink(missing_ok=True)
+        raise
+
+
+def _copy_permissions(old: os.stat_result, descriptor: int) -> None:
+    """Give a file the owner, group and mode of another, as far as this user and the file system
+    allow. A group that differs from the old one gets no rights."""
+    for owner, group in ((-1, old.st_gid), (old.st_uid, -1)):
+        with suppress(OSError):
+            os.fchown(descriptor, owner, group)
+    mode = stat.S_IMODE(old.st_mode)
+    if os.fstat(descriptor).st_gid != old.st_gid:
+        mode &= ~stat.S_IRWXG
+    with suppress(OSError):
+        os.fchmod(descriptor, mode)

@@ -1,0 +1,239 @@
+"""The readers of imports: they agree with the libraries that write files, wherever a read ends, and
+they refuse what has no end."""
+
+from __future__ import annotations
+
+import csv
+import gzip
+import io
+import json
+import zlib
+from collections.abc import Iterator
+from itertools import chain, repeat
+from random import Random
+from typing import Any, Final
+
+import cbor2
+import pytest
+
+from dynamokv import BackupError, UsageError
+from dynamokv.backup.exchange import cbor_reader, csv_reader, imports, streams
+from dynamokv.backup.exchange.entries import Foreign
+from dynamokv.backup.exchange.streams import InvalidEntry, content_of
+
+SEEDS: Final = 150
+CHARACTERS: Final = 'ab ,;\t"\\\r\n{}[]:é😀\u2028'
+ENTRY: Final = b'{"key": "a", "value": 1}'
+
+
+class Pipe:
+    """A file that has nothing but ``read``, which returns these pieces.
+
+    Attributes:
+        sent: the bytes that were read.
+    """
+
+    def __init__(self, pieces: Iterator[bytes]) -> None:
+        self.sent = 0
+        self._pieces, self._rest = filter(None, pieces), b""
+
+    def read(self, size: int) -> bytes:
+        data = self._rest or next(self._pieces, b"")
+        data, self._rest = data[:size], data[size:]
+        self.sent += len(data)
+        return data
+
+
+def dripping(random: Random, data: bytes) -> Pipe:
+    step = random.randint(1, 7)
+    return Pipe(data[at : at + step] for at in range(0, len(data), step))
+
+
+def saved(random: Random, text: str) -> Pipe:
+    encoding = random.choice(["utf-8", "utf-8", "utf-16-le", "utf-16-be"])
+    has_mark = encoding != "utf-8" or random.random() < 0.5
+    data = ("\ufeff" * has_mark + text).encode(encoding)
+    if random.random() < 0.3:
+        cut = random.randint(0, len(data))
+        data = gzip.compress(data[:cut]) + gzip.compress(data[cut:])
+    return dripping(random, data)
+
+
+def located(format: str, file: Any) -> list[tuple[str, Any]]:
+    source = io.BytesIO(file) if isinstance(file, bytes) else file
+    return list(imports._READERS[format](content_of(source)))
+
+
+def read(format: str, file: Any) -> list[Any]:
+    return [entry for _, entry in located(format, file)]
+
+
+def any_text(random: Random) -> str:
+    return "".join(random.choices(CHARACTERS, k=random.randint(0, 8)))
+
+
+def any_value(random: Random, depth: int = 2) -> Any:
+    values = [None, True, False, random.randint(-999, 10**9), -1.5e-70, -float("inf"), 0.25]
+    values += [any_text(random), any_text(random)]
+    if depth:
+        parts = [any_value(random, depth - 1) for _ in range(random.randint(0, 2))]
+        values += [parts, {any_text(random): part for part in parts}] * 2
+    return random.choice(values)
+
+
+def dumped(random: Random, value: Any) -> str:
+    text = json.dumps(value, indent=random.choice([None, 0, 2]), ensure_ascii=random.random() < 0.5)
+    return text.replace("\n", random.choice(["\n", "\r\n"]))
+
+
+def test_json_is_read_as_it_was_written() -> None:
+    for random in map(Random, range(SEEDS)):
+        pairs = {f"k{any_text(random)}": any_value(random) for _ in range(random.randint(0, 5))}
+        entries = [{"key": key, "value": value} for key, value in pairs.items()]
+        lines = random.choice(["\n", "\r\n", "\r", "\n \n"]).join(map(json.dumps, entries))
+        assert read("jsonl", saved(random, lines)) == entries
+        assert read("json", saved(random, lines)) == entries
+        assert read("json", saved(random, dumped(random, entries))) == entries
+        assert read("json", saved(random, "".join(dumped(random, it) for it in entries))) == entries
+
+
+def test_an_object_is_streamed_beyond_the_bound_of_an_entry(monkeypatch) -> None:
+    monkeypatch.setattr(streams, "ENTRY_CHARACTERS_MAX", 600)
+    for random in map(Random, range(SEEDS // 5)):
+        pairs = {f"k{n}": any_value(random, 1) for n in range(random.choice([0, 3, 120]))}
+        assert read("json", saved(random, dumped(random, pairs))) == [
+            {"key": key, "value": Foreign(value)} for key, value in pairs.items()
+        ]
+
+
+def test_a_damaged_array_is_refused_if_and_only_if_json_refuses_it() -> None:
+    refused = 0
+    for random in map(Random, range(4 * SEEDS)):
+        text = dumped(random, [any_value(random) for _ in range(3)])
+        at = random.randrange(1, len(text) - 1)
+        text = text[:at] + random.choice(["", text[at + 1 :], f",{text[at:]}", f" {text[at:]}"])
+        try:
+            expected, end = json.JSONDecoder().raw_decode(text)
+        except ValueError:
+            refused += 1
+            with pytest.raises(InvalidEntry):
+                read("json", dripping(random, text.encode()))
+        else:
+            if end == len(text):
+                assert read("json", dripping(random, text.encode())) == expected
+    assert SEEDS < refused < 4 * SEEDS
+
+
+def test_csv_is_read_as_it_was_written() -> None:
+    for random in map(Random, range(SEEDS)):
+        rows = [[f"k{any_text(random)}", any_text(random)] for _ in range(random.randint(0, 5))]
+        file = io.StringIO(newline="")
+        quoting = random.choice([csv.QUOTE_ALL, csv.QUOTE_MINIMAL])
+        writer = csv.writer(file, delimiter=random.choice(csv_reader.DELIMITERS), quoting=quoting)
+        writer.writerow(["Key", "Value"])
+        expected = []
+        for key, value in rows:
+            line = len(io.StringIO(file.getvalue(), newline="").readlines()) + 1
+            expected.append((f"line {line}", {"key": key, "value": Foreign(value)}))
+            writer.writerows([[key, value], *[["", ""]] * random.randint(0, 1)])
+        assert located("csv", saved(random, file.getvalue())) == expected
+
+
+def test_cbor_is_read_as_it_was_written() -> None:
+    for random in map(Random, range(SEEDS)):
+        entries = [any_value(random) for _ in range(3)]
+        assert read("cbor", dripping(random, b"".join(map(cbor2.dumps, entries)))) == entries
+
+
+def compressed(pieces: Iterator[bytes]) -> Iterator[bytes]:
+    compressor = zlib.compressobj(wbits=31)
+    return (compressor.compress(piece) + compressor.flush(zlib.Z_SYNC_FLUSH) for piece in pieces)
+
+
+@pytest.mark.parametrize("is_compressed", [False, True], ids=["plain", "gzip"])
+@pytest.mark.parametrize(
+    ("format", "start", "repeated", "where"),
+    [
+        ("jsonl", ENTRY + b"\n", b"\0", "line 2"),
+        ("jsonl", b"", b"\n", r"line \d+"),
+        ("json", b"[" + ENTRY + b',\n{"key": "', b"a", "line 2"),
+        ("json", b'{"key": "a", "value": [', b"0,", "line 1"),
+        ("json", b'{"a": 1,\n"b": [', b"[],", "line 2"),
+        ("json", b"[", b" ", "line 1"),
+        ("csv", b'key,value\na,1\nb,"', b"text\n", "line 3"),
+        ("csv", b"key,value\n", b",", "line 2"),
+        ("csv", b"key,value\n", b"\n", r"line \d+"),
+        ("cbor", b"\x01\x9f", b"\x63abc", "object 2"),
+        ("cbor", b"\x5b" + (1 << 40).to_bytes(8), b"\0", "object 1"),
+        ("cbor", b"\x9b" + (1 << 40).to_bytes(8), b"\x63abc", "object 1"),
+    ],
+)
+def test_an_endless_entry_is_refused(
+    monkeypatch, format: str, start: bytes, repeated: bytes, where: str, is_compressed: bool
+) -> None:
+    monkeypatch.setattr(streams, "ENTRY_CHARACTERS_MAX", 20_000)
+    monkeypatch.setattr(cbor_reader, "ENTRY_BYTES_MAX", 20_000)
+    pieces = chain([start], repeat(repeated * 1000))
+    file = Pipe(compressed(pieces) if is_compressed else pieces)
+    with pytest.raises(InvalidEntry, match=f"^{where}: the entry does not end within"):
+        read(format, file)
+    assert file.sent < 200_000
+
+
+@pytest.mark.parametrize(
+    ("item", "named"),
+    [
+        (cbor2.dumps([[1]] * 2, value_sharing=True), "shared values"),
+        (cbor2.dumps(["text"] * 2, string_referencing=True), "shared values"),
+        (cbor2.dumps(cbor2.CBORTag(35, "a*")), "pattern"),
+        (cbor2.dumps(cbor2.CBORTag(4, [0, 1 << 300_000])), "too many digits"),
+    ],
+    ids=["values", "strings", "pattern", "decimal"],
+)
+def test_cbor_that_is_costly_to_decode_is_refused(item: bytes, named: str) -> None:
+    with pytest.raises(InvalidEntry, match=f"^object 1: .*{named}"):
+        read("cbor", item)
+
+
+@pytest.mark.parametrize(
+    ("data", "named"),
+    [
+        (gzip.compress((ENTRY + b"\n") * 9)[:-8], "line 10: the gzip data is cut off"),
+        (gzip.compress((ENTRY + b"\n") * 9)[:-8] + bytes(8), "line 10: .*CRC check failed"),
+        (b"\x1f\x8bnothing else", "the start of the file: the gzip data"),
+        ((ENTRY.decode() + "\n1").encode("utf-16")[:-1], "line 2: the text is not valid UTF-16"),
+    ],
+    ids=["cut", "checksum", "header", "utf-16"],
+)
+def test_damage_is_not_taken_for_the_end(data: bytes, named: str) -> None:
+    with pytest.raises(InvalidEntry, match=named):
+        read("jsonl", data)
+
+
+@pytest.mark.parametrize("format", imports.IMPORT_FORMATS)
+@pytest.mark.parametrize(
+    ("error", "raised"), [(OSError(5, "I/O error"), BackupError), (KeyboardInterrupt(), None)]
+)
+def test_a_failed_read_is_no_fault_of_an_entry(format: str, error: Any, raised: Any) -> None:
+    def pieces() -> Iterator[bytes]:
+        yield b"\x78\xff" + b"a" * 100 if format == "cbor" else b" " * 100
+        raise error
+
+    with pytest.raises(raised or KeyboardInterrupt):
+        read(format, Pipe(pieces()))
+
+
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+@pytest.mark.parametrize(
+    ("data", "named"),
+    [
+        (b"REDIS0011\xfa\tredis-ver", r"Redis dump \(RDB\).*--dbfilename.*import redis://"),
+        (b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n", "append-only file.*--appendonly.*import redis://"),
+        (b"file appendonly.aof.1.base.rdb seq 1 type b\n", "append-only file"),
+        (b"PK\x03\x04\x14", "save the sheet as CSV"),
+        (b"\x28\xb5\x2f\xfd\0", "decompress it first"),
+    ],
+)
+def test_other_files_are_named_with_the_cure(data: bytes, named: str, pack: Any) -> None:
+    with pytest.raises(UsageError, match=named):
+        content_of(dripping(Random(1), pack(data)))

@@ -1,0 +1,119 @@
+"""The commands export and import: their files, their formats and Redis."""
+
+from __future__ import annotations
+
+import gzip
+import io
+import json
+import os
+import signal
+import stat
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import dynamokv
+from dynamokv import backup
+from dynamokv.cli import main
+from tests.support.redis_server import PASSWORD, redis_server
+
+
+@pytest.fixture
+def kv() -> Iterator[dynamokv.Node]:
+    with dynamokv.join(partitions=16, durability="os") as node:
+        yield node
+
+
+@pytest.fixture
+def open_umask() -> Iterator[None]:
+    before = os.umask(0)
+    yield
+    os.umask(before)
+
+
+def mode(path: Path) -> int:
+    return stat.S_IMODE(path.stat().st_mode)
+
+
+def test_a_new_export_is_private_and_may_be_compressed(kv, tmp_path: Path, open_umask) -> None:
+    kv.bucket("a").put("chosen", 1)
+    kv.bucket("b").put("other", 1)
+    file = tmp_path / f"{'x' * 240}.jsonl.gz"
+    assert main(["export", kv.address, "--bucket", "a", str(file)]) == 0
+    assert json.loads(gzip.decompress(file.read_bytes()))["key"] == "chosen"
+    assert mode(file) == 0o600
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_stopped_export_leaves_the_old_file_and_nothing_else(
+    kv, tmp_path: Path, monkeypatch, open_umask, number: int
+) -> None:
+    file, seen = tmp_path / "keys.jsonl", []
+    file.write_text("old")
+
+    def stopped(_: Any, part: Any, **__: Any) -> None:
+        part.write(b"half")
+        seen.extend((path.name[0], mode(path)) for path in tmp_path.iterdir() if path != file)
+        if number == signal.SIGINT:
+            raise KeyboardInterrupt
+        signal.getsignal(number)(number, None)
+
+    monkeypatch.setattr(backup, "export_to", stopped)
+    assert main(["export", kv.address, str(file)]) == 128 + number
+    assert seen == [(".", 0o600)]
+    assert (list(tmp_path.iterdir()), file.read_text()) == ([file], "old")
+
+
+def test_the_name_of_a_file_gives_its_format(kv, tmp_path: Path, monkeypatch) -> None:
+    for name, data in {
+        "a.CSV.gz": gzip.compress(b"key;value\r\ncsv;1\r\n"),
+        "a.tsv": b"key\tvalue\ntsv\t1\n",
+        "a.json": b'{"object": 1}',
+        "a.txt": b'{"key": "lines", "value": 1}\n',
+    }.items():
+        (tmp_path / name).write_bytes(data)
+        assert main(["import", kv.address, "--bucket", "b", str(tmp_path / name)]) == 0
+    piped = gzip.compress(b'[{"key": "piped", "value": 1}]')
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(piped)))
+    assert main(["import", kv.address, "--bucket", "b"]) == 0
+    assert dict(kv.bucket("b")) == {"csv": "1", "tsv": "1", "object": 1, "lines": 1, "piped": 1}
+
+
+def test_an_import_from_redis_says_what_became_of_all_keys(kv, capsys, monkeypatch) -> None:
+    with redis_server() as server:
+        server.client.mset({"n:1": 41, "other": "x"})
+        server.client.sadd("n:set", 1)
+        assert main(["import", kv.address, "--atomic", "--match", "n:*", server.url]) == 0
+        assert capsys.readouterr().out.splitlines() == [
+            "1 keys written",
+            "integers are int, other values are bytes (--text makes them str)",
+            "1 keys not copied (set: 1)",
+        ]
+        assert kv.atomic("").incr("n:1") == 42
+        monkeypatch.setenv("DYNAMOKV_NODES", kv.address)
+        assert main(["import", server.url, "--text", "--json"]) == 0
+        assert json.loads(capsys.readouterr().out)["unsupported"] == {"set": 1}
+        assert dict(kv) == {"n:1": "41", "other": "x"}
+
+
+@pytest.mark.parametrize(
+    ("words", "named"),
+    [
+        ("import URL RING", "the ring comes first"),
+        ("import RING URL URL", "unrecognized arguments: unix://...@"),
+        ("import RING URL --format csv", "--format applies to a file"),
+        ("import RING --match a", "apply to a Redis server"),
+        ("import RING otherURL", "only redis://, rediss:// and unix:// URLs"),
+        ("export RING URL", "cannot be written to a URL"),
+    ],
+)
+def test_misplaced_arguments_are_refused_without_the_password(
+    kv, tmp_path: Path, capsys, words: str, named: str
+) -> None:
+    url = f"unix://:{PASSWORD}@{tmp_path}/socket?password={PASSWORD}"
+    assert main([it.replace("RING", kv.address).replace("URL", url) for it in words.split()]) == 2
+    said = capsys.readouterr().err
+    assert named in said
+    assert PASSWORD not in said
