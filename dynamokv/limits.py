@@ -164,20 +164,25 @@ RETRY_BURST: Final = 20
 period. Retries that grow with the load keep a ring down (Bronson and others, HotOS 2021)."""
 
 BACKGROUND_BYTES_PER_SECOND: Final = 16 * MiB
-"""Rate of repair, hints and transfers while no request is slowed down: 5,000 rows of a KiB."""
+"""Base rate of repair, hints and transfers, unless a limit is set: 5,000 rows of a KiB. The rate
+starts here, and its floors are fractions of it."""
+
+RESTORING_BYTES_PER_SECOND: Final = 16 * MiB
+"""Floor of a member that restores lost copies: 56 GiB an hour. Until it is done, one more loss
+stops the quorum."""
 
 BACKGROUND_ROW_BYTES: Final = 2 * KiB
 """Cost of a row in addition to its bytes: both sides process it for some 30 us."""
 
 BACKGROUND_BURST_SECONDS: Final = 0.125
-"""Token bucket capacity, in seconds of the full rate: the longest that a burst delays requests."""
+"""Token bucket capacity, in seconds of the rate: the longest that a burst delays requests."""
 
 BACKGROUND_PAUSE_SECONDS: Final = 0.01
 """Minimum time between two checks whether background work may continue."""
 
 BACKGROUND_FLOOR: Final = 1 / 8
-"""Share of the rate that is left under the worst load, so that a ring that is never idle heals
-too."""
+"""Share of the base rate that is left under the worst load, so that a ring that is never idle
+heals too."""
 
 TRANSIT_PEERS_MAX: Final = 4096
 """Peers and clients whose clocks are compared with this node's. Beyond it the oldest is dropped."""

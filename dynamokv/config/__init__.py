@@ -190,10 +190,10 @@ class NodeConfig(ByFields):
     bucket_rate_limits: tuple[tuple[str, RateLimit], ...] = ()
     """Rate limits for individual buckets, such as ``carts=100/s; sessions=500/s``."""
 
-    background_bytes_per_second: int = limits.BACKGROUND_BYTES_PER_SECOND
-    """Maximum bytes per second for repair, hinted handoff and data transfers. Each row counts as
-    its size plus 2 KiB. The rate drops automatically while requests or the event loop are slow. A
-    higher rate repairs sooner."""
+    background_bytes_per_second: int | None = None
+    """Maximum bytes per second for repair, hinted handoff and data transfers. A row that is copied
+    alone counts as its size plus 2 KiB. Default: no limit. With or without one, the rate drops
+    while requests or the event loop are slow."""
 
     tree_check_interval: float = limits.TREE_CHECK_SECONDS
     """Seconds between two scrubs. Each scrub reads one whole partition, and checks it against its
@@ -474,7 +474,7 @@ _NODE_PARSERS: Final[dict[str, Parser]] = {
     "rate_limit": optional(rate_limit),
     "client_rate_limit": optional(rate_limit),
     "bucket_rate_limits": rate_limits,
-    "background_bytes_per_second": within(number_of_bytes, 1024, 1 << 40),
+    "background_bytes_per_second": optional(within(number_of_bytes, 1024, 1 << 40)),
     "hint_bytes": _ANY_BYTES,
     "hint_bytes_per_target": _ANY_BYTES,
     "memtable_bytes": within(number_of_bytes, 64 * limits.KiB, 1 << 40),

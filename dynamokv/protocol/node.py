@@ -309,6 +309,7 @@ class Node:
                 self.life.due,
                 self.scans.due,
                 self.feeds.due,
+                self.state.load.background_rate.due,
             )
         return min(self._background_due, self.pending.next_deadline())
 

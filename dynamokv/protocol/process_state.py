@@ -43,7 +43,7 @@ class Settings(NamedTuple):
     in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
     credit_messages: int = limits.CREDIT_MESSAGES
     credit_bytes: int = limits.CREDIT_BYTES
-    background_bytes_per_second: int = limits.BACKGROUND_BYTES_PER_SECOND
+    background_bytes_per_second: int | None = None
     tree_check_interval: float = limits.TREE_CHECK_SECONDS
     hint_bytes: int = limits.HINT_BYTES
     hint_bytes_per_target: int = limits.HINT_BYTES_PER_TARGET

@@ -6,17 +6,21 @@ and reports the amount with ``spend``. A row costs more than its bytes, because 
 writing it takes time whatever its size. The only measurements are those of the foreground.
 
 Rules:
-    - The rate adapts by additive increase and multiplicative decrease (Chiu and Jain 1989). It
-      halves at each decision while requests take longer than usual, or the event loop is late.
-      Otherwise it grows by an eighth of the full rate.
+    - The rate halves at each decision while requests take longer than usual, or the event loop is
+      late. Otherwise it grows, the faster the longer nothing was hindered, as in CUBIC (RFC 9438).
+      So it stays near the rate that last did harm, and still finds an idle machine's within a
+      second or two.
+    - Only a configured limit bounds the rate of an idle node.
+    - Above the base rate, only a rate that was used counts (RFC 7661). Otherwise a busy node would
+      begin its next repair at a rate that was never tried, and halving it would change nothing.
     - Latency that less background work might avoid does not become the usual one. Otherwise a long
       transfer would raise its own limit.
     - A burst, and what is done at once, shrink with the rate. Otherwise requests would be held up
       less often, but as long as before.
     - The rate never falls below a floor. Otherwise a ring that is always busy would never repair
-      itself.
-    - While partitions move and no copy is missing, nothing is urgent. The rate then yields sooner
-      and further, and grows more slowly (``PATIENT``).
+      itself. The floor depends on how urgent the work is (``Pace``).
+    - A peer's notice that arrives just after a decrease is about the time before it, and does not
+      lower the rate again.
     - Tasks that must wait are served in the order in which they came. Otherwise the task that asks
       most often would take the whole rate.
     - A read repair is not retried, so it cannot queue. While other tasks queue, read repairs
@@ -28,11 +32,12 @@ Rules:
 
 from __future__ import annotations
 
+import math
 from collections.abc import Hashable
+from enum import Enum, auto
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
 
 DECISION_SECONDS: Final = 0.5
 """Interval between two decisions about the rate."""
@@ -46,6 +51,10 @@ LATENCY_SECONDS: Final = 0.001
 
 LAG_SECONDS: Final = 0.05
 """An event loop that is late by this much counts as hindered, whatever the cause."""
+
+LASTING_LAG_SECONDS: Final = 0.015
+"""The same for two decisions in a row: background work that fills the loop delays each callback of
+the application by about this much."""
 
 MEMORY: Final = 64
 """Decisions over which the usual latency follows a lasting increase: half a minute."""
@@ -61,50 +70,59 @@ REPAIR_SHARE: Final = 1 / 4
 """The share of read repairs while other tasks queue. Hints, transfers and anti-entropy have as much
 each when all of them are active."""
 
-STEP: Final = 1 / 8
-"""The additive increase, as a share of the full rate."""
+GROWTH: Final = 1 / 8
+"""The rate grows by this part of itself for each decision since it was last lowered."""
+
+GROWTH_MAX: Final = 4.0
+"""The most that one decision multiplies the rate by, and the rate that was used."""
+
+SHARE_MAX: Final = 256.0
+"""Without a limit, the rate ends at this multiple of the base rate: 4 GiB/s, which no member
+reaches. It keeps the rate a number that metrics can show."""
 
 
-class Pace(NamedTuple):
-    """How the rate adapts.
+class Pace(Enum):
+    """How urgent a node's background work is."""
 
-    Attributes:
-        floor: the share of the full rate that is always left.
-        tolerance: the part of the slowdown of ``LATENCY_RATIO`` that requests have to bear.
-        growth: the share grows by this part of itself, and by ``STEP`` at most.
-    """
+    PATIENT = auto()
+    """Partitions move, and no copy is missing."""
 
-    floor: float
-    tolerance: float
-    growth: float
+    USUAL = auto()
+    """Repair, hints and collection."""
 
-
-USUAL: Final = Pace(floor=limits.BACKGROUND_FLOOR, tolerance=1.0, growth=1.0)
-PATIENT: Final = Pace(floor=limits.BACKGROUND_FLOOR / 4, tolerance=0.5, growth=0.25)
-"""Several members copy at once, so their floors add up."""
+    URGENT = auto()
+    """This node restores the copies of a lost member."""
 
 
 class BackgroundRate:
     """The background rate of one node.
 
+    Args:
+        limit: in bytes per second. It is also the base rate. With None, that is
+            ``limits.BACKGROUND_BYTES_PER_SECOND``, and the rate may exceed it.
+
     Attributes:
-        share: the allowed part of the full rate, now.
-        pace: how the share adapts.
+        share: the rate now, as a multiple of the base rate.
+        pace: decides the floor.
         hindered: number of decisions that lowered the rate.
         hinders_peer: since the last decision, an owner has asked this node to copy more slowly.
     """
 
-    def __init__(self, bytes_per_second: int) -> None:
-        self.share = 1.0
-        self.pace = USUAL
+    def __init__(self, limit: int | None) -> None:
+        self.share = self._share_max = SHARE_MAX if limit is None else 1.0
+        self.pace = Pace.USUAL
         self.hindered = 0
         self.hinders_peer = False
-        self._full_rate = bytes_per_second
-        self._burst = bytes_per_second * limits.BACKGROUND_BURST_SECONDS
-        self._tokens = self._burst
+        self._base_rate = limit or limits.BACKGROUND_BYTES_PER_SECOND
+        self._burst = self._base_rate * limits.BACKGROUND_BURST_SECONDS
+        self._tokens = self._burst * self.share
         self._repair_tokens = self._burst * REPAIR_SHARE
         self._refilled_at: float | None = None
         self._decided_at: float | None = None
+        self._spent = 0
+        # Decisions since the rate was last lowered.
+        self._calm = math.inf
+        self._is_serving = False
         self._total = 0.0
         self._count = 0
         self._before = (0, 0.0)
@@ -114,16 +132,36 @@ class BackgroundRate:
 
     @property
     def bytes_per_second(self) -> float:
-        return self._full_rate * self.share
+        return self._base_rate * self.share
+
+    @property
+    def floor(self) -> float:
+        """The share that is left under any load."""
+        if self.pace is Pace.PATIENT:
+            return limits.BACKGROUND_FLOOR / 4  # Several members copy at once, so floors add up.
+        if self.pace is Pace.URGENT:
+            restoring = limits.RESTORING_BYTES_PER_SECOND / self._base_rate
+            return min(1.0, max(limits.BACKGROUND_FLOOR, restoring))
+        return limits.BACKGROUND_FLOOR
+
+    @property
+    def due(self) -> float:
+        """When ``tick`` has to be called, in monotonic seconds: punctually while a move may hinder
+        this node's requests. Otherwise the ticks of other work are often enough."""
+        if self._decided_at is None or self.pace is Pace.USUAL or not self._is_serving:
+            return math.inf
+        return self._decided_at + DECISION_SECONDS
 
     def part_of(self, count: int) -> int:
-        """What the current rate allows of a count that suits the full one; at least 1."""
-        return max(1, round(count * self.share))
+        """What the current rate allows of a count that suits the base rate: 1 to ``count``."""
+        return max(1, round(count * min(1.0, self.share)))
 
     def slow_start(self) -> None:
         """Much work is about to begin. The rate has grown while it was not used, so it proves
-        nothing."""
-        self.share = limits.BACKGROUND_FLOOR
+        nothing. A node that serves no requests starts higher, and relies on its peers' notices."""
+        start = limits.BACKGROUND_BYTES_PER_SECOND / self._base_rate
+        self.share = max(self.floor, limits.BACKGROUND_FLOOR if self._is_serving else min(1, start))
+        self._calm = 1 / GROWTH if self._is_serving else math.inf
 
     # --- measurements of the foreground -----------------------------------------------------------
 
@@ -134,45 +172,53 @@ class BackgroundRate:
     def tick(self, now: float, lag: float) -> bool:
         """Adapt the rate if a decision is due; ``lag``: seconds by which the event loop was late.
         Returns whether the decision found this node's own foreground hindered."""
-        self._lag = max(self._lag, lag)
         if self._decided_at is None:
             self._decided_at = now
-        if now - self._decided_at < DECISION_SECONDS:
+        if now < self._decided_at + DECISION_SECONDS:
             return False
         self._refill(now)
-        self._decided_at = now
-        is_hindered = self._is_hindered()
-        if is_hindered or self.hinders_peer:
-            self.hindered += 1
-            share = self.share / 2
-        else:
-            share = self.share + min(STEP, self.share * self.pace.growth)
-        self.share = min(1.0, max(self.pace.floor, share))
+        used = self._spent / (now - self._decided_at) / self._base_rate
+        is_late = lag > LAG_SECONDS or min(lag, self._lag) > LASTING_LAG_SECONDS
+        is_hindered = self._requests_are_slow(used) or is_late
+        self._is_serving = self._count > 0
+        share = self._next_share(used, is_hindered=is_hindered)
+        self.share = min(self._share_max, max(self.floor, share))
         self._before = self.answers()
-        self._total, self._count, self._lag = 0.0, 0, 0.0
+        self._decided_at, self._lag = now, lag
+        self._total, self._count, self._spent = 0.0, 0, 0
         self.hinders_peer = False
         return is_hindered
+
+    def _next_share(self, used: float, *, is_hindered: bool) -> float:
+        """``used``: the share that was spent since the last decision."""
+        if is_hindered or (self.hinders_peer and self._calm > 0):
+            self.hindered += 1
+            self._calm = 0
+            return min(self.share, max(1.0, used)) / 2
+        self._calm += 1
+        if self.hinders_peer:
+            return self.share
+        grown = self.share * min(GROWTH_MAX, 1 + self._calm * GROWTH)
+        return min(grown, max(1.0, used * GROWTH_MAX)) if self._is_serving else grown
 
     def answers(self) -> tuple[int, float]:
         """The number of requests since the start, and the sum of their latencies."""
         count, seconds = self._before
         return count + self._count, seconds + self._total
 
-    def _is_hindered(self) -> bool:
-        late = self._lag > LAG_SECONDS
+    def _requests_are_slow(self, used: float) -> bool:
         if not self._count:
-            return late
+            return False
         mean = self._total / self._count
         usual = mean if self._usual_latency is None else self._usual_latency
-        is_unused = self._tokens >= self._burst * self.share
+        is_unused = used < self.floor
         # A lasting latency becomes the usual one, so that a ring that is slow permanently repairs
         # itself at the full rate again.
         if mean <= usual:
             self._usual_latency = usual + (mean - usual) / MEMORY_OF_BETTER
-        elif is_unused or self.share <= self.pace.floor:
+        elif is_unused or self.share <= self.floor:
             self._usual_latency = usual + (mean - usual) / MEMORY
-        borne = usual * (LATENCY_RATIO - 1) + LATENCY_SECONDS
-        return late or mean > usual + borne * self.pace.tolerance
+        return mean > usual * LATENCY_RATIO + LATENCY_SECONDS
 
     # --- requests of background tasks -------------------------------------------------------------
 
@@ -197,7 +243,9 @@ class BackgroundRate:
     def spend(self, now: float, size_bytes: int, rows: int = 0) -> None:
         """Take tokens for data that is being moved."""
         self._refill(now)
-        self._tokens -= size_bytes + rows * limits.BACKGROUND_ROW_BYTES
+        cost = size_bytes + rows * limits.BACKGROUND_ROW_BYTES
+        self._tokens -= cost
+        self._spent += cost
 
     def take(self, now: float, size_bytes: int, rows: int = 0) -> bool:
         """Take tokens for a read repair, if there are any."""

@@ -25,7 +25,7 @@ class LoadControl:
         credit_messages: int,
         credit_bytes: int,
         hedge_after: float,
-        background_bytes_per_second: int,
+        background_bytes_per_second: int | None,
     ) -> None:
         self.admission = Admission(in_flight_max, in_flight_bytes_max)
         self.credit = Credit(credit_messages, credit_bytes)

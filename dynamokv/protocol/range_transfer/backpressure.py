@@ -1,18 +1,32 @@
 """Backpressure: an owner whose requests are slow tells the members that copy from it.
 
 The receiver of a partition sets the pace of its copy, by its own background rate. A newcomer serves
-no requests yet, so by itself it would copy at the full rate, whatever that costs the owners. The
+no requests yet, so by itself it would copy at full speed, whatever that costs the owners. The
 notice counts like slow requests of its own, as an explicit congestion notification does (RFC 3168).
 
-A copy that replaces a lost one causes no notice: until it is done, one more loss stops the quorum.
+A copy that replaces a lost one yields too, but only down to a high floor (``Pace.URGENT``).
 """
 
 from __future__ import annotations
 
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.background_rate import Pace
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import SlowDown
+
+
+def set_pace(state: NodeState, *, receives: bool, begins: bool) -> None:
+    """Choose the pace for a new topology. ``receives``: partitions move to this node; ``begins``:
+    none did before, and they have yet to be copied."""
+    topology, background_rate = state.topology, state.load.background_rate
+    assert topology is not None
+    if len(state.member_ids) < len(topology.members):  # one of them is lost
+        background_rate.pace = Pace.URGENT if receives else Pace.USUAL
+    else:
+        background_rate.pace = Pace.PATIENT if any(topology.moves) else Pace.USUAL
+    if begins:
+        background_rate.slow_start()
 
 
 def adapt_rate(state: NodeState, now: float, lag: float) -> list[Effect]:
@@ -23,10 +37,10 @@ def adapt_rate(state: NodeState, now: float, lag: float) -> list[Effect]:
 
 
 def _receivers(state: NodeState) -> set[NodeId]:
-    """The new owners of those partitions of this node that have all their copies."""
+    """The new owners of this node's partitions."""
     found, moves = set[NodeId](), state.topology.moves if state.topology is not None else ()
     for owners, move in zip(state.owners, moves, strict=True):
-        if move is not None and state.node_id in owners and all(map(state.is_member, owners)):
+        if move is not None and state.node_id in owners:
             found.update(set(move.next_owners).difference(owners))
     return found
 

@@ -28,7 +28,7 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.protocol.effects import NO_ROWS, CopiesStored, Effect, Received, Requeue, Send, Write
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.overload.background_rate import PATIENT, USUAL
+from dynamokv.protocol.range_transfer.backpressure import set_pace
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
 from dynamokv.ring.record import MovePhase
 from dynamokv.types import Consistency, NodeId, replicas_needed
@@ -108,11 +108,8 @@ class PartitionCopies:
                 self.leftovers.partitions.pop(partition, None)
             else:
                 self.leftovers.partitions[partition] = None
-        is_urgent = len(state.member_ids) < len(topology.members)  # one of them is lost
-        can_wait = any(topology.moves) and not is_urgent
-        state.load.background_rate.pace = PATIENT if can_wait else USUAL
-        if was_idle and not is_urgent and not all(copy.joint for copy in self.moving.values()):
-            state.load.background_rate.slow_start()
+        begins = was_idle and not all(copy.joint for copy in self.moving.values())
+        set_pace(state, receives=bool(self.moving), begins=begins)
 
     def on_equal(self, peer: NodeId, partition: int) -> bool:
         """This node has all that an owner holds. Returns whether it needs no other proof."""

@@ -278,7 +278,7 @@ def test_repair_waits_while_the_foreground_is_hindered() -> None:
     for side in (pair.one, pair.other):
         while side.state.trees.unknown:
             side.after(0.01)
-        side.state.load.background_rate.spend(side.state.clock.monotonic(), 1 << 28)
+        side.state.load.background_rate.spend(side.state.clock.monotonic(), 1 << 35)
     pair.run(3.0)
     assert not pair.equal
     pair.run(20.0)

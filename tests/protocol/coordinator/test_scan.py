@@ -252,7 +252,7 @@ def test_it_begins_anew_when_the_owners_have_changed() -> None:
 
 
 def test_a_page_waits_for_the_background_rate() -> None:
-    lone = SingleNode(1, n=1)
+    lone = SingleNode(1, n=1, background_bytes_per_second=16 * limits.MiB)
     lone.state.load.background_rate.spend(lone.state.clock.monotonic(), limits.MiB * 4)
     assert ask(lone) == []
     assert reply(lone.after(1)).keys == []

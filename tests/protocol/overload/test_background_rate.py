@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 
 import pytest
@@ -11,16 +12,17 @@ from dynamokv.limits import (
     BACKGROUND_FLOOR,
     BACKGROUND_PAUSE_SECONDS,
     BACKGROUND_ROW_BYTES,
+    MiB,
 )
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.overload.background_rate import (
     DECISION_SECONDS,
     LAG_SECONDS,
-    PATIENT,
+    LASTING_LAG_SECONDS,
     REPAIR_SHARE,
     TURN_SECONDS,
-    USUAL,
     BackgroundRate,
+    Pace,
 )
 from dynamokv.wire import messages as m
 from tests.protocol.single_node import ELSE, NOW, SingleNode, record, request_id, sent
@@ -31,8 +33,8 @@ RATE = 1_000_000
 class Pressed:
     """A pressure, and its time."""
 
-    def __init__(self) -> None:
-        self.background_rate = BackgroundRate(RATE)
+    def __init__(self, limit: int | None = RATE) -> None:
+        self.background_rate = BackgroundRate(limit)
         self.now = 100.0
         self.background_rate.tick(self.now, 0.0)
 
@@ -57,6 +59,16 @@ class Pressed:
                 self.now += self.background_rate.pause(self.now)
         return moved
 
+    def copy(self, count: int, can: float, latency=lambda _: None, lag: float = 0.0) -> list[float]:
+        """The MiB/s before each of so many decisions, of a task that ``can`` move so many.
+        ``latency``: that of the requests, by the MiB/s."""
+        rates = []
+        for _ in range(count):
+            rates.append(min(can, self.background_rate.bytes_per_second / MiB))
+            self.background_rate.spend(self.now, round(rates[-1] * MiB * DECISION_SECONDS))
+            self.decisions(1, latency(rates[-1]), lag)
+        return rates
+
 
 def test_an_idle_node_has_the_whole_rate_and_a_burst_saved_up() -> None:
     pressed = Pressed()
@@ -68,7 +80,8 @@ def test_it_halves_while_the_foreground_is_slower_than_usual_and_recovers() -> N
     pressed = Pressed()
     assert pressed.decisions(10, latency=0.010) == [1.0] * 10
     assert pressed.decisions(3, latency=0.050) == [0.5, 0.25, 0.125]
-    assert pressed.decisions(4, latency=0.010) == [0.25, 0.375, 0.5, 0.625]
+    assert pressed.decisions(4, latency=0.010) == pytest.approx([0.14, 0.18, 0.24, 0.36], abs=0.01)
+    assert pressed.decisions(3, latency=0.010)[-1] == 1.0
     assert pressed.background_rate.hindered == 3
 
 
@@ -93,18 +106,77 @@ def test_it_halves_while_the_loop_is_late() -> None:
     pressed = Pressed()
     assert pressed.decisions(2, lag=LAG_SECONDS * 2) == [0.5, 0.25]
     assert pressed.decisions(1, latency=0.01, lag=LAG_SECONDS * 2) == [0.125]
-    assert pressed.decisions(1, lag=LAG_SECONDS / 2) == [0.25]
+    assert pressed.decisions(1, lag=LASTING_LAG_SECONDS / 2) > [0.125]
 
 
-def test_a_patient_rate_yields_sooner_and_further_and_returns_more_slowly() -> None:
+def test_a_loop_that_is_a_little_late_counts_only_if_that_lasts() -> None:
+    assert Pressed().decisions(3, lag=LASTING_LAG_SECONDS * 2) == [1.0, 0.5, 0.25]
+
+
+@pytest.mark.parametrize(
+    ("limit", "floors"),
+    [(None, [0.5, 2, 16]), (4 * MiB, [0.125, 0.5, 4]), (1024 * MiB, [32, 128, 128])],
+)
+def test_the_floors_are_those_of_the_operations_page(limit: int | None, floors: list[float]):
+    pressed, found = Pressed(limit), []
+    for pace in (Pace.PATIENT, Pace.USUAL, Pace.URGENT):
+        pressed.background_rate.pace = pace
+        found.append(pressed.copy(20, can=1000, lag=9.0)[-1])
+    assert found == floors
+
+
+def test_without_a_limit_an_idle_node_takes_all_it_can_within_a_second() -> None:
+    pressed = Pressed(None)
+    assert pressed.copy(2, can=1000) == [1000, 1000]
+    pressed.background_rate.slow_start()
+    assert pressed.copy(4, can=1000) == [16, 64, 256, 1000]
+    assert pressed.background_rate.part_of(8) == 8
+
+
+def test_a_limit_binds_an_idle_node_also_after_a_slow_start() -> None:
+    pressed = Pressed(100 * MiB)
+    pressed.background_rate.slow_start()
+    assert pressed.copy(4, can=1000) == [16, 64, 100, 100]
+
+
+def test_a_node_that_serves_requests_starts_low_and_finds_what_is_free() -> None:
+    pressed = Pressed(None)
+    pressed.decisions(1, latency=0.001)
+    assert pressed.background_rate.bytes_per_second == 16 * MiB, "no higher rate was tried"
+    pressed.background_rate.slow_start()
+    rates = pressed.copy(7, can=200, latency=lambda _: 0.001)
+    assert (rates[0], rates[-1]) == (2, 200)
+
+
+def test_the_first_halving_slows_a_task_that_was_far_below_the_rate() -> None:
+    assert Pressed(None).copy(3, can=80, lag=1.0) == [80, 40, 20]
+
+
+@pytest.mark.parametrize("harmless", [5, 50])
+def test_the_rate_stays_near_the_highest_that_does_no_harm(harmless: float) -> None:
+    pressed = Pressed(None)
+    pressed.decisions(4, latency=0.001)
+    rates = pressed.copy(200, 1000, lambda rate: 0.001 if rate <= harmless else 0.005)[10:]
+    assert 0.7 * harmless < sum(rates) / len(rates) < harmless
+    assert max(rates) <= 1.5 * harmless
+
+
+def test_a_notice_just_after_a_decrease_only_stops_the_growth() -> None:
+    pressed, shares = Pressed(), []
+    for _ in range(4):
+        pressed.background_rate.hinders_peer = True
+        shares += pressed.decisions(1)
+    assert shares == [0.5, 0.5, 0.25, 0.25]
+
+
+def test_only_a_move_beside_requests_needs_punctual_decisions() -> None:
     pressed = Pressed()
-    pressed.decisions(10, latency=0.010)
-    assert pressed.decisions(1, latency=0.015) == [1.0]
-    pressed.background_rate.pace = PATIENT
-    assert pressed.decisions(6, latency=0.015) == [1 / 2, 1 / 4, 1 / 8, 1 / 16, 1 / 32, 1 / 32]
-    assert pressed.decisions(1, latency=0.010) == [1.25 / 32]
-    pressed.background_rate.pace = USUAL
-    assert pressed.decisions(1, latency=0.050) == [BACKGROUND_FLOOR]
+    pressed.decisions(1, latency=0.001)
+    assert pressed.background_rate.due == math.inf
+    pressed.background_rate.pace = Pace.PATIENT
+    assert pressed.background_rate.due == pressed.now + DECISION_SECONDS
+    pressed.decisions(1)
+    assert pressed.background_rate.due == math.inf
 
 
 def test_it_never_stops() -> None:
@@ -181,8 +253,8 @@ def test_between_two_decisions_nothing_changes() -> None:
     pressed = Pressed()
     pressed.background_rate.tick(pressed.now + DECISION_SECONDS / 2, 9.0)
     assert pressed.background_rate.share == 1.0
-    pressed.background_rate.tick(pressed.now + DECISION_SECONDS, 0.0)
-    assert pressed.background_rate.share == 0.5, "the worst of the time since"
+    pressed.background_rate.tick(pressed.now + DECISION_SECONDS, 9.0)
+    assert pressed.background_rate.share == 0.5
 
 
 def test_work_may_overdraw_once_and_then_waits() -> None:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from dynamokv.limits import RESTORING_BYTES_PER_SECOND
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.overload.background_rate import DECISION_SECONDS, LAG_SECONDS, STEP
+from dynamokv.protocol.overload.background_rate import DECISION_SECONDS, GROWTH, LAG_SECONDS
 from dynamokv.ring.record import MemberState
 from dynamokv.wire import messages as m
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
@@ -27,19 +28,22 @@ def test_a_hindered_owner_tells_the_members_that_copy_from_it() -> None:
     assert told_to_slow_down(owner, 2 * LAG_SECONDS) == [NEW]
 
 
-def test_a_copy_that_replaces_a_lost_one_is_not_held_back() -> None:
+def test_a_copy_that_replaces_a_lost_one_is_held_back_to_its_floor_only() -> None:
     ring = moving_ring().with_voters([FIRST]).marked(LAST, MemberState.LOST)
-    assert told_to_slow_down(Copying(ring, node_id=FIRST), 2 * LAG_SECONDS) == []
-    assert Copying(ring).state.load.background_rate.share == 1.0
+    assert told_to_slow_down(Copying(ring, node_id=FIRST), 2 * LAG_SECONDS) == [NEW]
+    newcomer = Copying(ring)
+    for _ in range(4):
+        newcomer.receive(FIRST, m.SlowDown())
+        told_to_slow_down(newcomer)
+    assert newcomer.state.load.background_rate.bytes_per_second == RESTORING_BYTES_PER_SECOND
 
 
 @pytest.mark.parametrize(("senders", "share"), [((FIRST, SECOND), 0.5), ((CLIENT,), 1.0)])
 def test_notices_of_members_halve_the_rate_once(senders: tuple[bytes, ...], share: float) -> None:
-    newcomer = Copying()
-    newcomer.state.load.background_rate.share = 1.0
+    newcomer = Copying(background_bytes_per_second=10**6)
     for sender in senders:
         newcomer.receive(sender, m.SlowDown())
-    for expected in (share, min(1.0, share + STEP)):
+    for expected in (share, min(1.0, share * (1 + GROWTH))):
         told_to_slow_down(newcomer)
         assert newcomer.state.load.background_rate.share == expected
 

@@ -9,7 +9,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.anti_entropy.exchange import COMPARED_ROW_BYTES
-from dynamokv.protocol.overload.background_rate import PATIENT, USUAL
+from dynamokv.protocol.overload.background_rate import Pace
 from dynamokv.protocol.range_transfer.copies import REPORT_SECONDS
 from dynamokv.ring.record import MemberState
 from dynamokv.testing.simulation.cluster import Cluster
@@ -37,7 +37,7 @@ def test_at_the_lowest_rate_one_exchange_at_a_time_fetches_small_pages() -> None
     pair.lose = lambda message: type(message) is Fetch and pages.append(len(message.keys))
     for _ in range(100):
         pair.one.state.load.background_rate.hinders_peer = True
-        pair.one.state.load.background_rate.slow_start()
+        pair.one.state.load.background_rate.share = limits.BACKGROUND_FLOOR
         pair.other.node.anti_entropy._scheduled.clear()
         pair.round()
         assert len(pair.one.node.anti_entropy.sessions) <= 1
@@ -54,25 +54,26 @@ def test_rows_that_are_only_compared_count_against_the_rate() -> None:
     assert pair.sent["CompareKeys"]
 
 
-def test_a_move_begins_at_a_low_rate_but_a_later_phase_does_not() -> None:
+def test_a_move_begins_at_the_base_rate_but_a_later_phase_does_not() -> None:
     copying = Copying()
     rate = copying.state.load.background_rate
-    assert rate.share == limits.BACKGROUND_FLOOR
-    copying.settle(6.0)
-    copying.learn(moving_ring(joint=True))
     assert rate.share == 1.0
+    copying.settle(2.0)
+    copying.learn(moving_ring(joint=True))
+    assert rate.share > 4.0
 
 
 def test_only_a_move_that_no_missing_copy_waits_for_is_patient() -> None:
     copying = Copying()
     rate, ring = copying.state.load.background_rate, moving_ring()
-    assert rate.pace == PATIENT
+    assert rate.pace is Pace.PATIENT
     copying.learn(ring.aborted([PARTITION]))
-    assert rate.pace == USUAL
+    assert rate.pace is Pace.USUAL
 
     lost = ring.owners[PARTITION][2]
     short = ring.with_voters(ring.owners[PARTITION][:1]).marked(lost, MemberState.LOST)
-    assert Copying(short).state.load.background_rate.pace == USUAL
+    assert Copying(short).state.load.background_rate.pace is Pace.URGENT
+    assert Copying(short, node_id=short.voters[0]).state.load.background_rate.pace is Pace.USUAL
 
 
 def leftovers(pages: int, partition: int) -> Store:

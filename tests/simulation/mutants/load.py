@@ -145,7 +145,7 @@ LOAD: Final = (
     Mutant(
         "background ignores pressure",
         "background work yields while the event loop is late",
-        (Edit(BackgroundRate.tick, "if is_hindered or self.hinders_peer:", "if False:"),),
+        (Edit(BackgroundRate._next_share, "if is_hindered or (", "if False and ("),),
         trial=overload_trials.repair_under_pressure,
     ),
     Mutant(
