@@ -15,7 +15,7 @@ from typing import Any, Final, TextIO
 
 import dynamokv
 from dynamokv.cli import connection
-from dynamokv.cli.status import change_text
+from dynamokv.cli.status import change_text, pace_text
 from dynamokv.cli.text import ProgressBar, show, table
 
 POLL_SECONDS: Final = 0.5
@@ -180,5 +180,12 @@ class ChangeProgress:
         changes = status["changes"]
         left = sum(change["partitions"] for change in changes.values())
         self._most = max(self._most, left)
-        texts = [change_text(status["members"][node]["address"], changes[node]) for node in changes]
+        texts = [_bar_text(status["members"][node]["address"], changes[node]) for node in changes]
         return 1 - left / self._most if self._most else 0.0, texts[0] if texts else "waiting"
+
+
+def _bar_text(name: str, change: dict[str, Any]) -> str:
+    """The shortest description, because it shares a line with the bar."""
+    if not change["blocked_by"] and (pace := pace_text(change)):
+        return f"{name}: {pace}"
+    return change_text(name, change)

@@ -142,10 +142,18 @@ def metrics_of_members(
 
 
 def change_text(name: str, change: dict[str, Any]) -> str:
-    """How far the change of one member is, and what it waits for."""
+    """How far the change of one member is, how fast it goes, and what it waits for."""
     rows = "" if change["rows"] is None else f", about {change['rows']:,} rows"
-    blocked = f"; {change['blocked_by']}" if change["blocked_by"] else ""
-    return f"{name} is {change['change']}: {change['partitions']} partitions left{rows}{blocked}"
+    text = f"{name} is {change['change']}: {change['partitions']} partitions left{rows}"
+    return "; ".join(filter(None, (text, change["blocked_by"] or pace_text(change))))
+
+
+def pace_text(change: dict[str, Any]) -> str:
+    """The rate and the time left of a change, as far as they are known. Members of earlier
+    releases report neither."""
+    rate, seconds = change.get("rows_per_second"), change.get("seconds_left")
+    parts = [] if rate is None else [f"{rate:,.0f} rows/s"]
+    return ", ".join(parts if seconds is None else [*parts, f"{duration(seconds)} to go"])
 
 
 def _known(node_id: str, member: dict[str, Any]) -> tuple[str, str, str]:

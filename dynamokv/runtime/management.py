@@ -15,6 +15,7 @@ Rules:
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Generator, Sequence
 from contextlib import closing
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
@@ -81,7 +82,9 @@ class View(NamedTuple):
             elif progress["blocked_by"]:
                 lines.append(f"{name}: {progress['blocked_by']}")
             else:
-                lines.append(f"{name}: {progress['partitions']} partitions are left to move")
+                seconds = progress.get("seconds_left")  # Earlier releases do not report it.
+                ahead = "" if seconds is None else f", for about {math.ceil(seconds):,} s"
+                lines.append(f"{name}: {progress['partitions']} partitions are left to move{ahead}")
         return "; ".join(lines) or "waiting for the other members"
 
 

@@ -22,6 +22,7 @@ import pytest
 import dynamokv
 from dynamokv.cli import main
 from dynamokv.cli.members import ChangeProgress, showing_changes
+from dynamokv.cli.status import change_text
 from tests.chaos.ring import free_addresses
 from tests.cli.commands import RunningMember, Terminal, start_member
 from tests.waiting import until
@@ -40,6 +41,14 @@ def test_the_bar_fills_and_says_what_it_waits_for() -> None:
     assert update(status(40)) == (0, f"{A} is leaving: 40 partitions left")
     blocked = f"waits for {B}"
     assert update(status(10, blocked)) == (0.75, f"{A} is leaving: 10 partitions left; {blocked}")
+
+
+def test_the_bar_and_the_status_show_the_rate_and_the_time_left() -> None:
+    moving = status(40)
+    moving["changes"]["aa"] |= {"rows": 900_000, "rows_per_second": 10_000.2, "seconds_left": 90.0}
+    pace = "10,000 rows/s, 1.5 min to go"
+    assert ChangeProgress().update(moving) == (0, f"{A}: {pace}")
+    assert change_text(A, moving["changes"]["aa"]).endswith(f"about 900,000 rows; {pace}")
 
 
 def test_the_bar_is_for_terminals_only(monkeypatch: pytest.MonkeyPatch) -> None:

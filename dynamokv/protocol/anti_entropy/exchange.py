@@ -274,6 +274,7 @@ class ExchangeSession:
             if pending is not None:
                 rows.append((key, pending))
         state.load.background_rate.spend(now, message_bytes(message), len(found) - len(sent.keys))
+        state.counters["copied_bytes"] += sum(map(len, found))
         self.due = math.inf
         stored = ExchangeStored(self.peer, self.partition, self.salt, stored=True)
         return [Write(self._state.reader.stage(rows), stored, stored._replace(stored=False))]

@@ -44,6 +44,7 @@ from dynamokv.protocol.membership.former_members import FormerMembers
 from dynamokv.protocol.membership.join_server import JoinServer
 from dynamokv.protocol.membership.joining import Seeker
 from dynamokv.protocol.membership.management import Manager
+from dynamokv.protocol.membership.move_rate import MoveRate
 from dynamokv.protocol.membership.paxos import AcceptorState
 from dynamokv.protocol.membership.recovery import Recovery
 from dynamokv.protocol.membership.replies import same_name
@@ -140,6 +141,7 @@ class Lifecycle:
         self.reach = reach
         self.seeker: Seeker | None = None
         self.copies = PartitionCopies(state)
+        self.move_rate = MoveRate(state)
         self.ballots = Ballots(state, votes)
         self.changes = Changes(state, self.ballots)
         self.join_server = JoinServer(state, self.changes, new_id)
@@ -155,7 +157,7 @@ class Lifecycle:
         self.stored_topology = stored_topology
         self.identified = False
         self._newcomer = False
-        for part in (self.copies, self.changes, self.manager):
+        for part in (self.copies, self.move_rate, self.changes, self.manager):
             state.topology_listeners.append(part.on_topology_changed)
 
     def start(self) -> list[Effect]:

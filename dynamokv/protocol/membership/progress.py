@@ -1,4 +1,5 @@
-"""Progress of membership changes, for ``status()``: what is left to move, and what blocks it."""
+"""Progress of membership changes, for ``status()``: what is left to move, how fast it moves, and
+what blocks it."""
 
 from __future__ import annotations
 
@@ -21,25 +22,30 @@ _CHANGES: Final = {
 
 
 def changes(life: Lifecycle) -> dict[str, dict[str, Any]]:
-    """By member in hex: what it is doing, how many partitions and rows are left, and what that
-    waits for. The rows are estimated from this member's own partitions; None if it has none."""
+    """By member in hex: what it is doing, how many partitions and rows are left, how fast they
+    move, and what they wait for. The rows are estimated from this member's own partitions; None if
+    it has none. Changes that run at once share the rate of the ring, and the time left."""
     topology = life.state.topology
     if topology is None:
         return {}
     coming = newcomers(topology)
     owned = Counter(owner for owners in topology.owners for owner in owners)
     rows = _rows_of_partition(life.state)
+    rate, moving = life.move_rate.per_second(), sum(map(bool, topology.moves))
     found = {}
     for member in topology.members:
         leaves = member.state is not MemberState.UP
         left = owned[member.node_id] if leaves else coming[member.node_id]
         if not left and not leaves:
             continue
+        blocked = blocked_by(life, member.node_id, leaves=leaves)
         found[member.node_id.hex()] = {
             "change": _CHANGES[member.state],
             "partitions": left,
             "rows": None if rows is None else round(left * rows),
-            "blocked_by": blocked_by(life, member.node_id, leaves=leaves),
+            "rows_per_second": rate * min(1, left / moving) * rows if rate and rows else None,
+            "seconds_left": None if blocked else life.move_rate.seconds_left(),
+            "blocked_by": blocked,
         }
     return found
 
@@ -83,20 +89,24 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
 
 
 def filling(life: Lifecycle) -> dict[str, Any] | None:
-    """Progress of this member's copies: rows copied, and from which members. None when it has
-    none to make."""
+    """Progress of this member's copies: what was copied, how fast, and from which members. None
+    when it has none to make."""
     state, copies = life.state, life.copies
     new = [p for p in copies.moving if state.node_id not in state.owners[p]]
     if not new:
         return None
     seconds = state.clock.monotonic() - copies.began
     rows = state.counters["repaired_by_exchange_fetched"] - copies.rows_before
+    size = state.counters["copied_bytes"] - copies.bytes_before
     sources = {owner for partition in new for owner in state.owners[partition]}
     return {
         "replaces": False,
         "rows": rows,
         "rows_per_second": rows / seconds if seconds > 0 else 0.0,
+        "bytes": size,
+        "bytes_per_second": size / seconds if seconds > 0 else 0.0,
         "seconds": seconds,
+        "seconds_left": life.move_rate.seconds_left(),
         "partitions": len(new),
         "sources": {
             source.hex(): all(

@@ -70,7 +70,7 @@ class PartitionCopies:
         moving: by partition, the copies of the present moves.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
         began: when they began, in the same seconds.
-        rows_before: the rows that anti-entropy had fetched by then.
+        rows_before, bytes_before: what had been fetched by then.
     """
 
     def __init__(self, state: NodeState) -> None:
@@ -79,7 +79,7 @@ class PartitionCopies:
         self.moving: dict[int, PartitionCopy] = {}
         self.due = math.inf
         self.began = state.clock.monotonic()
-        self.rows_before = 0
+        self.rows_before = self.bytes_before = 0
         self._stored: dict[int, int] = {}
         self._steps = self._progress = 0
         self._report_at = 0.0
@@ -95,6 +95,7 @@ class PartitionCopies:
         if was_idle:
             self.began = now
             self.rows_before = state.counters["repaired_by_exchange_fetched"]
+            self.bytes_before = state.counters["copied_bytes"]
         self._stored = {p: mark for p, mark in self._stored.items() if p not in changed}
         for partition in changed:
             self.moving.pop(partition, None)

@@ -178,7 +178,12 @@ def test_newcomers_and_what_they_wait_for() -> None:
     copying = Copying()
     found = changes(copying)
     assert found == {
-        NEW.hex(): {"change": "taking partitions", "partitions": 1, "rows": None, "blocked_by": ""},
+        NEW.hex(): {
+            "change": "taking partitions",
+            "partitions": 1,
+            "blocked_by": "",
+            **dict.fromkeys(("rows", "rows_per_second", "seconds_left")),
+        },
     }
     owner = Copying(node_id=copying.owners[0])
     owner.step(e.PeerDown(NEW))
@@ -224,11 +229,13 @@ def test_the_progress_of_a_copy() -> None:
     copying = Copying()
     copying.wait(2.0)
     copying.state.counters["repaired_by_exchange_fetched"] += 10
+    copying.state.counters["copied_bytes"] += 3000
     copying.equals(copying.owners[0])
     found = progress.filling(copying.node.life)
     assert found is not None
     assert (found["rows"], found["partitions"]) == (10, 1)
     assert found["rows_per_second"] == pytest.approx(5.0, rel=0.1)
+    assert found["bytes_per_second"] == pytest.approx(1500, rel=0.1)
     assert found["sources"] == {owner.hex(): owner == copying.owners[0] for owner in copying.owners}
     assert encode(moving_ring()) == encode(moving_ring())
     assert PARTITION in copying.copies.moving

@@ -1,0 +1,56 @@
+"""Move rate: how fast partitions move, and when the last one will have arrived.
+
+Every member sees the phases of all moves in the topology, so each estimates this by itself. The
+rate is that of the last steps, up to now. So it follows a change of pace, and falls while the moves
+stand still.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import MovePhase, PartitionMove
+
+STEPS: Final = 16
+"""Topology changes over which the rate is measured. A count suits partitions of any size."""
+
+JOINT_WORK: Final = 1 / 8
+"""The share of a move's work that is left when it becomes joint: the comparison of the copies."""
+
+
+class MoveRate:
+    """The progress of all moves of the ring, in partitions."""
+
+    def __init__(self, state: NodeState) -> None:
+        self._state = state
+        self._left = 0.0
+        self._steps: deque[tuple[float, float]] = deque(maxlen=STEPS)
+
+    def on_topology_changed(self, _: frozenset[int]) -> None:
+        topology, now = self._state.topology, self._state.clock.monotonic()
+        moves = topology.moves if topology is not None else ()
+        before, self._left = self._left, sum(map(_work, filter(None, moves)))
+        if not before or not self._left:
+            self._steps.clear()
+            self._steps.append((now, 0.0))
+        elif self._left < before:
+            self._steps.append((now, self._steps[-1][1] + before - self._left))
+
+    def per_second(self) -> float | None:
+        """Partitions per second; None until one has made a step."""
+        if len(self._steps) < 2:
+            return None
+        (began, first), (_, last) = self._steps[0], self._steps[-1]
+        seconds = self._state.clock.monotonic() - began
+        return (last - first) / seconds if seconds > 0 else None
+
+    def seconds_left(self) -> float | None:
+        """Until all moves have ended, at the present rate."""
+        rate = self.per_second()
+        return None if rate is None else self._left / rate
+
+
+def _work(move: PartitionMove) -> float:
+    return 1.0 if move.phase is MovePhase.COPYING else JOINT_WORK
