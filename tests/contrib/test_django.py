@@ -1,26 +1,16 @@
-"""The cache for Django: our own tests, and Django's tests of caches and sessions.
-
-Django's tests are in its source distribution, which pip downloads once into pytest's cache.
-"""
+"""The cache for Django. ``make conformance`` runs Django's own tests of caches and sessions."""
 
 from __future__ import annotations
 
 import asyncio
-import json
 import socket
-import subprocess
-import sys
-import tarfile
 from collections import Counter, UserDict
 from collections.abc import Callable, Iterator
 from multiprocessing import get_context
 from multiprocessing.queues import Queue
 from multiprocessing.synchronize import Barrier, Event
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-import django
 import pytest
 
 import dynamokv
@@ -29,7 +19,6 @@ from dynamokv.protocol.atomic import operation
 from dynamokv.wire import atomic
 from tests import waiting
 from tests.chaos.ring import Ring
-from tests.documents import ROOT, clean_environment
 
 node_of_the_application: dynamokv.Node | None = None
 """Named by its dotted path, as in the settings of a project."""
@@ -380,60 +369,3 @@ def test_no_increment_is_lost_while_a_member_restarts(ring: Ring) -> None:
     assert sorted(counted) == [*range(1, cache.get("count") + 1)]
     winners = Counter(turn for _, added in found for turn, mine in enumerate(added) if mine)
     assert winners == Counter(range(max(len(added) for _, added in found)))
-
-
-FOLDER: Final = ROOT / ".pytest_cache" / f"django-{django.__version__}"
-
-NOT_FOR_US: Final = {
-    "Caches.test_cull": "a ring has no number of entries at which it drops some",
-    "Caches.test_cull_delete_when_store_empty": "the same",
-    "Caches.test_zero_cull": "the same",
-}
-"""Tests that do not apply, and why. Django's tests skip themselves without the caches for them."""
-
-NO_INDEX: Final = "(from versions: none)"
-"""What pip says if it has found no index, or nothing there."""
-
-
-@pytest.fixture(scope="module")
-def django_tests() -> Path:
-    """The folder ``tests`` of the source distribution of the installed Django."""
-    if not FOLDER.exists():
-        FOLDER.parent.mkdir(exist_ok=True)
-        with TemporaryDirectory(dir=FOLDER.parent) as folder:
-            unpacked = download(Path(folder))
-            if not FOLDER.exists():  # another process may have been faster
-                unpacked.rename(FOLDER)
-    return FOLDER
-
-
-def download(folder: Path) -> Path:
-    """Let pip get the source distribution, and unpack the tests that are needed."""
-    wanted = f"django=={django.__version__}"
-    options = ["--quiet", "--no-deps", "--no-binary", "django", "--dest", str(folder)]
-    command = [sys.executable, "-m", "pip", "download", *options, wanted]
-    ended = subprocess.run(command, capture_output=True, text=True, check=False)
-    if NO_INDEX in ended.stderr:
-        pytest.skip(f"pip reaches no package index with the sources of {wanted}")
-    assert ended.returncode == 0, ended.stderr
-    (archive,) = folder.glob("*.tar.gz")
-    with tarfile.open(archive) as found:
-        top = found.getnames()[0].partition("/")[0]
-        ours = tuple(f"{top}/tests/{name}/" for name in ("cache", "sessions_tests"))
-        found.extractall(folder, [it for it in found if it.name.startswith(ours)], filter="data")
-    return folder / top / "tests"
-
-
-@pytest.mark.program
-@pytest.mark.timeout(180)  # the first run waits for an index
-def test_djangos_own_tests_pass(django_tests: Path, ring: Ring) -> None:
-    module = "tests.contrib.django_suite"
-    ended = subprocess.run(
-        [sys.executable, "-m", module, str(django_tests), ",".join(ring.seeds)],
-        cwd=ROOT, env=clean_environment(), capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    assert ended.returncode == 0, ended.stderr
-    outcome = json.loads(ended.stdout)
-    assert not outcome["failed"], "\n".join(outcome["failed"].values())
-    assert outcome["skipped"].keys() == NOT_FOR_US.keys()
-    assert outcome["run"] > 100
