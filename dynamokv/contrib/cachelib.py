@@ -1,0 +1,170 @@
+"""A cache for cachelib, and so for Flask-Session and Flask-Caching.
+
+Rules:
+    - Keys are atomic, so that ``add`` and ``inc`` are exact, and a deleted session stays deleted.
+    - Each key prefix has a bucket of its own, so that ``clear`` spares all other caches.
+    - A key or prefix that the store would refuse is replaced by its SHA-256. Keys contain URLs.
+    - Integers are stored as they are, so that the ring can add to them. The serializer encodes all
+      other values.
+    - Errors of the store are raised, as by ``RedisCache``. A hidden error would log a user out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import timedelta
+from hashlib import sha256
+from typing import Any, Final
+
+from cachelib import BaseCache
+from cachelib.serializers import BaseSerializer, RedisSerializer
+
+import dynamokv
+
+BUCKET: Final = "cachelib"
+
+_KEY_BYTES_MAX: Final = 1024
+_BUCKET_NAME_BYTES_MAX: Final = 64
+"""The documented limits of the store."""
+
+
+class DynamoKVCache(BaseCache):
+    """A cachelib cache that stores its entries in a ring, in the place of ``RedisCache``.
+
+    Args:
+        store: a URL as for ``dynamokv.from_url``, or a blocking client or member.
+        default_timeout: seconds until an entry expires, unless a call names its own timeout. A
+            timeout of 0 means never, and a negative one means at once.
+        key_prefix: text, or a function that returns it. Caches with different prefixes share no
+            keys.
+        ignore_delete_many_errors: has no effect, because ``delete_many`` raises the store's error.
+        settings: further settings of ``dynamokv.from_url``, if ``store`` is a URL.
+
+    Attributes:
+        store: the client or member. One from a URL connects at its first call, and again after a
+            fork.
+        serializer: encodes values. The default uses pickle; cachelib also has ``JSONSerializer``.
+
+    Raises:
+        ConfigError: the store, its URL or a setting is invalid.
+    """
+
+    serializer: BaseSerializer = RedisSerializer()
+
+    def __init__(
+        self,
+        store: str | dynamokv.BlockingStore,
+        default_timeout: int | timedelta = 300,
+        key_prefix: str | Callable[[], str] | None = None,
+        ignore_delete_many_errors: bool = True,
+        **settings: Any,
+    ) -> None:
+        super().__init__(default_timeout, ignore_delete_many_errors)
+        if isinstance(store, str):
+            store = dynamokv.from_url(store, **settings)
+        elif not isinstance(store, dynamokv.BlockingStore):
+            raise dynamokv.ConfigError(
+                f"a cache needs a URL or a blocking client or member, not {type(store).__name__}"
+            )
+        elif settings:
+            raise dynamokv.ConfigError(
+                f"an open store takes no settings: remove {', '.join(settings)}, or pass a URL"
+            )
+        self.store = store
+        self.key_prefix = key_prefix or ""
+
+    @property
+    def _bucket(self) -> dynamokv.AtomicBucket:
+        prefix = self.key_prefix() if callable(self.key_prefix) else self.key_prefix
+        name = f"{BUCKET}:{prefix}" if prefix else BUCKET
+        return self.store.atomic(_fitted(name, _BUCKET_NAME_BYTES_MAX))
+
+    def _dump(self, value: Any) -> Any:
+        data = value if type(value) is int else self.serializer.dumps(value)
+        if data is None:
+            raise dynamokv.SerializationError(
+                f"{type(self.serializer).__name__} cannot encode this {type(value).__name__}: "
+                "cache plainer data, or choose another serializer"
+            )
+        return data
+
+    def _load(self, data: Any) -> Any:
+        return data if data is None or type(data) is int else self.serializer.loads(data)
+
+    def get(self, key: str) -> Any:
+        """Return the value of a key, or None."""
+        return self._load(self._bucket.get(_key(key)))
+
+    def get_many(self, *keys: str) -> list[Any]:
+        """Return the values of many keys in their order, with None for a missing key."""
+        names = [_key(key) for key in keys]
+        found = self._bucket.batch_get(names)
+        found.raise_for_errors()
+        return [self._load(found[name]) for name in names]
+
+    def has(self, key: str) -> bool:
+        """Return whether a key exists."""
+        return _key(key) in self._bucket
+
+    def set(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
+        """Store a value, and return True. Raises ``ValueTooLarge`` for more than 1 MiB."""
+        seconds = self._normalize_timeout(timeout)
+        if seconds < 0:
+            self.delete(key)
+        else:
+            self._bucket.put(_key(key), self._dump(value), ttl=seconds or None)
+        return True
+
+    def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
+        """Store a value if the key does not exist, and return whether it was stored."""
+        seconds = self._normalize_timeout(timeout)
+        if seconds < 0:
+            return not self.has(key)
+        return self._bucket.add(_key(key), self._dump(value), ttl=seconds or None)
+
+    def set_many(
+        self, mapping: dict[str, Any], timeout: int | timedelta | None = None
+    ) -> list[Any]:
+        """Store many values, and return their keys. After an error, some may be stored."""
+        seconds = self._normalize_timeout(timeout)
+        if seconds < 0:
+            return self.delete_many(*mapping)
+        items = {_key(key): self._dump(value) for key, value in mapping.items()}
+        self._bucket.batch_put(items, ttl=seconds or None).raise_for_errors()
+        return list(mapping)
+
+    def delete(self, key: str) -> bool:
+        """Delete a key, and return whether it existed."""
+        return self._bucket.delete(_key(key))
+
+    def delete_many(self, *keys: str) -> list[Any]:
+        """Delete many keys, and return them all. After an error, some may be deleted."""
+        self._bucket.batch_delete([_key(key) for key in keys]).raise_for_errors()
+        return list(keys)
+
+    unlink = delete_many
+
+    def clear(self) -> bool:
+        """Delete all entries of this cache's key prefix, and return True."""
+        self._bucket.clear()
+        return True
+
+    def inc(self, key: str, delta: int = 1) -> int:
+        """Add to an integer atomically, and return the sum. A missing key starts at 0 and never
+        expires. Raises ``UsageError`` if the value is no 64-bit integer."""
+        return self._bucket.incr(_key(key), delta)
+
+    def dec(self, key: str, delta: int = 1) -> int:
+        """Subtract from an integer, as ``inc`` adds to it."""
+        return self._bucket.decr(_key(key), delta)
+
+
+def _key(key: object) -> bytes:
+    return _fitted(f"{key}", _KEY_BYTES_MAX)
+
+
+def _fitted(name: str, most: int) -> bytes:
+    """The name in UTF-8, or its hash if that is empty or too long. No text begins with the hash's
+    first byte, so no short name can stand for a long one."""
+    data = name.encode("utf-8", "surrogatepass")
+    return data if 0 < len(data) <= most else b"\xff" + sha256(data).digest()

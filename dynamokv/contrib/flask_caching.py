@@ -1,0 +1,33 @@
+"""The cachelib cache as a ``CACHE_TYPE`` of Flask-Caching.
+
+This is a module of its own because Flask-Caching hides the application's settings, such as
+``CACHE_KEY_PREFIX``, from every class whose import path contains the word "cachelib".
+"""
+
+from __future__ import annotations
+
+from typing import Any, Self
+
+from flask import Flask
+from flask_caching.backends.base import BaseCache
+
+import dynamokv
+from dynamokv.contrib import cachelib
+
+
+class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
+    """``CACHE_TYPE = "dynamokv.contrib.flask_caching.DynamoKVCache"``. The setting
+    ``CACHE_DYNAMOKV_URL`` names the ring, and ``CACHE_OPTIONS`` may hold further settings of
+    ``dynamokv.from_url``, or an open ``store`` instead of the URL."""
+
+    @classmethod
+    def factory(
+        cls, app: Flask, config: dict[str, Any], args: list[Any], kwargs: dict[str, Any]
+    ) -> Self:
+        """Return the cache of an application. Raises ``ConfigError`` if no setting names a ring."""
+        options = {"key_prefix": config.get("CACHE_KEY_PREFIX"), **kwargs}
+        if not args and options.setdefault("store", config.get("CACHE_DYNAMOKV_URL")) is None:
+            raise dynamokv.ConfigError(
+                "the cache has no ring: set CACHE_DYNAMOKV_URL, for example to dynamokv://host:7401"
+            )
+        return cls(*args, **options)
