@@ -1,0 +1,283 @@
+"""The result backend for Celery, without a worker."""
+
+import pickle
+import threading
+from collections import Counter
+from datetime import timedelta
+
+import celery
+import pytest
+from celery import states
+from celery.app.task import Context
+from celery.exceptions import BackendStoreError
+from kombu.exceptions import EncodeError
+
+import dynamokv
+from dynamokv.contrib.celery import DynamoKVBackend
+from tests import waiting
+from tests.documents import ROOT, python_blocks
+
+RETRIES = {"result_backend_always_retry": True, "result_backend_max_sleep_between_retries_ms": 1}
+
+
+@pytest.fixture
+def backend_of(node):
+    """Makes backends as Celery does, from an application's settings."""
+    made = []
+
+    def make(url=f"dynamokv://{node.address}", **settings):
+        app = celery.Celery(broker="memory://", backend=url, set_as_current=False)
+        app.conf.update(settings)
+        made.append(app.backend)
+        return app.backend
+
+    yield make
+    for backend in made:
+        backend.store.close()
+
+
+def fail_first(monkeypatch, method, times, error, applied=False):
+    """Let the first calls of a method of atomic buckets raise, before or after they apply."""
+    real, errors = getattr(dynamokv.AtomicBucket, method), [error] * times
+
+    def call(*arguments, **options):
+        result = real(*arguments, **options) if applied or not errors else None
+        if errors:
+            raise errors.pop()
+        return result
+
+    monkeypatch.setattr(dynamokv.AtomicBucket, method, call)
+    return errors
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "dynamokv://{0},{0}",
+        "dynamokv://{0};{0}/",
+        "dynamokv+dynamokv://{0}",
+        "dynamokv://{0}?timeout=1e%2B1&request_timeout=+9",
+    ],
+)
+def test_celery_finds_the_backend_by_its_url(backend_of, node, form):
+    backend = backend_of(form.format(node.address))
+    assert isinstance(backend, DynamoKVBackend)
+    backend.mark_as_done(form, [1])
+    assert backend_of().get_result(form) == [1]
+
+
+@pytest.mark.parametrize("url", ["dynamokv", "dynamokv://", "dynamokv+tcp://kv:1"])
+def test_a_url_without_a_ring_is_refused(backend_of, url):
+    with pytest.raises(dynamokv.ConfigError, match="write dynamokv://host:port"):
+        backend_of(url)
+
+
+def test_a_secret_is_not_shown(backend_of, node):
+    secret, url = dynamokv.new_secret(), f"dynamokv://{node.address},{node.address}"
+    backend = backend_of(f"{url}?secret={secret}")
+    assert backend.as_uri() == url
+    assert secret in backend.as_uri(include_password=True)
+    with pytest.raises(dynamokv.ConfigError) as refused:
+        backend_of(f"{url};secret={secret}")
+    assert secret not in str(refused.value)
+
+
+def test_transport_options_carry_a_secret_that_reports_hide(backend_of):
+    secret = dynamokv.new_secret()
+    options = {"dynamokv": {"secret": secret}, "global_keyprefix": "shop", "retry_policy": {}}
+    with dynamokv.join("127.0.0.1:0", secret=secret) as kv:
+        backend = backend_of(f"dynamokv://{kv.address}", result_backend_transport_options=options)
+        backend.mark_as_done("t", 1)
+        assert list(kv.atomic("celery")) == ["shop_celery-task-meta-t"]
+    assert secret not in backend.app.bugreport()
+
+
+def test_a_pickled_backend_reads_the_same_ring(backend_of):
+    backend = backend_of(result_expires=77)
+    backend.mark_as_done("pickled", 5)
+    copy = pickle.loads(pickle.dumps(backend))  # noqa: S301
+    with copy.store:
+        assert (copy.get_result("pickled"), copy.expires) == (5, 77)
+
+
+@pytest.mark.parametrize(
+    ("expires", "seconds"), [(timedelta(hours=1), 3600), (500.5, 500.5), (0, None), (None, None)]
+)
+def test_results_groups_and_counters_expire(backend_of, node, expires, seconds):
+    backend, name = backend_of(result_expires=expires), f"expires {expires}"
+    backend.mark_as_done(name, 1)
+    backend.save_group(name, backend.app.GroupResult(name, []))
+    backend.incr(backend.get_key_for_chord(name))
+    for key_for in (backend.get_key_for_task, backend.get_key_for_group, backend.get_key_for_chord):
+        entry = node.atomic("celery").read(key_for(name))
+        assert entry.exists
+        assert entry.ttl == pytest.approx(seconds, abs=100)
+
+
+def test_failures_have_their_own_expiry(backend_of, node):
+    backend_of(result_failure_expires=9000).mark_as_failure("failed", KeyError("k"))
+    assert node.atomic("celery").read("celery-task-meta-failed").ttl == pytest.approx(9000, abs=100)
+
+
+def test_a_group_is_restored_joined_and_forgotten(backend_of):
+    backend = backend_of(result_cache_max=-1)
+    app = backend.app
+    app.GroupResult("group", [app.AsyncResult(name) for name in "xyz"]).save()
+    for name in "zyx":
+        backend.mark_as_done(name, name.upper())
+    group = app.GroupResult.restore("group", app=app)
+    assert group.get(timeout=waiting.SECONDS) == ["X", "Y", "Z"]
+    group.forget()
+    group.delete()
+    assert [backend.get_state(name) for name in "xyz"] == [states.PENDING] * 3
+    assert backend.restore_group("group") is None
+
+
+def test_a_chord_that_is_sent_again_counts_from_zero(backend_of):
+    backend = backend_of()
+    key = backend.get_key_for_chord("again")
+    backend.incr(key)
+    backend.apply_chord(("again", []), None)
+    backend.set_chord_size("again", 2)
+    assert [backend.incr(key), backend.incr(key)] == [-1, 0]
+
+
+def test_a_chord_waits_for_each_task_of_a_nested_group(backend_of):
+    """The worker that finished the second of three tasks waited for the third one for ever."""
+    backend, sent = backend_of(), []
+    app = backend.app
+
+    @app.task(shared=False)
+    def body(results):
+        pass
+
+    body.apply_async = lambda arguments, *_, **__: sent.append(arguments)
+    nested = app.GroupResult("inner", [app.AsyncResult("b"), app.AsyncResult("c")])
+    backend.apply_chord(("outer", [app.AsyncResult("a"), nested]), body.s())
+
+    def finish(name):
+        backend.mark_as_done(name, name, Context(id=name, group="outer", chord=body.s()))
+
+    finish("a")  # before the size is known
+    backend.set_chord_size("outer", 3)
+    backend.set_chord_size("outer", 3)
+    finish("b")
+    assert not sent
+    finish("c")
+    assert sent == [(["a", ["b", "c"]],)]
+    assert backend.get(backend.get_key_for_chord("outer")) is None
+
+
+def test_compression_lets_a_large_result_fit(backend_of):
+    backend_of(result_compression="gzip").mark_as_done("packed", "x" * (1 << 21))
+    assert len(backend_of().get_result("packed")) == 1 << 21
+
+
+def test_a_failure_that_is_too_large_is_stored_without_its_details(backend_of):
+    backend, text = backend_of(), "x" * (1 << 21)
+    backend.mark_as_failure("large", ValueError(text), traceback=text)
+    with pytest.raises(EncodeError, match="FAILURE result of task large cannot be stored"):
+        backend.app.AsyncResult("large").get(timeout=waiting.SECONDS)
+
+
+@pytest.mark.parametrize("method", ["get", "put", "batch_get", "delete", "incr", "touch"])
+def test_every_call_is_retried_if_the_settings_say_so(backend_of, monkeypatch, method):
+    def calls(backend):
+        backend.mark_as_done(method, 1)
+        assert backend.mget([backend.get_key_for_task(method)]) != [None]
+        backend.incr(method)
+        backend.expire(method, 5)
+        backend.delete(backend.get_key_for_task(method))
+
+    errors = fail_first(monkeypatch, method, 6, dynamokv.Unavailable(2, 1))
+    with pytest.raises(dynamokv.Unavailable):
+        calls(backend_of())
+    assert len(errors) == 5
+    with pytest.raises((dynamokv.Unavailable, BackendStoreError)):
+        calls(backend_of(**RETRIES, result_backend_max_retries=2))
+    assert len(errors) == 2
+    calls(backend_of(**RETRIES))
+    assert not errors
+
+
+def test_a_wrong_call_is_not_retried(backend_of):
+    with pytest.raises(dynamokv.KeyTooLarge):
+        backend_of(**RETRIES).mark_as_done("t" * 2000, 1)
+
+
+def test_a_part_of_a_chord_counts_once_although_its_answer_is_lost(backend_of, monkeypatch):
+    backend = backend_of(**RETRIES)
+    key = backend.get_key_for_chord("lost answer")
+    backend.set_chord_size("lost answer", 2)
+    fail_first(monkeypatch, "incr", 2, dynamokv.Indeterminate(2, 1), applied=True)
+    assert [backend.incr(key), backend.incr(key)] == [-1, 0]
+
+
+def test_a_waiter_is_woken_by_the_result_and_does_not_spin(backend_of):
+    backend, rounds, found = backend_of(), Counter(), []
+
+    def wait():
+        meta = backend.wait_for("woken", interval=3600, on_interval=lambda: rounds.update("n"))
+        found.append(meta["result"])
+
+    thread = threading.Thread(target=wait, daemon=True)
+    thread.start()
+    waiting.until(lambda: rounds["n"] == 2, "the waiter has seen that the task is pending")
+    backend.mark_as_started("woken")
+    waiting.until(lambda: rounds["n"] == 3, "the waiter has seen the start")
+    backend.mark_as_done("woken", 7)
+    thread.join(waiting.SECONDS)
+    assert (found, rounds["n"]) == ([7], 3)
+
+
+@pytest.mark.parametrize("watches", [True, False])
+@pytest.mark.parametrize("timeout", [0, 0.05])
+def test_a_wait_ends_with_celerys_timeout(backend_of, monkeypatch, watches, timeout):
+    if not watches:
+        fail_first(monkeypatch, "wait", 1000, dynamokv.UpgradeRequired("an old member"))
+    with pytest.raises(celery.exceptions.TimeoutError):
+        backend_of().wait_for("never", timeout=timeout, interval=3600)
+
+
+# --- the recipe for one beat ----------------------------------------------------------------------
+
+
+@pytest.fixture
+def beats(backend_of):
+    """Two schedulers of the page's recipe, and a list of those that have sent their one task."""
+    *_, recipe = python_blocks((ROOT / "docs" / "celery.md").read_text("utf-8"))
+    names, sent = {}, []
+    exec(recipe.code, names)  # noqa: S102
+    app = backend_of(beat_schedule={"daily": {"task": "daily", "schedule": 86400}}).app
+
+    class Noting(names["OneBeat"]):
+        def apply_entry(self, entry, producer):
+            sent.append(self)
+
+    leader = Noting(app)
+    waiting.until(lambda: leader.election.held, "the first beat leads")
+    other = Noting(app)
+    leader.last_runs.put("daily", app.now() - timedelta(days=2))
+    yield leader, other, sent
+    other.close()
+    leader.close()
+
+
+def test_only_the_leader_sends_and_it_outlasts_an_outage(beats, monkeypatch):
+    leader, other, sent = beats
+    fail_first(monkeypatch, "read", 1, dynamokv.Unavailable(2, 1))
+    assert (other.tick(), leader.tick(), sent) == (1, 1, [])
+    leader.tick()
+    leader.close()
+    waiting.until(lambda: other.election.held, "the other beat takes over")
+    other.tick()
+    assert sent == [leader]
+
+
+def test_a_leader_that_paused_after_its_read_repeats_no_run(beats, monkeypatch):
+    leader, other, sent = beats
+    stale = leader.last_runs.read("daily")
+    other.send_if_due(other.schedule["daily"])
+    monkeypatch.setattr(dynamokv.AtomicBucket, "read", lambda *_, **__: stale)
+    leader.tick()
+    assert sent == [other]
