@@ -298,6 +298,14 @@ async def test_tasks_share_a_limit_with_blocking_callers(url, options, blocking,
     await storage.close()
 
 
+@each_strategy
+@pytest.mark.asyncio
+async def test_processes_that_race_pass_exactly_the_limit(simulated, url, strategy):
+    storages = [storage_from_string(f"async+{url}") for _ in range(4)]
+    limiters = [limits.aio.strategies.STRATEGIES[strategy](it) for it in storages]
+    assert sum(await asyncio.gather(*(limiter.hit(FIVE) for limiter in limiters * 3))) == 5
+
+
 def test_a_forked_child_shares_the_limits(storage):
     def hit_all():
         assert all(limiter_of(storage, strategy).hit(FIVE, cost=2) for strategy in STRATEGIES)
