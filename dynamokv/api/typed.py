@@ -24,7 +24,6 @@ from functools import lru_cache
 from typing import Any, Final, TypeAlias
 from uuid import UUID
 
-from dynamokv.api.values import PLAIN
 from dynamokv.errors import InvalidValue, UsageError
 
 try:
@@ -125,7 +124,7 @@ def _cached(annotation: object, spelling: str) -> ValueType:
 def _plain(value: Any) -> Any:
     """A copy of what pydantic has dumped, in the types of the default serializer. Other types, such
     as paths and datetimes without a time zone, become the text that they are in JSON."""
-    if type(value) in PLAIN:
+    if value is None or type(value) in (bool, int, float, str, bytes):
         return value
     if isinstance(value, Enum):
         return _plain(value.value)
