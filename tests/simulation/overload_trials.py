@@ -335,12 +335,16 @@ def repair_under_pressure(seed: int) -> Outcome:
     def bytes_within(seconds: float, reads_per_second: float) -> int:
         before = moved["bytes"]
         for _ in range(round(seconds / 0.1)):
-            busy.feed(e.Tick(1.0))
+            busy.feed(e.Tick())
             users.ask(reads_per_second, 0.1)
         return moved["bytes"] - before
 
     # Nobody writes any more, so that all that is replicated is made good.
     cluster.watchers.append(saw)
+    # As on a real loop, every tick reports the lag of the last probe.
+    background_rate: Any = busy.state.load.background_rate
+    tick = background_rate.tick
+    background_rate.tick = lambda now, _: tick(now, 1.0)
     cluster.network.heal()
     users.writes, users.level = 0.0, Consistency.ALL
     first, later = bytes_within(2.0, 400), bytes_within(30.0, 20)
