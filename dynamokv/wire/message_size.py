@@ -13,6 +13,7 @@ from dynamokv import limits
 from dynamokv.merkle.messages import Branches, Compared, CompareKeys, CompareLeaves, CompareRoots
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll
+from dynamokv.wire.blocks import BlockFetched
 from dynamokv.wire.messages import Message
 from dynamokv.wire.rounds import Horizons, Round
 from dynamokv.wire.votes import Accept, Promise
@@ -54,6 +55,7 @@ _OTHERS: Final[dict[type[Any], Callable[[Any], int]]] = {
     m.Poll: lambda it: sum(map(len, it.names)) + LONG_BYTES * len(it.dropped),
     m.News: lambda it: sum(map(len, it.records)) + LONG_BYTES * len(it.behind),
     m.Publish: lambda it: len(it.names[0]) + len(it.value),
+    BlockFetched: lambda it: len(it.data),
     m.StatusReply: lambda it: len(it.document),
     m.AtomicRequest: lambda it: len(it.names[0]) + len(it.content),
     m.AtomicDone: lambda it: len(it.content),

@@ -32,6 +32,7 @@ from dynamokv.wire.atomic import AtomicBatchDone as AtomicBatchDone
 from dynamokv.wire.atomic import AtomicDone as AtomicDone
 from dynamokv.wire.atomic import AtomicMessage, BatchMessage
 from dynamokv.wire.atomic import AtomicRequest as AtomicRequest
+from dynamokv.wire.blocks import StreamMessage
 from dynamokv.wire.channels import ChannelMessage
 from dynamokv.wire.channels import Publish as Publish
 from dynamokv.wire.channels import Published as Published
@@ -561,6 +562,7 @@ Message: TypeAlias = (
     | AtomicMessage
     | BatchMessage
     | PollMessage
+    | StreamMessage
     | ChannelMessage
 )
 

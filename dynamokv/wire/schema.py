@@ -28,7 +28,7 @@ from dynamokv.merkle import messages as trees
 from dynamokv.merkle.messages import CompareKeys, CompareLeaves, CompareRoot, CompareRoots
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT, LEAVES, SUM_BYTES
 from dynamokv.types import NODE_ID_BYTES, Consistency
-from dynamokv.wire import atomic, probes, rounds, votes
+from dynamokv.wire import atomic, blocks, probes, rounds, votes
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import (
@@ -279,6 +279,10 @@ _TAGS: tuple[tuple[int, type[Any], tuple[Kind, ...]], ...] = (
     (73, m.News, (NUMBER, DURATION, DURATION, NUMBERS, BLOBS, BLOBS, NUMBERS)),
     (74, m.Publish, (NUMBER, NUMBER, DURATION, ONE_NAME, VALUE, NUMBER, NUMBER, NUMBER)),
     (75, m.Published, (NUMBER,)),
+    (76, blocks.AskStreams, (NUMBER, NUMBER)),
+    (77, blocks.StreamsOffered, (NUMBER, NUMBERS)),
+    (78, blocks.FetchBlock, (NUMBER, NUMBER, PARTITION, POSITION, NUMBER)),
+    (79, blocks.BlockFetched, (NUMBER, POSITION, BLOB)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}
@@ -474,6 +478,9 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     CompareLeaves: _COMPARISON,
     CompareKeys: _COMPARISON,
     Round: Trait.NONE,
+    # First copies.
+    blocks.AskStreams: Trait.ANSWERED_AT_CLOSE,
+    blocks.FetchBlock: Trait.ANSWERED_AT_CLOSE,
     # Membership, and the failure detector.
     m.TopologyRequest: Trait.OPEN_TO_CLIENTS,
     m.Identify: Trait.NONE,

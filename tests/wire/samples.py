@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.merkle import messages as trees
 from dynamokv.types import Actor
-from dynamokv.wire import atomic, codec, frame, probes, rounds, votes
+from dynamokv.wire import atomic, blocks, codec, frame, probes, rounds, votes
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import atomic_name, name_of, row_key
 from dynamokv.wire.messages import Message
@@ -115,6 +115,10 @@ MESSAGES: tuple[Message, ...] = (
     m.News(118, 119, 120, [121, 122], [b"record", b""], [b"seal", b"seal"], [123]),
     m.Publish(124, 125, 126, [NAMES[0]], b"value", U64 - 1, 128, 127),
     m.Published(129),
+    blocks.AskStreams(130, 131),
+    blocks.StreamsOffered(132, [0, 133]),
+    blocks.FetchBlock(134, 135, 136, b"\0\x88\0", 137),
+    blocks.BlockFetched(138, b"\0\x89\0", b"block"),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -124,6 +124,10 @@ TAGS = [
     (73, "News", "id held_ms age_ms handles records seals behind"),
     (74, "Publish", "id epoch budget_ms names value publisher number previous"),
     (75, "Published", "id"),
+    (76, "AskStreams", "id epoch"),
+    (77, "StreamsOffered", "id partitions"),
+    (78, "FetchBlock", "id epoch partition start size_bytes"),
+    (79, "BlockFetched", "id following data"),
 ]
 
 
