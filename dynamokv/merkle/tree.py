@@ -28,6 +28,7 @@ for a tree for each partition.
 
 from __future__ import annotations
 
+from operator import add
 from struct import Struct
 from typing import Final, Protocol
 
@@ -105,6 +106,17 @@ class Tree:
         total = (high << 64) + low + change
         _SUM.pack_into(leaves, leaf * SUM_BYTES, total >> 64 & _U64_MAX, total & _U64_MAX)
 
+    def add(self, other: Tree) -> None:
+        """Add the records of a tree with the same seed, none of whose keys this one has."""
+        for branch, theirs in enumerate(other._leaves):
+            ours = self._leaves[branch]
+            if theirs is None or ours is None:
+                self._leaves[branch] = ours or (theirs and theirs.copy())
+            else:
+                sums = map(add, _sums(ours), _sums(theirs))
+                ours[:] = b"".join([(total % _MODULUS).to_bytes(SUM_BYTES) for total in sums])
+            self._branches[branch] = (self._branches[branch] + other._branches[branch]) % _MODULUS
+
     def root(self) -> bytes:
         return (sum(self._branches) % _MODULUS).to_bytes(SUM_BYTES)
 
@@ -169,9 +181,12 @@ def decode(data: bytes, seed: int) -> Tree:
             leaves = body[at : at + BRANCH_BYTES]
             at += BRANCH_BYTES
             tree._leaves[branch] = bytearray(leaves)
-            total = sum((high << 64) + low for high, low in _SUM.iter_unpack(leaves))
-            tree._branches[branch] = total % _MODULUS
+            tree._branches[branch] = sum(_sums(leaves)) % _MODULUS
     return tree
+
+
+def _sums(leaves: bytes | bytearray) -> list[int]:
+    return [(high << 64) + low for high, low in _SUM.iter_unpack(leaves)]
 
 
 def differing(ours: bytes, theirs: bytes) -> list[int]:

@@ -232,3 +232,14 @@ def test_hashes_and_bytes_are_fixed_for_ever() -> None:
     at = 8 + leaf % FAN_OUT * SUM_BYTES
     expected[at : at + SUM_BYTES] = lone.root()
     assert lone.encode() == sealed(bytes(expected))
+
+
+def test_adding_a_tree_equals_adding_its_records() -> None:
+    whole, one, other = Tree(7), Tree(7), Tree(7)
+    for number in range(40):
+        for tree in (whole, one if number % 2 else other):
+            tree.replace(b"%d" % number, 0, number + 1)
+    one.add(other)
+    for number in range(40, 400):
+        other.replace(b"%d" % number, 0, 1)
+    assert (one, one.root()) == (whole, whole.root())

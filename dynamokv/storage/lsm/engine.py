@@ -37,6 +37,7 @@ from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.sstable.bloom_filter import key_hash
 from dynamokv.storage.lsm.sstable.table import MISSING, TableDamaged
 from dynamokv.storage.lsm.store import Store
+from dynamokv.storage.lsm.streams import Streams
 from dynamokv.storage.lsm.tree import Range, within
 from dynamokv.storage.lsm.view import View, scan_view
 from dynamokv.storage.lsm.wal.batch import encode_batch, encode_row_record
@@ -48,8 +49,8 @@ CHILD_BYTES_MIN: Final = 1 * MiB
 """Smaller jobs run in a thread of this process. They take some ten milliseconds, while starting a
 child process takes a quarter of a second."""
 
-NICENESS: Final = (5, 15)
-"""Priority of the processes for flushes, which writers may wait for, and for compactions."""
+NICENESS: Final = (5, 15, 10)
+"""Priority of the processes for flushes, which writers may wait for, compactions, and streams."""
 
 DROP_BATCH_ROWS: Final = 1000
 """Deletion markers in one log record, when a range is dropped."""
@@ -116,7 +117,7 @@ class LSMEngine:
         # A simulated disk exists in this process only, so a child process could not read it.
         use_workers = background and isinstance(self._files, RealFiles)
         self._workers = [Worker(directory, niceness=n) for n in NICENESS] if use_workers else []
-        flush, merge = map(self._job_runner, self._workers or (None, None))
+        flush, merge, stream = map(self._job_runner, self._workers or (None, None, None))
         self.background_jobs = BackgroundJobs(
             self.store,
             clock=clock,
@@ -129,6 +130,15 @@ class LSMEngine:
             JobThreads(self.background_jobs, self._sync, clock) if background else None
         )
         self.write_stall = WriteStall(self.store, self.wal, self.background_jobs, self._background)
+        self.streams = Streams(
+            self.store,
+            self.log,
+            self.write_stall,
+            salt=salt,
+            perform=stream,
+            scan=self.scan,
+            damaged=self._report_damage,
+        )
         try:
             self._files.make_dir(directory)
             self._lock = lock(directory)
@@ -241,10 +251,10 @@ class LSMEngine:
         return statistics(self)
 
     def _damaged(self, error: TableDamaged) -> None:
-        if (
-            self.background_jobs.report_damage(error.number, error.reason)
-            and self._background is not None
-        ):
+        self._report_damage(error.number, error.reason)
+
+    def _report_damage(self, number: int, reason: str) -> None:
+        if self.background_jobs.report_damage(number, reason) and self._background is not None:
             # In its own thread: a signal handler could interrupt a reader while it holds the lock.
             OwnThread("dynamokv-damage", self._background.wake).start()
 
@@ -360,6 +370,7 @@ class LSMEngine:
         try:
             for worker in self._workers:
                 worker.close()
+            self.streams.close()
             if self._background is not None:
                 self._background.close()
         finally:

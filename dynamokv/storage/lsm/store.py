@@ -127,6 +127,12 @@ class Store:
             self._install(edit, self.view.frozen[:-1])
         self.folder.remove([self.folder.path(Kind.WAL, part.number) for part in memtable.logs])
 
+    def install_ingested(self, tag: str, built: Sequence[TableMeta]) -> None:
+        """Add the table of a stream to level 0. Raises as ``install_flush`` does."""
+        with self.lock:
+            if added := self.folder.adopt(tag, built):
+                self._install(Edit(added=tuple((0, meta) for meta in added)), self.view.frozen)
+
     def begin_merge(self) -> Tree:
         """The tree from which to pick a compaction. Ranges that are dropped from now on also apply
         to its output, until the next call."""

@@ -161,6 +161,18 @@ class WriteStall:
             worked = True
         return worked
 
+    def wake(self) -> None:
+        """Have the jobs run that a change of the tables has made due."""
+        if self._background is not None:
+            self._background.wake()
+        self.work_off()
+
+    def flush_early(self) -> None:
+        """Switch to a new memtable before the current one is full, if that needs no waiting."""
+        if len(self._store.view.frozen) < FROZEN_MAX and not self._wal.torn:
+            self._rotate()
+            self.work_off()
+
     def _is_full(self) -> bool:
         return (
             self._store.view.active.size_bytes >= self._memtable_bytes

@@ -96,10 +96,13 @@ def _receive_exactly(channel: socket.socket, size_bytes: int) -> bytes:
     return bytes(data)
 
 
-VERSION: Final = (1, FORMAT_VERSION)
+VERSION: Final = (2, FORMAT_VERSION)
 """Version of this codec, and of the files that a worker writes."""
 
 _PLAIN: Final = (int, str, bytes, bool)
+
+_BLOBS: Final = tuple[bytes, ...]
+"""May hold thousands of rows, so the store's process does not look at each."""
 
 _Read = Callable[[Any], Any]
 
@@ -152,6 +155,8 @@ def _encode(kind: Any, value: Any) -> Any:
         choices = get_args(kind)
         number = choices.index(type(value))
         return [number, _encode(choices[number], value)]
+    if kind == _BLOBS:
+        return value
     if get_origin(kind) is tuple:
         return [_encode(item, x) for item, x in zip(_items(kind, value), value, strict=True)]
     if _is_record(kind):

@@ -1,16 +1,17 @@
-"""Background jobs as plain data: flush, compaction (``Merge``), scrub and salvage.
+"""Background jobs as plain data: flush, compaction (``Merge``), scrub, salvage, and streams.
 
 As plain data, a job can be sent to a worker process. ``picker`` chooses compactions,
-``background_jobs`` and ``opening`` make the other jobs, ``run_job`` runs them all.
+``background_jobs``, ``opening`` and ``streams`` make the other jobs, ``run_job`` runs them all.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from dynamokv.storage.lsm.options import Compression, LSMOptions
 from dynamokv.storage.lsm.tree import Lost, TableMeta
+from dynamokv.wire.blocks import Block, BlockSummary
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,13 +70,40 @@ class Salvage:
     table: TableMeta
 
 
-Job: TypeAlias = Flush | Merge | Scrub | Salvage
+@dataclass(frozen=True, slots=True)
+class Export:
+    """Encode the first rows with start <= key < end as a block of a stream. Writes nothing."""
+
+    runs: tuple[tuple[TableMeta, ...], ...]
+    """As in ``Merge``."""
+    keys: tuple[bytes, ...]
+    values: tuple[bytes, ...]
+    deleted: tuple[bytes, ...]
+    """With ``keys`` and ``values``, the rows of the memtables, which are newer than all runs."""
+    start: bytes
+    end: bytes
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class Ingest:
+    """Check blocks of streams, which are in key order, and write their rows as one SSTable."""
+
+    blocks: tuple[Block, ...]
+    tree_seed: int
+    actor: bytes
+
+
+Job: TypeAlias = Flush | Merge | Scrub | Salvage | Export | Ingest
+
+INGESTED: Final = 0
+"""The sequence of an ingested table. Its rows come from no batch, and those begin at 1."""
 
 
 def format_for(job: Job, options: LSMOptions) -> Format:
-    """The format of a job's output. Flushed tables are not compressed: they are compacted soon, and
-    writers may be waiting for the flush."""
-    compression = Compression.NONE if isinstance(job, Flush) else options.compression
+    """The format of a job's output. Flushed and ingested tables are not compressed: they are
+    compacted soon, and writers may be waiting for the flush."""
+    compression = Compression.NONE if isinstance(job, Flush | Ingest) else options.compression
     return Format(options.block_bytes, compression, options.bloom_bits)
 
 
@@ -84,7 +112,9 @@ def job_bytes(job: Job) -> int:
     match job:
         case Flush(logs):
             return sum(log.size_bytes for log in logs)
-        case Merge(runs):
+        case Ingest(blocks):
+            return sum(len(block.data) for block in blocks)
+        case Merge(runs) | Export(runs):
             return sum(table.size_bytes for run in runs for table in run)
         case Scrub(table) | Salvage(table):
             return table.size_bytes
@@ -112,6 +142,10 @@ class Built:
     written_bytes: int
     lost: tuple[Lost, ...] = ()
     """Key ranges that a salvage could not read."""
+    blocks: tuple[Block, ...] = ()
+    """The block of an export."""
+    summaries: tuple[BlockSummary, ...] = ()
+    """For each block of an ingestion."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,7 @@ from itertools import chain, takewhile
 from typing import Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
-from dynamokv.storage.lsm.compaction.jobs import Merge
+from dynamokv.storage.lsm.compaction.jobs import INGESTED, Merge
 from dynamokv.storage.lsm.options import Compaction, LSMOptions
 from dynamokv.storage.lsm.tree import LEVELS, Edit, TableMeta, Tree, key_range, overlapping
 
@@ -82,6 +82,8 @@ def _leave_level_0(tree: Tree, options: LSMOptions, busy: frozenset[int]) -> Mer
         for table in leaving
         if len(overlapping(tree.levels[0], table.first_key, table.last_key)) == 1
         and _moves_freely(tree, 0, table)
+        # Ingested tables are small and not compressed, and each open table takes a descriptor.
+        and table.last_sequence != INGESTED
     ]
     if alone:
         return _move(1, alone)

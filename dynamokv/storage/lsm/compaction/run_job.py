@@ -1,4 +1,4 @@
-"""Runs background jobs: memtable flush, compaction, scrub, and salvage of a damaged SSTable.
+"""Runs background jobs: flush, compaction, scrub, salvage of a damaged SSTable, and streams.
 
 Invariants:
 
@@ -25,12 +25,16 @@ from typing import Final
 from dynamokv.errors import CorruptionError
 from dynamokv.ports import FileSystem, Row
 from dynamokv.storage.files import FULL
+from dynamokv.storage.lsm.compaction import stream_jobs
 from dynamokv.storage.lsm.compaction.jobs import (
+    INGESTED,
     Built,
     Damaged,
+    Export,
     Failed,
     Flush,
     Format,
+    Ingest,
     LogPart,
     Merge,
     Outcome,
@@ -47,6 +51,7 @@ from dynamokv.storage.lsm.sstable.builder import TableBuilder
 from dynamokv.storage.lsm.sstable.table import Table, TableDamaged
 from dynamokv.storage.lsm.tree import Lost, TableMeta
 from dynamokv.storage.lsm.wal.replay import replay
+from dynamokv.wire.blocks import Block, BlockSummary
 
 REASONS_MAX: Final = 3
 """Damaged pieces of one table that an error text names."""
@@ -73,10 +78,11 @@ def run(
     directory: Path,
     salt: Callable[[], bytes] = random_salt,
     throttle: Throttle = UNLIMITED,
+    indexes: stream_jobs.Indexes | None = None,
 ) -> Outcome:
     """Run a job. File errors and damage become an ``Outcome``, not an exception."""
     job_run = _JobRun(task, files, directory, salt, throttle)
-    return job_run.outcome(job_run.run)
+    return job_run.outcome(lambda: job_run.run({} if indexes is None else indexes))
 
 
 def write_memtable(
@@ -114,6 +120,8 @@ class _JobRun:
         self._salt = salt
         self._output: OutputTables | None = None
         self._lost: list[Lost] = []
+        self._blocks: list[Block] = []
+        self._summaries: list[BlockSummary] = []
 
     def outcome(self, do: Callable[[], None]) -> Outcome:
         """Call ``do``, finish the new tables, and turn file errors into an ``Outcome``."""
@@ -121,7 +129,8 @@ class _JobRun:
         try:
             do()
             tables = self._output.finish() if self._output is not None else ()
-            return Built(tables, files.read_bytes, files.written_bytes, tuple(self._lost))
+            results = tuple(self._lost), tuple(self._blocks), tuple(self._summaries)
+            return Built(tables, files.read_bytes, files.written_bytes, *results)
         except TableDamaged as error:
             found: Outcome = Damaged(error.file, error.number, error.reason)
         except _LogDamaged as error:
@@ -129,7 +138,8 @@ class _JobRun:
         except OSError as error:
             found = Failed(str(error), full=error.errno in FULL, sync=files.sync_failed)
         except (CorruptionError, Stopped) as error:
-            # An input of a newer version, a new table that reads back wrongly, or a closing store.
+            # An input of a newer version, a damaged block of a stream, a new table that reads back
+            # wrongly, or a closing store.
             found = Failed(str(error), full=False)
         except BaseException:
             self._abandon()
@@ -137,7 +147,7 @@ class _JobRun:
         self._abandon()
         return found
 
-    def run(self) -> None:
+    def run(self, indexes: stream_jobs.Indexes) -> None:
         match self._task.job:
             case Flush(logs):
                 self._flush(logs)
@@ -147,6 +157,11 @@ class _JobRun:
                 self._scrub(table)
             case Salvage(table):
                 self._salvage(table)
+            case Export() as job:
+                block_bytes = self._task.format.block_bytes
+                self._blocks.append(stream_jobs.export(job, self._open, block_bytes, indexes))
+            case Ingest() as job:
+                self._ingest(job)
 
     def write(
         self, rows: dict[bytes, bytes | None], first_sequence: int, last_sequence: int
@@ -199,6 +214,16 @@ class _JobRun:
         for meta in run:
             with closing(self._open(meta)) as table:
                 yield from table.rows(b"", None)
+
+    def _ingest(self, job: Ingest) -> None:
+        new = self._begin((), (INGESTED, INGESTED))
+        for block in job.blocks:
+            try:
+                rows, summary = stream_jobs.check(job, block)
+            except ValueError as error:
+                raise CorruptionError(str(error)) from error
+            new.add(rows)
+            self._summaries.append(summary)
 
     def _scrub(self, meta: TableMeta) -> None:
         with closing(self._open(meta, damaged_ok=True)) as table:

@@ -40,6 +40,7 @@ from dynamokv.storage.lsm.compaction.channel import (
 from dynamokv.storage.lsm.compaction.jobs import Task
 from dynamokv.storage.lsm.compaction.metered_files import Throttle
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
+from dynamokv.storage.lsm.compaction.stream_jobs import Indexes
 
 PARENT_CHECK_MS: Final = 1000
 """Interval for checking that the parent still runs, in case the channel stays open."""
@@ -52,17 +53,20 @@ def main(arguments: Sequence[str]) -> NoReturn:
     os.nice(niceness)
     # Rows form no reference cycles, and the collector would search millions of them for some.
     gc.disable()
+    gc.freeze()
     channel = socket.socket(fileno=0)
     files = RealFiles()
     tasks: queue.SimpleQueue[Task] = queue.SimpleQueue()
+    indexes: Indexes = {}
     try:
         send_message(channel, greeting())
         threading.Thread(target=_listen, args=(channel, parent, tasks), daemon=True).start()
         while True:
             task = tasks.get()
             throttle = Throttle(task.bytes_per_second, clock=time.monotonic, pause=_pause)
-            outcome = run(task, files, directory, random_salt, throttle)
+            outcome = run(task, files, directory, random_salt, throttle, indexes)
             send_message(channel, encode_outcome(outcome))
+            del task, outcome  # they may hold megabytes of a stream
             gc.collect()
     except OSError:
         # The parent has exited, so there is no receiver for the outcome.

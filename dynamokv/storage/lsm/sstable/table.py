@@ -150,6 +150,11 @@ class Table:
             if rows:
                 yield rows
 
+    def index(self, known: Index | None) -> Index:
+        """The index. ``known``: that of an earlier opening of the same file, to be used again."""
+        self._index = index = self._index or known or self._read_index()
+        return index
+
     def last_keys(self) -> Sequence[bytes]:
         """The last key of each block."""
         return (self._index or self._read_index()).last_keys

@@ -1,0 +1,72 @@
+"""The two jobs of a stream: read a key range as a block, and check blocks for a new SSTable.
+
+These are the only jobs that know that rows are records. They look at each row anyway, so they also
+do what the event loop would otherwise have to: validate the records, and hash their Merkle trees.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from itertools import chain
+from typing import Final, TypeAlias
+
+from dynamokv.limits import KiB
+from dynamokv.merkle.tree import Tree
+from dynamokv.ports import Row
+from dynamokv.storage.lsm.compaction.jobs import Export, Ingest
+from dynamokv.storage.lsm.compaction.merge import merge
+from dynamokv.storage.lsm.sstable.format import Index
+from dynamokv.storage.lsm.sstable.table import Table
+from dynamokv.storage.lsm.tree import TableMeta
+from dynamokv.wire import record as records
+from dynamokv.wire.blocks import Block, BlockSummary, decode_block, encode_block
+
+SLICE_BYTES: Final = 128 * KiB
+"""Memory for read-ahead. What is read beyond the end of a block is read again for the next one."""
+
+INDEXES_MAX: Final = 32
+"""Indexes that a worker keeps between exports: of a full table, each takes about 1 MB."""
+
+Indexes: TypeAlias = dict[bytes, Index]
+"""Decoded indexes by the digests of their tables, least recently used first. Consecutive blocks
+come from the same tables, and decoding their indexes takes longer than reading a block."""
+
+
+def export(
+    job: Export, open_table: Callable[[TableMeta], Table], block_bytes: int, indexes: Indexes
+) -> Block:
+    """The block of an ``Export``. Raises as a ``Table`` does."""
+
+    def rows_of(run: Sequence[TableMeta]) -> Iterator[list[Row]]:
+        for meta in run:
+            with closing(open_table(meta)) as table:
+                indexes[meta.digest] = table.index(known=indexes.pop(meta.digest, None))
+                if len(indexes) > INDEXES_MAX:
+                    del indexes[next(iter(indexes))]
+                yield from table.rows(job.start, job.end)
+
+    deleted = dict.fromkeys(job.deleted)
+    newest: list[Row] = sorted({**dict(zip(job.keys, job.values, strict=True)), **deleted}.items())
+    runs = [iter([newest] if newest else []), *map(rows_of, job.runs)]
+    rows = chain.from_iterable(merge(runs, block_bytes, SLICE_BYTES))
+    return encode_block(rows, job.start, job.end, job.size_bytes)
+
+
+def check(job: Ingest, block: Block) -> tuple[list[Row], BlockSummary]:
+    """The rows of a block, and what the member has to know of them.
+
+    Raises:
+        ValueError: the block is damaged, or a record is malformed.
+    """
+    keys, found = decode_block(block)
+    tree = Tree(job.tree_seed)
+    latest, has_own = 0, False
+    for key, record in zip(keys, found, strict=True):
+        context = records.check(record)
+        latest = max(latest, *context.values(), 0)
+        has_own |= job.actor in context
+        tree.replace(key, 0, records.digest(record))
+    passing = sum(map(records.is_passing, found))
+    summary = BlockSummary(tree.encode(), len(keys), passing, latest, has_own)
+    return list(zip(keys, found, strict=True)), summary

@@ -1,0 +1,195 @@
+"""Streams: key ranges leave one store as blocks, and enter another as SSTables, without the log.
+
+Invariants:
+
+- An ingested table neither hides a row nor is hidden by one. Its ranges hold no live row when it is
+  installed, and their deletion markers are removed first. Those of a memtable are in its log too,
+  where a restart would find them, so that memtable is flushed.
+- Its sequence is 0, so it is the oldest table of level 0, and every later write is newer.
+- The log is synced before the table is installed, so a power cut keeps the order of the two.
+- A table is installed by one manifest edit. After a crash, all its rows are there or none.
+
+Threads: ``install`` belongs to the writing thread. ``export`` and ``build`` block on a worker
+process, and any thread may call them.
+"""
+
+from __future__ import annotations
+
+import threading
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+from dynamokv.classes import NamedTuple
+from dynamokv.errors import CorruptionError, StorageError
+from dynamokv.storage.lsm.compaction.jobs import (
+    Built,
+    Damaged,
+    Export,
+    Failed,
+    Ingest,
+    Job,
+    Outcome,
+    Task,
+    format_for,
+)
+from dynamokv.storage.lsm.compaction.picker import pick
+from dynamokv.storage.lsm.record_writer import RecordWriter, storage_error
+from dynamokv.storage.lsm.store import Store
+from dynamokv.storage.lsm.tree import Range
+from dynamokv.storage.lsm.view import View
+from dynamokv.storage.lsm.write_stall import WriteStall
+from dynamokv.wire.blocks import Block
+
+EXPORT_TRIES: Final = 3
+"""A compaction may delete a table between the choice of an export's inputs and their opening."""
+
+
+class Prepared(NamedTuple):
+    """A finished table under its temporary name, which has this tag."""
+
+    tag: str
+    built: Built
+
+
+class Streams:
+    """The streams of one store. All methods raise ``StorageError`` if the disk fails.
+
+    Args:
+        perform: runs a job; a large one in a worker process.
+        scan: ``LSMEngine.scan``.
+        damaged: gets the number of a damaged table, and the reason.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        log: RecordWriter,
+        write_stall: WriteStall,
+        *,
+        salt: Callable[[], bytes],
+        perform: Callable[[Task], Outcome],
+        scan: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]],
+        damaged: Callable[[int, str], None],
+    ) -> None:
+        self._store = store
+        self._log = log
+        self._write_stall = write_stall
+        self._salt = salt
+        self._perform = perform
+        self._scan = scan
+        self._damaged = damaged
+        self._working = threading.Lock()
+        self._closed = False
+
+    def export(self, start: bytes, end: bytes, size_bytes: int) -> Block:
+        """The first rows with start <= key < end, until they fill ``size_bytes``."""
+        for _ in range(EXPORT_TRIES):
+            view = self._store.view
+            view.check_lost(start, end)
+            _, outcome = self._run(_export_of(view, start, end, size_bytes))
+            if isinstance(outcome, Built) and outcome.blocks:
+                return outcome.blocks[0]
+            if isinstance(outcome, Damaged) and outcome.number in self._store.view.tables:
+                self._damaged(outcome.number, outcome.reason)
+                raise CorruptionError(f"{outcome.file}: {outcome.reason}")
+        raise _failure("read a block of a stream", outcome)
+
+    def build(self, job: Ingest) -> Prepared:
+        """Check blocks, and write their table. ``install`` or ``discard`` has to follow."""
+        tag, outcome = self._run(job)
+        if not isinstance(outcome, Built):
+            raise _failure("build the SSTable of a stream", outcome)
+        return Prepared(tag, outcome)
+
+    def install(self, prepared: Prepared, ranges: Sequence[Range]) -> bool:
+        """Make a table visible, durably. All its keys lie in these ranges. Returns False if a flush
+        or a compaction has to come first; then the call may be repeated.
+
+        Raises:
+            StorageError: a range has rows, or is quarantined; or the disk failed.
+        """
+        store = self._store
+        self._log.sync()
+        if any(next(self._scan(*keys), None) for keys in ranges):
+            raise StorageError("the key range of a stream has rows already")
+        if any(store.view.active.between(*keys) for keys in ranges):
+            self._write_stall.flush_early()
+        view = store.view
+        if view.level0_tables >= 2 * store.options.merge_tables and pick(view.tree, store.options):
+            return False
+        if any(view.memory_rows(*keys) for keys in ranges):
+            return False
+        for keys in ranges:
+            if _has_markers(view, *keys):
+                store.drop(*keys)
+        store.install_ingested(prepared.tag, prepared.built.tables)
+        self._write_stall.wake()
+        return True
+
+    def discard(self, prepared: Prepared) -> None:
+        """Delete a table that was not installed."""
+        self._store.folder.discard(prepared.tag, len(prepared.built.tables))
+
+    def last_key(self, start: bytes, end: bytes) -> bytes | None:
+        """The last key with start <= key < end; ``None`` if there is none. The search begins at
+        the last boundary between blocks, so it reads few rows."""
+        boundaries = {start}
+        for run in self._store.view.runs(start, end):
+            for table in run:
+                last_keys = table.last_keys()
+                if at := bisect_left(last_keys, end):
+                    boundaries.add(max(start, last_keys[at - 1]))
+        for boundary in sorted(boundaries, reverse=True):
+            for key, _ in deque(self._scan(boundary, end), maxlen=1):
+                return key
+        return None
+
+    def close(self) -> None:
+        """Wait for the job that runs, and start no other."""
+        with self._working:
+            self._closed = True
+
+    def _run(self, job: Job) -> tuple[str, Outcome]:
+        task = Task(job, self._salt().hex(), format_for(job, self._store.options), 0)
+        with self._working:
+            if self._closed:
+                return task.tag, Failed("the store was closed", full=False)
+            outcome = self._perform(task)
+        if isinstance(outcome, Failed) and outcome.sync:
+            self._log.stop(f"fsync failed for the SSTable of a stream: {outcome.reason}")
+        return task.tag, outcome
+
+
+def _export_of(view: View, start: bytes, end: bytes, size_bytes: int) -> Export:
+    """The job for a block. A worker cannot read the memtables, so the job carries their rows; the
+    block ends early if these alone would fill it."""
+    rows, left = view.memory_rows(start, end), size_bytes
+    for at, (key, value) in enumerate(rows):
+        if at and left <= 0:
+            rows, end = rows[:at], key
+            break
+        left -= len(key) + len(value or b"")
+    live = {key: value for key, value in rows if value is not None}
+    return Export(
+        runs=tuple(tuple(table.meta for table in run) for run in view.runs(start, end)),
+        keys=tuple(live),
+        values=tuple(live.values()),
+        deleted=tuple(key for key, value in rows if value is None),
+        start=start,
+        end=end,
+        size_bytes=size_bytes,
+    )
+
+
+def _has_markers(view: View, start: bytes, end: bytes) -> bool:
+    """Whether a table has an entry in this range, which has no live row."""
+    try:
+        return any(any(table.rows(start, end)) for run in view.runs(start, end) for table in run)
+    except OSError as error:
+        raise storage_error("cannot read an SSTable", error) from error
+
+
+def _failure(what: str, outcome: Outcome) -> StorageError:
+    return StorageError(f"cannot {what}: {getattr(outcome, 'reason', '')}")
