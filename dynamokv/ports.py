@@ -54,7 +54,17 @@ class Rng(Protocol):
 
 
 class Reader(Protocol):
-    """The protocol core's view of the local store, within one step."""
+    """The protocol core's view of the local store, within one step.
+
+    Attributes:
+        can_stream: the store reads and takes in blocks (``wire.blocks``).
+    """
+
+    can_stream: bool
+
+    def last_key(self, start: bytes, end: bytes) -> bytes | None:
+        """The last visible key with start <= key < end, of a store that can stream."""
+        ...
 
     def stage(self, rows: Iterable[Row]) -> Staged:
         """Put rows into the next batch, for a ``Write`` that this step returns. They are the

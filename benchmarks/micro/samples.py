@@ -119,6 +119,11 @@ class Rows:
     def quarantined(self) -> tuple[tuple[bytes, bytes], ...]:
         return ()
 
+    can_stream = False
+
+    def last_key(self, start: bytes, end: bytes) -> bytes | None:
+        return None
+
     def at_rest(self, action: Callable[[], None]) -> None:
         action()
 

@@ -19,6 +19,7 @@ from typing import Any, Final, TypeAlias
 from dynamokv.classes import NamedTuple
 from dynamokv.ports import Range, Staged
 from dynamokv.ring.record import RingRecord
+from dynamokv.wire.blocks import Block, BlockSummary
 from dynamokv.wire.messages import ManageRequest, Message, Refused, RefusedReason
 from dynamokv.wire.votes import Prepare, VoteAnswer
 
@@ -148,6 +149,31 @@ class ExchangeStored(NamedTuple):
     stored: bool
 
 
+class BlockRead(NamedTuple):
+    """The result of ``ReadBlock``: the block, or ``None`` and an error."""
+
+    peer: bytes
+    id: int
+    block: Block | None
+    error: str = ""
+
+
+class TableBuilt(NamedTuple):
+    """The result of ``BuildTable``: a summary of each block, or an error."""
+
+    summaries: Sequence[BlockSummary]
+    error: str = ""
+
+
+class TableInstalled(NamedTuple):
+    """The result of ``InstallTable``. If it is not ``done`` and there is no error, the store asks
+    for a later attempt. ``staged``: keys of its ranges whose writes wait for the next batch."""
+
+    done: bool
+    staged: Sequence[bytes] = ()
+    error: str = ""
+
+
 class HintsRefused(NamedTuple):
     """The disk refused a write that contains hints. ``peer`` is told, if it sent the hints under
     this ``id``."""
@@ -223,6 +249,9 @@ Event: TypeAlias = (
     | IdentityStored
     | CopiesStored
     | ExchangeStored
+    | BlockRead
+    | TableBuilt
+    | TableInstalled
     | HintsRefused
     | ClaimStored
     | HorizonsGone
@@ -255,6 +284,9 @@ After: TypeAlias = (
     | IdentityStored
     | CopiesStored
     | ExchangeStored
+    | BlockRead
+    | TableBuilt
+    | TableInstalled
     | HintsRefused
     | ClaimStored
     | HorizonsGone
@@ -340,6 +372,35 @@ class LossAcknowledged(NamedTuple):
     need not report it again."""
 
 
+class ReadBlock(NamedTuple):
+    """Encode the first visible rows with start <= key < end as a block, for this request."""
+
+    peer: bytes
+    id: int
+    start: bytes
+    end: bytes
+    size_bytes: int
+
+
+class BuildTable(NamedTuple):
+    """Check these blocks, which are in key order, and make a table of them that is not visible."""
+
+    blocks: tuple[Block, ...]
+    tree_seed: int
+    actor: bytes
+
+
+class InstallTable(NamedTuple):
+    """Make the table that was built last visible, durably, if these ranges around its keys have no
+    rows. The change listener does not get its rows."""
+
+    ranges: Sequence[Range]
+
+
+class DiscardTable(NamedTuple):
+    """Delete the table that was built last, and was not installed."""
+
+
 class Requeue(NamedTuple):
     """Process this event again after the effects before this one: what it waited for has
     arrived."""
@@ -359,6 +420,10 @@ Effect: TypeAlias = (
     | Report
     | LiftQuarantine
     | LossAcknowledged
+    | ReadBlock
+    | BuildTable
+    | InstallTable
+    | DiscardTable
     | Requeue
 )
 """``step`` returns a list of these."""

@@ -43,12 +43,14 @@ from dynamokv.protocol.membership.replies import identify, report_other_ring
 from dynamokv.protocol.membership.request_gate import RequestGate, take_due
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.backpressure import adapt_rate, on_slow_down
+from dynamokv.protocol.range_transfer.stream_source import StreamSource
+from dynamokv.protocol.range_transfer.streams import StreamReceiver
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
 from dynamokv.protocol.tombstone_gc.collector import Collector
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
+from dynamokv.wire import blocks, rounds
 from dynamokv.wire import messages as m
-from dynamokv.wire import rounds
 from dynamokv.wire.polls import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.probes import PROBES
 from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
@@ -106,6 +108,11 @@ class Node:
         life.gossip.greet = collector.gossip.greet
         self.gate = RequestGate(state, lambda: life.replaced)
         self.feeds = FeedServer(state, new_id, self._why_no_feeds)
+        self.stream_source = StreamSource(state)
+        self.streams = streams = StreamReceiver(state, new_id, self.feeds.features, life.copies)
+        streams.on_ended, streams.may_write = anti_entropy.on_stream_ended, lambda: life.identified
+        anti_entropy.streaming = streams.by_partition
+        state.topology_listeners.append(streams.on_topology_changed)
         self._steady, self._next_upkeep = False, 0.0
         self._background_due: float | None = None
         self._handlers = self._event_handlers()
@@ -137,13 +144,16 @@ class Node:
                 Origin(e.LOCAL, event.ticket), event.request
             ),
             e.ExchangeStored: self.anti_entropy.on_stored,
+            e.BlockRead: self.stream_source.on_read,
+            e.TableBuilt: self.streams.on_built,
+            e.TableInstalled: self.streams.on_installed,
             e.HintsRefused: self.hint_delivery.on_refused,
             e.HorizonsGone: state.horizons.on_gone,
             e.ClaimStored: lambda event: on_claim_stored(state, event, self._on_reply),
             e.WriteBarrier: self.collector.on_write_barrier,
             e.SeedResolved: lambda event: on_seed_resolved(state, life.seeker, event),
             e.Tick: self._on_tick,
-            e.Stop: lambda _: shutdown.begin(state),
+            e.Stop: lambda _: self.streams.stop() + shutdown.begin(state),
             e.WriteCleanShutdown: life.identity.write_clean_shutdown,
         }
 
@@ -197,6 +207,9 @@ class Node:
             **dict.fromkeys(get_args(Answer), self.anti_entropy.on_reply),
             CompareRoots: serve(lambda _, *told: self.anti_entropy.responder.on_roots(*told)),
             SameRoots: self._on_reply,
+            blocks.AskStreams: serve(self.stream_source.offer),
+            blocks.FetchBlock: serve(self.stream_source.on_fetch),
+            **dict.fromkeys((blocks.StreamsOffered, blocks.BlockFetched), self._on_reply),
         }
 
     @property
@@ -310,6 +323,7 @@ class Node:
                 self.scans.due,
                 self.feeds.due,
                 self.state.load.background_rate.due,
+                self.streams.due,
             )
         return min(self._background_due, self.pending.next_deadline())
 
@@ -319,6 +333,7 @@ class Node:
         now = self.state.clock.monotonic()
         effects = adapt_rate(self.state, now, tick.lag)
         effects += self.pending.expire(now) + self.reach.tick(now) + self.builder.tick(now)
+        effects += self.streams.tick(now)
         effects += self.anti_entropy.tick(now) + self.hint_delivery.tick(now)
         effects += self.collector.tick(now) + self.life.change(now) + self.scans.tick(now)
         if now < self._next_upkeep:
@@ -444,6 +459,7 @@ class Node:
         effects = self.reach.on_link(peer, up=False)
         self.state.load.queue_delay.forget(peer)
         self.anti_entropy.on_peer_down(peer)
+        self.streams.on_peer_down(peer)
         self.hint_delivery.on_peer_lost(peer)
         self.feeds.on_peer_down(peer)
         self.collector.resync.on_peer_down(peer)

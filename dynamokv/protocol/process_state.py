@@ -48,6 +48,8 @@ class Settings(NamedTuple):
     hint_bytes: int = limits.HINT_BYTES
     hint_bytes_per_target: int = limits.HINT_BYTES_PER_TARGET
     scan_page_items: int = limits.SCAN_PAGE_ITEMS
+    stream_rows_min: int = limits.STREAM_ROWS_MIN
+    stream_block_bytes: int = limits.STREAM_BLOCK_BYTES
     tombstone_grace: float = limits.TOMBSTONE_GRACE_SECONDS
     fast_path: bool = True
 

@@ -44,6 +44,8 @@ from dynamokv.ports import (
     StorageEngine,
 )
 from dynamokv.protocol.effects import After, Changed, Write, WriteFailed
+from dynamokv.runtime.stream_jobs import StreamJobs
+from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.types import Durability
 
 log = get_logger("dynamokv.storage")
@@ -78,6 +80,7 @@ class CommitQueue:
         release: gets the effects that a finished batch releases.
         change_listener: gets the changes of each applied batch.
         watched: the rows whose changes are released as ``Changed``.
+        stream_jobs: carries out the effects of streams; ``None`` if the engine has none.
         last_error: the error of the last batch; empty if it succeeded.
     """
 
@@ -105,7 +108,11 @@ class CommitQueue:
         self.quarantined: Callable[[], Sequence[Range]] = (
             self._quarantine.quarantined if self._quarantine is not None else tuple
         )
-        self._tasks: list[Callable[[], None]] = []
+        # Not for a subclass of the engine: streams would bypass its ``apply`` and its ``scan``.
+        self.stream_jobs = StreamJobs(self, engine.streams) if type(engine) is LSMEngine else None
+        self.can_stream = self.stream_jobs is not None
+        self._ingesting: Sequence[Range] = ()
+        self._tasks: list[Job] = []
         self._at_rest: list[Callable[[], object]] = []
         self._busy = False
         self._closed = False
@@ -114,6 +121,10 @@ class CommitQueue:
     def _start(self, job: Job) -> None:
         """Run the first half of the job, which may block. Then run the second half on the thread
         that owns this object."""
+        raise NotImplementedError
+
+    def _start_aside(self, job: Job) -> None:
+        """``_start`` for a job that does not change the store, and may run beside any other."""
         raise NotImplementedError
 
     # --- ports.Reader -----------------------------------------------------------------------------
@@ -161,7 +172,14 @@ class CommitQueue:
 
     def is_changing(self, start: bytes, end: bytes) -> bool:
         """Whether a write of a row in this range is queued or under way."""
+        if any(start < following and first < end for first, following in self._ingesting):
+            return True
         return any(start <= key < end for key in self._newest)
+
+    def last_key(self, start: bytes, end: bytes) -> bytes | None:
+        """The last visible key of a range."""
+        assert self.stream_jobs is not None
+        return self.stream_jobs.last_key(start, end)
 
     def at_rest(self, action: Callable[[], object]) -> None:
         """Run the action while no batch is in progress and all earlier batches are accounted
@@ -217,20 +235,47 @@ class CommitQueue:
     def lift_quarantine(self, lost: Sequence[Range]) -> None:
         """Lift the quarantine of these ranges: the other owners have sent back their rows."""
         if self._quarantine is not None:
-            self._tasks.append(partial(self._quarantine.heal, lost))
-            self._run_task()
+            self._add_task(partial(self._quarantine.heal, lost))
 
     def acknowledge_loss(self) -> None:
         """Tell the engine that its reported data loss is handled, so that it stops reporting it."""
         if isinstance(self.engine, ReportsLoss):
-            self._tasks.append(self.engine.taken_in)
-            self._run_task()
+            self._add_task(self.engine.taken_in)
+
+    def run_aside(self, work: Callable[[], None], result: Callable[[str], After]) -> None:
+        """Run blocking work beside the writes. Then release ``result`` of its error text."""
+        self._start_aside((partial(_failure, work), lambda error: self.release([result(error)])))
+
+    def run_between_batches(
+        self,
+        work: Callable[[], None],
+        ranges: Sequence[Range],
+        result: Callable[[str, list[bytes]], After],
+    ) -> None:
+        """Run work that adds rows to these ranges, as a job of its own. Before the next batch
+        begins, release ``result`` of its error text and of the staged keys in the ranges."""
+
+        def report(error: str) -> None:
+            self._ingesting = ()
+            staged = [key for key in self._newest if any(a <= key < b for a, b in ranges)]
+            self.release([result(error, staged)])
+
+        def finish(error: str) -> None:
+            self._at_rest.append(partial(report, error))
+            self._committed([], "")
+
+        self._ingesting = ranges
+        self._tasks.append((partial(_failure, work), finish))
+        self._run_task()
+
+    def _add_task(self, task: Callable[[], None]) -> None:
+        self._tasks.append((partial(_failure, task), partial(self._committed, [])))
+        self._run_task()
 
     def _run_task(self) -> None:
         if self._tasks and not self._busy and not self._closed:
             self._busy = True
-            task = self._tasks.pop(0)
-            self._start((partial(_failure, task), partial(self._committed, [])))
+            self._start(self._tasks.pop(0))
 
     @property
     def idle(self) -> bool:

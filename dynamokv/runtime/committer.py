@@ -4,6 +4,7 @@ Rules:
     - Only one thread at a time uses the engine. The commit thread runs fsyncs and writes to a
       congested engine, so that neither blocks the event loop. While that thread is idle, the loop
       applies batches that need no fsync itself, which saves a thread switch.
+    - Each job of a stream has a thread of its own, which waits for the store's worker process.
     - All other code runs on the loop.
     - The result of a job returns through a pipe that the loop watches. ``call_soon_threadsafe``
       would do, but takes both threads twice the time.
@@ -20,6 +21,7 @@ from contextlib import suppress
 from typing import Final
 
 from dynamokv import gil
+from dynamokv.errors import ResourceExhausted
 from dynamokv.logs import get_logger
 from dynamokv.ports import StorageEngine
 from dynamokv.protocol.effects import Write
@@ -112,6 +114,24 @@ class Committer(CommitQueue):
     def _start(self, job: Job) -> None:
         work, self._on_result = job
         self._jobs.put(work)
+
+    def _start_aside(self, job: Job) -> None:
+        work, on_result = job
+
+        def finish(error: str) -> None:
+            if not self._closed:
+                on_result(error)
+                self.on_job_done()
+
+        def run() -> None:
+            error = work()
+            with suppress(RuntimeError):  # the loop has ended
+                self.loop.call_soon_threadsafe(finish, error)
+
+        try:
+            start_thread(OwnThread("dynamokv-stream", run))
+        except ResourceExhausted as error:
+            self.loop.call_soon(finish, str(error))
 
     def _answered(self) -> None:
         """A job has finished. Called on the loop."""

@@ -16,7 +16,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Sequence
 from operator import is_
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from dynamokv import limits
 from dynamokv.logs import get_logger
@@ -29,6 +29,9 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import chunks
 from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import Trait, having, is_write
+
+if TYPE_CHECKING:
+    from dynamokv.runtime.stream_jobs import StreamJobs
 
 
 class Core(Protocol):
@@ -62,6 +65,11 @@ class Core(Protocol):
 
 class Writes(Protocol):
     """The write path to the store: ``runtime.commit_queue``."""
+
+    @property
+    def stream_jobs(self) -> StreamJobs | None:
+        """Carries out the effects of streams, if the store has them."""
+        ...
 
     @property
     def waits(self) -> bool:
@@ -171,6 +179,8 @@ class Executor:
                 e.LiftQuarantine: lambda effect: committer.lift_quarantine(effect.lost),
                 e.LossAcknowledged: lambda _: committer.acknowledge_loss(),
             }
+            if committer.stream_jobs is not None:
+                self._handlers |= committer.stream_jobs.handlers
 
     @property
     def pending(self) -> bool:

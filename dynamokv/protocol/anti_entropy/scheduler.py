@@ -21,8 +21,8 @@ Rules:
     - The quarantine is lifted only after an exchange with every other owner since the last damage
       (``damage``). Any one of them may hold the only other copy of an acknowledged write. Rows that
       no owner could restore stay lost.
-    - A next owner compares its copy with all owners. That is how it gets its data, beginning with
-      an empty tree (``range_transfer``).
+    - A next owner compares its copy with all owners. That is how it gets the data that no
+      stream has brought (``range_transfer``).
     - If many partitions are due with one peer, their roots are compared in one message first.
 """
 
@@ -30,7 +30,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from dynamokv import limits
@@ -114,6 +114,7 @@ class AntiEntropyScheduler:
         rounds: the comparisons that no difference has asked for.
         on_equal: called when this node has all that a peer holds of a partition. It returns whether
             the partition need not be compared with others.
+        streaming: partitions that are not exchanged, because a stream may bring them.
         on_step: called after each step of an exchange, with whether it is stalled, and over.
     """
 
@@ -135,6 +136,7 @@ class AntiEntropyScheduler:
         self._start_at = 0.0
         self._roots = RootComparison(state, new_id, self._on_equal_root, self._on_roots_answered)
         self.on_equal: Callable[[NodeId, int], bool] = lambda _peer, _partition: False
+        self.streaming: Container[int] = ()
         self.on_step: Callable[[NodeId, int, bool, bool], None] = lambda *_: None
 
     # --- what to compare --------------------------------------------------------------------------
@@ -143,6 +145,12 @@ class AntiEntropyScheduler:
         """Compare this partition with all its other owners as soon as the limits allow it."""
         for peer in _others(self.state, partition):
             self._schedule(peer, partition)
+
+    def on_stream_ended(self, partition: int, source: NodeId | None) -> None:
+        """A stream has brought a partition from this owner, or was given up."""
+        self.schedule(partition)
+        if source is not None:
+            self._equal(source, partition)
 
     def on_return(self, peer: NodeId) -> list[Effect]:
         """A member is up again. It may have missed writes, and so may this node: compare soon."""
@@ -286,6 +294,8 @@ class AntiEntropyScheduler:
                 if full or len(self.sessions) >= limits.EXCHANGES_MAX:
                     break
                 if partition in busy or self._roots.is_open(peer, partition):
+                    continue
+                if partition in self.streaming:
                     continue
                 if peer in state.full and state.is_moving(partition):
                     # It answers only when it has stored the move, and would hold up the others.

@@ -34,6 +34,7 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.types import Actor
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records
+from dynamokv.wire.blocks import BlockSummary
 from dynamokv.wire.keys import is_data_row, partition_of
 from dynamokv.wire.record import head_of
 
@@ -76,6 +77,13 @@ class PartitionTree:
     def take(self, key: bytes, record: bytes) -> None:
         """Add a row of the snapshot. Changes of the same row may be applied before or after it."""
         self._replace(key, None, record)
+
+    def take_block(self, summary: BlockSummary) -> None:
+        """Add the rows of a stream's block, none of which the store had."""
+        self._apply_pending()
+        self._tree.add(decode(summary.tree, self.seed))
+        self._rows += summary.rows
+        self._passing += summary.passing
 
     def _apply_pending(self) -> None:
         before, after = self._before, self.after
@@ -306,6 +314,17 @@ class MerkleTrees:
         """Drop the tree of a row that changed while its old record was unknown."""
         partition = partition_of(key)
         if partition in self.by_partition or partition in self.unknown:
+            self.forget(partition)
+
+    def ingested(self, partition: int, summary: BlockSummary, seed: int) -> None:
+        """The store has taken in a block, whose tree has this seed."""
+        tree = self.by_partition.get(partition)
+        if self.build is not None and self.build.partition == partition:
+            # Its snapshot may or may not have the block.
+            self.build = None
+        if tree is not None and tree.seed == seed:
+            tree.take_block(summary)
+        elif tree is not None:
             self.forget(partition)
 
     # --- building ---------------------------------------------------------------------------------

@@ -1,5 +1,7 @@
 """Range transfer: a partition gets new owners without a stale read or a lost write.
 
-- ``copies`` is the part of the member that a partition moves to. Anti-entropy copies the data.
+- ``copies`` is the part of the member that a partition moves to.
+- ``streams`` fetches its first copies as blocks, from the ``stream_source`` of an owner that has
+  made an offer (``offers``). Anti-entropy copies the rest.
 - ``leftovers`` deletes the rows of partitions that this node does not own any more.
 """

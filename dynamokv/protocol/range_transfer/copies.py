@@ -1,11 +1,12 @@
 """Partition copies: what a next owner has proved of the partitions that move to it.
 
-Anti-entropy compares the copy with the owners, beginning with nothing. This module decides when the
-copy has caught up, and when it is complete, and reports both to the member that proposes changes.
+Streams and anti-entropy fill the copy, beginning with nothing. This module decides when the copy
+has caught up, and when it is complete, and reports both to the member that proposes changes.
 
 Rules:
-    - While the move is copying, a copy has caught up once it equalled that of one owner. Writes
-      that arrive since are few. They would make each further comparison read both copies.
+    - While the move is copying, a copy has caught up once it equalled that of one owner, or its
+      stream has ended. Writes that arrive since are few. They would make each further comparison
+      read both copies.
     - In a joint move it is *complete* once it was compared, under that version, with N - W + 1 of
       the N owners, itself included if it is one. One of them has each write that W owners had
       acknowledged. A source that answers under this version acknowledges no write of an earlier

@@ -7,6 +7,7 @@ decides which part of the batch reaches the disk.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from dynamokv.ports import StorageEngine
 from dynamokv.runtime.commit_queue import CommitQueue, Job
@@ -91,6 +92,15 @@ class SimulatedCommitter(CommitQueue):
                 self._run_job()
 
         self._later(self._latency.sample(), when_due)
+
+    def _start_aside(self, job: Job) -> None:
+        work, on_result = job
+
+        def run() -> None:
+            # The store may change between the work and its result, as beside a real thread.
+            self._later(self._latency.sample(), partial(on_result, work()))
+
+        self._later(self._latency.sample(), run)
 
     def _run_job(self) -> None:
         assert self._job is not None

@@ -1,0 +1,90 @@
+"""Offers: which owners would send which partitions as streams.
+
+An owner of an earlier release, or with another storage engine, offers none. So does one that does
+not answer in time: the exchange can wait for it as well as a stream can.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Mapping, Sequence
+from typing import Any, Final, Protocol
+
+from dynamokv import limits
+from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import NodeId
+from dynamokv.wire.blocks import AskStreams, StreamsOffered
+
+ASK_AGAIN_SECONDS: Final = 0.5
+"""Time after which an owner that has not answered is asked again."""
+
+PATIENCE_SECONDS: Final = limits.EXCHANGE_RETRY_SECONDS * limits.EXCHANGE_TRIES
+"""Time for which copies wait for an owner's offer."""
+
+
+class Features(Protocol):
+    """What is known of the releases of members: ``feeds.features``."""
+
+    @property
+    def levels(self) -> Mapping[bytes, int]: ...
+
+    def ask(self, members: Sequence[bytes], now: float) -> list[Effect]: ...
+
+
+class Offers:
+    """The offers that one node has got, and the questions that are open."""
+
+    def __init__(self, state: NodeState, new_id: Callable[[], int], features: Features) -> None:
+        self._state = state
+        self._new_id = new_id
+        self._features = features
+        self._offered: dict[bytes, Container[int]] = {}
+        self._since: dict[bytes, float] = {}
+        # The open question to each owner: its id, and when it was sent.
+        self._open: dict[bytes, tuple[int, float]] = {}
+
+    def sources(self, owners: Sequence[NodeId], partition: int) -> list[NodeId]:
+        """Those of these owners that have offered the partition."""
+        return [owner for owner in owners if partition in self._offered.get(owner, ())]
+
+    def awaits(self, owners: Sequence[NodeId], now: float) -> bool:
+        """Whether one of these owners may still make an offer."""
+        unknown = (owner for owner in owners if owner not in self._offered)
+        return any(now < self._since.get(owner, now) + PATIENCE_SECONDS for owner in unknown)
+
+    def ask(self, owners: Sequence[NodeId], now: float) -> list[Effect]:
+        """Ask those of these owners whose offer is unknown, first for their release."""
+        unknown = [owner for owner in owners if owner not in self._offered]
+        effects = self._features.ask(unknown, now)
+        for owner in unknown:
+            self._since.setdefault(owner, now)
+            level, question = self._features.levels.get(owner), self._open.get(owner)
+            if level == 0:
+                self._offered[owner] = ()
+            elif level and (question is None or now >= question[1] + ASK_AGAIN_SECONDS):
+                # With the same id, a slow answer to the first question still counts.
+                id = question[0] if question is not None else self._new_id()
+                self._open[owner] = id, now
+                self._state.calls[id] = self._on_reply
+                effects.append(Send(owner, AskStreams(id, self._state.version)))
+        return effects
+
+    def forget(self, owner: bytes) -> None:
+        """Its connection broke: it may come back with another release, or another store."""
+        self._offered.pop(owner, None)
+        self._since.pop(owner, None)
+        self._end(owner)
+
+    def clear(self) -> None:
+        for owner in list(self._since):
+            self.forget(owner)
+
+    def _on_reply(self, peer: bytes, message: Any) -> list[Effect]:
+        if type(message) is StreamsOffered and self._open.get(peer, (0,))[0] == message.id:
+            self._offered[peer] = frozenset(message.partitions)
+            self._end(peer)
+        return []
+
+    def _end(self, owner: bytes) -> None:
+        if owner in self._open:
+            del self._state.calls[self._open.pop(owner)[0]]

@@ -1,0 +1,366 @@
+"""Streams, receiving side: a next owner fetches its first copies as blocks, in key order.
+
+Several blocks become one table. The store checks them and builds the table with its Merkle trees
+while the next blocks arrive, and then installs it. This module never looks at a row.
+
+Rules:
+    - A stream runs only while its move is copying. No tombstone of the partition is collected then,
+      and the copy counts for nothing. Any change of the move ends the stream, and discards its
+      blocks.
+    - A stream proves nothing. Its blocks are read at different times, so the comparisons of the
+      joint move find what was written meanwhile.
+    - A stream continues behind the last row that the store has. So it needs no record of its own,
+      and resumes after a restart, after a damaged block, and at another owner.
+    - A write that is staged while a table is installed has not seen the table's row. The two
+      records are merged before that write reaches the store.
+    - Timestamps count as in any record from a peer. They advance the clock, and are refused if they
+      are too far ahead. A write of this node's actor proves that it has lost data.
+    - After a few failures in a row, or if no owner offers it, the exchange copies the partition.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.classes import NamedTuple
+from dynamokv.errors import StorageError
+from dynamokv.ports import Range, Row
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.range_transfer.offers import Features, Offers
+from dynamokv.types import NodeId
+from dynamokv.wire.blocks import Block, BlockFetched, BlockSummary, FetchBlock
+from dynamokv.wire.keys import partition_of, partition_range
+
+TABLE_BLOCKS: Final = 8
+"""A table has the size of this many full blocks. Two tables' worth are in memory at a time."""
+
+TABLE_BLOCKS_MAX: Final = 16
+"""Small blocks in one table. One step adds all their Merkle trees."""
+
+TABLE_WAIT_SECONDS: Final = 2.0
+"""Time for which a block waits for others. It bounds the work that a kill undoes."""
+
+SMALLEST_BLOCK: Final = 1 / 16
+"""The share of a full block that is asked for at a low background rate."""
+
+ROWS_PER_CHARGE: Final = 16
+"""Streamed rows that cost the background rate as much as one row of an exchange."""
+
+FAILURES_MAX: Final = 6
+"""Failures in a row after which a stream is given up: two for each of three owners."""
+
+RETRY_SECONDS: Final = 0.2
+"""Pause after a failure, and before the store is asked again to install a table."""
+
+
+@dataclass(slots=True, eq=False)
+class Stream:
+    """The stream of one partition. ``start``: of the next block; ``None`` until it is looked up."""
+
+    partition: int
+    start: bytes | None = None
+    failures: int = 0
+
+    @property
+    def end(self) -> bytes:
+        return partition_range(self.partition)[1]
+
+
+class _Request(NamedTuple):
+    stream: Stream
+    source: NodeId
+    message: FetchBlock
+    until: float
+
+
+class _Piece(NamedTuple):
+    """A block that has arrived."""
+
+    stream: Stream
+    source: NodeId
+    block: Block
+    at: float
+
+
+@dataclass(slots=True)
+class _Table:
+    """The table under way. ``due``: when to install it; never while the store works on it."""
+
+    pieces: list[_Piece]
+    seed: int
+    summaries: Sequence[BlockSummary] = ()
+    due: float = math.inf
+
+
+class StreamReceiver:
+    """The incoming streams of one node.
+
+    Attributes:
+        by_partition: the streams that have not ended, in key order.
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+        on_ended: called with a partition, and the source of its last block; ``None`` if its stream
+            was given up.
+        may_write: whether the store's mark of a clean shutdown is gone, with the trees it kept.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        new_id: Callable[[], int],
+        features: Features,
+        copies: PartitionCopies,
+    ) -> None:
+        self.state = state
+        self.by_partition: dict[int, Stream] = {}
+        self.due = math.inf
+        self.on_ended: Callable[[int, NodeId | None], None] = lambda *_: None
+        self.may_write: Callable[[], bool] = lambda: True
+        self._new_id = new_id
+        self._copies = copies
+        self._offers = Offers(state, new_id, features)
+        self._request: _Request | None = None
+        self._fetch_at = 0.0
+        self._pieces: list[_Piece] = []
+        self._table: _Table | None = None
+
+    # --- beginnings and ends ----------------------------------------------------------------------
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """End the streams of changed partitions, and begin those of new copies."""
+        moving, streams = self._copies.moving, self.by_partition
+        for partition in [p for p in streams if p in changed or p not in moving]:
+            self._forget(streams.pop(partition))
+        new = [p for p in changed if p in moving and not moving[p].joint]
+        if new and self.state.reader.can_stream:
+            in_order = {p: streams.get(p) or Stream(p) for p in sorted([*streams, *new])}
+            streams.clear()
+            streams.update(in_order)
+            self._offers.clear()
+            self.due = self.state.clock.monotonic()
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        self._offers.forget(peer)
+        if self._request is not None and self._request.source == peer:
+            self._take_request()
+            self.due = self.state.clock.monotonic()
+
+    def stop(self) -> list[Effect]:
+        """A clean shutdown begins. It must not keep the trees that a table may still change."""
+        for piece in self._table.pieces if self._table is not None else ():
+            self.state.trees.lost_track(piece.block.start)
+        self.by_partition.clear()
+        self._pieces.clear()
+        return []
+
+    def _end(self, stream: Stream, source: NodeId | None) -> None:
+        self._forget(self.by_partition.pop(stream.partition))
+        self.on_ended(stream.partition, source)
+
+    def _forget(self, stream: Stream) -> None:
+        """Drop the blocks of a stream that no table has yet, and the request for the next one."""
+        self._pieces = [piece for piece in self._pieces if piece.stream is not stream]
+        if self._request is not None and self._request.stream is stream:
+            self._take_request()
+
+    def _failed(self, stream: Stream, now: float) -> None:
+        self._fetch_at = now + RETRY_SECONDS
+        stream.failures += 1
+        is_last = stream.failures >= FAILURES_MAX
+        self.state.counters["streams_given_up" if is_last else "streams_retried"] += 1
+        if is_last:
+            self._end(stream, None)
+
+    def _runs(self, stream: Stream) -> bool:
+        return self.by_partition.get(stream.partition) is stream
+
+    # --- time -------------------------------------------------------------------------------------
+
+    def tick(self, now: float) -> list[Effect]:
+        return self._go_on(now) if now >= self.due else []
+
+    def _go_on(self, now: float) -> list[Effect]:
+        """Fetch the next block, and build or install the next table."""
+        effects: list[Effect] = []
+        if self._request is not None and now >= self._request.until:
+            self._failed(self._take_request().stream, now)
+        if self._table is not None and now >= self._table.due:
+            effects += self._install(self._table, now)
+        effects += self._build(now)
+        if self._request is None and now >= self._fetch_at and not self._is_full():
+            effects += self._fetch(now)
+        dues = [self._table.due] if self._table is not None else []
+        if self._table is None and self._pieces:
+            dues.append(self._pieces[0].at + TABLE_WAIT_SECONDS)
+        if self._request is not None:
+            dues.append(self._request.until)
+        elif self.by_partition and not self._is_full():
+            dues.append(max(self._fetch_at, now + limits.TREE_STEP_SECONDS))
+        self.due = min(dues, default=math.inf)
+        return effects
+
+    # --- blocks -----------------------------------------------------------------------------------
+
+    def _fetch(self, now: float) -> list[Effect]:
+        """Ask for a block of the first stream that can go on. Those before it that no owner offers
+        are left to the exchange."""
+        state, effects = self.state, list[Effect]()
+        for stream in list(self.by_partition.values()) if self.may_write() else ():
+            partition = stream.partition
+            owners = [owner for owner in state.owners[partition] if owner in state.up]
+            if stream.start == stream.end or not owners:
+                continue
+            effects += self._offers.ask(owners, now)
+            sources = self._offers.sources(owners, partition)
+            if not sources and self._offers.awaits(owners, now):
+                break
+            equal = self._copies.moving[partition].equal
+            if equal or not sources or partition in state.trees.unreadable:
+                self._end(stream, min(equal, default=None))
+            elif partition in state.trees.by_partition:
+                sources = [source for source in sources if source not in state.slow] or sources
+                source = sources[(partition + stream.failures) % len(sources)]
+                return effects + self._ask(stream, source, now)
+        return effects
+
+    def _ask(self, stream: Stream, source: NodeId, now: float) -> list[Effect]:
+        state, rate = self.state, self.state.load.background_rate
+        if not rate.turn(now, "streams"):
+            self._fetch_at = now + rate.pause(now)
+            return []
+        if stream.start is None:
+            first, end = partition_range(stream.partition)
+            try:
+                last = state.trees.rows(stream.partition) and state.reader.last_key(first, end)
+            except StorageError:
+                state.damaged_read([stream.partition])
+                self._end(stream, None)
+                return []
+            stream.start = last + b"\0" if last else first
+        full = state.settings.stream_block_bytes
+        size = max(round(full * SMALLEST_BLOCK), rate.part_of(full))
+        message = FetchBlock(self._new_id(), state.version, stream.partition, stream.start, size)
+        until = now + limits.EXCHANGE_RETRY_SECONDS + size / limits.LINK_BYTES_PER_SECOND
+        self._request = _Request(stream, source, message, until)
+        state.calls[message.id] = self._on_reply
+        return [e.Send(source, message)]
+
+    def _on_reply(self, peer: bytes, message: Any) -> list[Effect]:
+        assert self._request is not None
+        if peer != self._request.source:
+            return []
+        (stream, source, asked, _), now = self._take_request(), self.state.clock.monotonic()
+        if type(message) is BlockFetched and asked.start < message.following <= stream.end:
+            self.state.load.background_rate.spend(now, len(message.data))
+            block = Block(asked.start, message.following, message.data)
+            self._pieces.append(_Piece(stream, source, block, now))
+            stream.start = block.following
+        else:
+            self._failed(stream, now)
+        return self._go_on(now)
+
+    def _take_request(self) -> _Request:
+        request, self._request = self._request, None
+        assert request is not None
+        del self.state.calls[request.message.id]
+        return request
+
+    # --- tables -----------------------------------------------------------------------------------
+
+    def _is_full(self) -> bool:
+        size_bytes = sum(len(piece.block.data) for piece in self._pieces)
+        table_bytes = TABLE_BLOCKS * self.state.settings.stream_block_bytes
+        return size_bytes >= table_bytes or len(self._pieces) >= TABLE_BLOCKS_MAX
+
+    def _build(self, now: float) -> list[Effect]:
+        if self._table is not None or not self._pieces:
+            return []
+        is_due = self._is_full() or now >= self._pieces[0].at + TABLE_WAIT_SECONDS
+        if not is_due and any(it.start != it.end for it in reversed(self.by_partition.values())):
+            return []
+        pieces, self._pieces = sorted(self._pieces, key=lambda piece: piece.block.start), []
+        self._table = table = _Table(pieces, self.state.trees.seed)
+        return [e.BuildTable(tuple(piece.block for piece in pieces), table.seed, self.state.actor)]
+
+    def on_built(self, event: e.TableBuilt) -> list[Effect]:
+        table, now = self._table, self.state.clock.monotonic()
+        assert table is not None
+        if event.error:
+            return self._give_up(table, event.error, now) + self._go_on(now)
+        table.summaries, table.due = event.summaries, now
+        return self._go_on(now)
+
+    def _install(self, table: _Table, now: float) -> list[Effect]:
+        state, summaries = self.state, table.summaries
+        if not all(self._runs(piece.stream) for piece in table.pieces):
+            return [e.DiscardTable(), *self._give_up(table, "", now)]
+        if not state.hybrid.observe(max(it.latest for it in summaries), state.clock.wall_ms()):
+            state.counters["clock_drift_refused"] += 1
+            reason = "it has a timestamp that is too far ahead of this member's clock"
+            return [e.DiscardTable(), *self._give_up(table, reason, now)]
+        table.due = math.inf
+        return [e.InstallTable(_ranges(table.pieces))]
+
+    def on_installed(self, event: e.TableInstalled) -> list[Effect]:
+        table, now = self._table, self.state.clock.monotonic()
+        assert table is not None
+        effects: list[Effect] = []
+        if event.done:
+            self._table = None
+            effects += self._take_in(table, event.staged, now)
+        elif event.error:
+            effects += [e.DiscardTable(), *self._give_up(table, event.error, now)]
+        else:
+            table.due = now + RETRY_SECONDS
+        return effects + self._go_on(now)
+
+    def _take_in(self, table: _Table, staged: Iterable[bytes], now: float) -> list[Effect]:
+        """Account for the rows of an installed table, whether or not their streams still run."""
+        state = self.state
+        for (stream, source, block, _), summary in zip(table.pieces, table.summaries, strict=True):
+            state.trees.ingested(stream.partition, summary, table.seed)
+            state.load.background_rate.spend(now, 0, summary.rows // ROWS_PER_CHARGE)
+            for name in ("streamed_rows", "filled_rows", "repaired_by_exchange_fetched"):
+                state.counters[name] += summary.rows
+            state.counters["copied_bytes"] += len(block.data)
+            stream.failures = 0
+            if block.following == stream.end and self._runs(stream):
+                self._end(stream, source)
+        if any(summary.has_own for summary in table.summaries):
+            state.take_new_actor()
+        rows = [row for key in staged for row in self._merged(key)]
+        return [e.Write(state.reader.stage(rows))] if rows else []
+
+    def _merged(self, key: bytes) -> list[Row]:
+        """The row that merges an installed record into the staged one of the same key."""
+        state = self.state
+        # A row that cannot be read is repaired like any other, once its batch has met it.
+        with suppress(StorageError, ValueError):
+            installed = state.reader.visible(key) if state.holds(partition_of(key)) else None
+            if installed and (joined := state.merge(key, installed)):
+                return [(key, joined)]
+        return []
+
+    def _give_up(self, table: _Table, reason: str, now: float) -> list[Effect]:
+        """Fetch the blocks of a table again, and the later ones of its streams."""
+        self._table = None
+        for stream in filter(self._runs, dict.fromkeys(piece.stream for piece in table.pieces)):
+            self._forget(stream)
+            stream.start = None
+            if reason:
+                self._failed(stream, now)
+        text = f"a part of a partition's copy was not stored, and is fetched again: {reason}"
+        return [e.Report("trees", "WARNING", text)] if reason else []
+
+
+def _ranges(pieces: Sequence[_Piece]) -> list[Range]:
+    """For each stream of these pieces, which are in key order, the rest of its partition."""
+    starts = {piece.stream.end: piece.block.start for piece in reversed(pieces)}
+    return sorted((start, end) for end, start in starts.items())
