@@ -36,6 +36,7 @@ _KINDS = {
             e.SeedResolved,
             e.ClaimStored,
             e.Changed,
+            *(e.BlockRead, e.TableBuilt, e.TableInstalled),
         ]
     )
 }

@@ -65,6 +65,7 @@ _ALL: Final[tuple[type[Family], ...]] = (
     faults_ring.KilledProposer,
     faults_ring.Visitor,
     faults_process.LateLoops,
+    faults_ring.DamagedStreams,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}

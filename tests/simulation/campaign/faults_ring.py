@@ -5,8 +5,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from dynamokv.protocol.effects import Send
 from dynamokv.protocol.node import Node
 from dynamokv.testing.simulation.process import Process
+from dynamokv.wire.blocks import BlockFetched
 from tests.simulation.campaign.family import Family
 
 LOST_MAX: Final = 2
@@ -153,3 +155,28 @@ class Visitor(Change):
         """Have one come."""
         self.world.visit(self._some_seconds(), clean=self.random.random() < 0.5)
         return True
+
+
+class DamagedStreams(Change):
+    """Blocks of streams arrive torn, or with a flipped bit."""
+
+    name = "damaged streams"
+
+    def begin(self) -> None:
+        self.world.cluster.watchers.append(self._damage)
+
+    def end(self) -> None:
+        self.world.cluster.watchers.remove(self._damage)
+
+    def _damage(self, _process, _event, effects) -> None:
+        for at, effect in enumerate(effects):
+            is_block = type(effect) is Send and type(effect.message) is BlockFetched
+            if is_block and self.random.random() < 0.1 * self.strength:
+                data = bytearray(effect.message.data)
+                place = self.random.randrange(len(data))
+                if self.random.random() < 0.5:
+                    del data[place:]
+                else:
+                    data[place] ^= 1
+                effects[at] = Send(effect.peer, effect.message._replace(data=bytes(data)))
+                self.struck += 1

@@ -46,6 +46,7 @@ class Noted:
         self.is_changing = reader.is_changing
         self.quarantined = reader.quarantined
         self.at_rest = reader.at_rest
+        self.can_stream, self.last_key = reader.can_stream, reader.last_key
 
     def newest(self, key: bytes) -> bytes | None:
         """What writes build on."""

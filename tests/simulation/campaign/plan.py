@@ -69,6 +69,7 @@ class Plan:
         both_paths: the chaos is played a second time without the short path of usual requests, and
             has to be the same.
         values_bytes: the largest value.
+        stream_block_bytes: of first copies; with 0, they are made row by row.
         hint_bytes: that a member keeps for another one.
         families: what goes wrong, and how much: 1.0 is the usual strength.
         aftermath: what the ring does long after it has healed is looked at as well.
@@ -85,6 +86,7 @@ class Plan:
     in_flight_max: int = 1024
     hint_bytes: int = 4 * MiB
     scan_page_items: int = SCAN_PAGE_ITEMS
+    stream_block_bytes: int = 0
     hedge_after: float = 0.03
     fast_path: bool = True
     both_paths: bool = False
@@ -195,6 +197,7 @@ def draw(
         sibling_cap=random.choice((4, 64, 64)),
         in_flight_max=random.choice((8, 1024, 1024, 1024)),
         scan_page_items=Random(f"{seed} plan pages").choice((1, 4, 16, SCAN_PAGE_ITEMS)),
+        stream_block_bytes=Random(f"{seed} plan streams").choice((0, 64, 64, 1024)),
         hedge_after=random.choice((0.005, 0.03, 1.0)),
         durability=Durability.FSYNC if synced else random.choice(tuple(Durability)),
         latency_us=random.choice(((500, 500), (100, 1_000), (100, 20_000))),

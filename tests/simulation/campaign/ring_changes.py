@@ -11,6 +11,7 @@ Rules:
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any, Final, NamedTuple
 
 from dynamokv.ring.record import MemberState, RingRecord
@@ -98,7 +99,15 @@ class RingChanges(ProcessManager):
             "tree_check_interval": plan.tree_check_interval,
             "hint_bytes_per_target": plan.hint_bytes,
             "scan_page_items": plan.scan_page_items,
+            **self._streams(),
         }
+
+    def _streams(self) -> dict[str, int]:
+        """One member in five offers no streams, like one of an earlier release."""
+        size_bytes = self.plan.stream_block_bytes
+        dice = Random(f"{self.plan.seed} streams {len(self.cluster.machines)}")
+        offers = size_bytes and dice.random() < 0.8
+        return {"stream_rows_min": 1 if offers else 1 << 30, "stream_block_bytes": size_bytes or 1}
 
     def visit(self, seconds: float, *, clean: bool) -> None:
         """A member in memory comes, and goes when so much time has passed, or later."""

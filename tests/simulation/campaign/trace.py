@@ -217,6 +217,8 @@ class Trace:
                 | e.WriteCleanShutdown()
             ):
                 return self._after(event)
+            case e.BlockRead() | e.TableBuilt() | e.TableInstalled():
+                return f"{type(event).__name__.lower()} {event.error}".rstrip()
             case e.WriteBarrier(peer, message):
                 return f"goes on with {self.name(peer)}: {self.message(message)}"
             case e.IdentityStored(ceiling):

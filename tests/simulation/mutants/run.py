@@ -43,6 +43,7 @@ from tests.simulation.mutants.ring import RING
 from tests.simulation.mutants.sets import SETS
 from tests.simulation.mutants.stopping import STOPPING
 from tests.simulation.mutants.storage import STORAGE
+from tests.simulation.mutants.streams import STREAMS
 from tests.simulation.mutants.touch import TOUCHES
 from tests.simulation.mutants.watches import WATCHES
 
@@ -50,7 +51,7 @@ KINDS: Final = (
     *(PROTOCOL, PUTS, LIVENESS, HINTS, REPAIR, RING),
     CHANNELS,
     *(COLLECTING, STOPPING, STORAGE, LOAD, BATCHES, LISTINGS, TOUCHES, ATOMIC, LOCKS),
-    *(WATCHES, COPIES, SETS),
+    *(WATCHES, COPIES, SETS, STREAMS),
 )
 MUTANTS: Final[dict[str, Mutant]] = {mutant.name: mutant for kind in KINDS for mutant in kind}
 
