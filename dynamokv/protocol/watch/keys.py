@@ -214,6 +214,9 @@ class WatchedKeys(Sessions[Watch]):
             self._confirmed[owner] = min(confirmed, next(iter(asked.values()), inf))
         for watch in reported:
             self._judge(watch)
+        # A report may be dated before its subscriber arrived. Any later answer confirms it again.
+        for watch in list(self._starting):
+            self._welcome(watch)
 
     def on_session_lost(self, owner: NodeId) -> None:
         """``owner_polls.Listener``."""

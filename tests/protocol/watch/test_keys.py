@@ -300,3 +300,14 @@ def test_a_ring_with_a_member_of_an_earlier_release_refuses_watches():
     assert refusal.code == m.FailedCode.UNSUPPORTED
     assert node.state.address_of(node.peers[3]) in refusal.detail
     assert not node.polls
+
+
+def test_a_subscriber_whose_first_reports_are_dated_before_it_starts_with_the_next_answers():
+    node = Watching()
+    node.wait(1.0)
+    node.poll({1: node.key})
+    for owner in (node.a, node.b):
+        id, handle = node.polls[owner].pop(0).id, node.handles[node.key]
+        node.receive(owner, m.News(id, 0, 2, [handle], [V1], [], []))
+    assert not node.news
+    assert node.quiet(node.a, node.b).records == [V1]
