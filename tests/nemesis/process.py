@@ -15,6 +15,8 @@ from pathlib import Path
 from random import Random
 
 import dynamokv
+from dynamokv.runtime.startup import boot
+from dynamokv.storage.lsm import engine
 from tests.nemesis.caller import FAILED, Caller
 from tests.nemesis.history import Recorder
 from tests.nemesis.workloads import WORKLOADS
@@ -163,5 +165,14 @@ async def main():
     recorder.close()
 
 
+def stream_all_partitions():
+    """The workloads have few keys. They are to move as large partitions do: in several blocks, and
+    through worker processes."""
+    member, small = boot.member, {"stream_rows_min": 1, "stream_block_bytes": 1024}
+    boot.member = lambda known, given, **more: member(known, given._replace(**small), **more)
+    engine.CHILD_BYTES_MIN = 0
+
+
 if __name__ == "__main__":
+    stream_all_partitions()
     asyncio.run(main())
