@@ -4,10 +4,8 @@ Keys come ordered by partition, which is a hash, and then by name. This order is
 is founded. So the last key of a page is enough to resume after it, in any process and at any time.
 
 Rules:
-    - A page has a bounded size, and the next one is requested when it is used up. So a listing
+    - A page has a bounded size, and only a few are read ahead (``read_ahead.py``). So a listing
       needs the same memory for any number of keys.
-    - Small partitions share a page. Otherwise listing an empty store would take as many requests as
-      there are partitions.
 """
 
 from __future__ import annotations
@@ -18,7 +16,7 @@ from typing import Any, Final
 
 from dynamokv.api import batches
 from dynamokv.api.calls import Call, Key, Scope, is_shown
-from dynamokv.api.replies import error_of
+from dynamokv.api.read_ahead import ReadAhead
 from dynamokv.api.sessions.session import Access
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
@@ -61,7 +59,7 @@ class Pages:
         everything = isinstance(prefix, (str, bytes)) and not prefix
         self._prefix = scope.prefix if everything else scope.name(prefix)
         self._after = None if after is None else scope.name(after)
-        self._width = 1
+        self._ahead: ReadAhead | None = None
         self._pattern = prefix if isinstance(prefix, str) and WILDCARD in prefix else None
         if after is not None:
             self._pattern = None  # the listing may have found its keys earlier
@@ -70,21 +68,20 @@ class Pages:
         """The next page of row keys, with their records, which are without values."""
         state, scope = session.running().state, self._scope
         self.partitions = len(state.owners)
-        if not self.start:
+        if self._ahead is None:
             self.start = row_keys.partition_range(0)[0]
             if self._after is not None:
                 self.start = state.locate(self._after)[0] + b"\0"
-        first = row_keys.partition_of(self.start)
-        until = min(first + self._width, self.partitions)
-        reply = yield m.Scan(0, 0, scope.budget_ms, False, self.start, until, self._prefix)
-        if type(reply) is not m.Scanned:
-            raise error_of(reply)
-        self.start = reply.following
-        done = row_keys.partition_of(self.start)
-        self._width = max(1, 2 * (done - first))
-        self.over = done >= self.partitions
-        pairs = zip(reply.keys, reply.records, strict=True)
-        return [(key, record) for key, record in pairs if is_shown(scope, record)]
+            self._ahead = ReadAhead([(self.start, self.partitions)], self._request)
+        _, page = yield from self._ahead.next_page()
+        self.start, self.over = page.following, self._ahead.over
+        pairs = zip(page.keys, page.records, strict=True)
+        return [row for row in pairs if is_shown(scope, row[1])]
+
+    def skip_to(self, position: bytes) -> None:
+        """Say that the rows before a later position in the present partition are not needed."""
+        assert self._ahead is not None
+        self._ahead.skip_to(position)
 
     def names(self, session: Access) -> Call[list[bytes]]:
         """The storage names of the next page."""
@@ -98,7 +95,9 @@ class Pages:
         elif self.over and self._pattern:
             # Not an error: an application may have keys with this character, and none just now.
             warnings.warn(not_a_pattern(self._pattern), stacklevel=_depth_in_library())
-        return [self._key(name[len(self._scope.prefix) :]) for name in names]
+        skipped = len(self._scope.prefix)
+        keys: list[Any] = [name[skipped:] for name in names]
+        return list(map(shown, keys)) if self._text else keys
 
     def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
         """The next page of keys, with their values."""
@@ -107,8 +106,8 @@ class Pages:
         found.raise_for_errors()
         return [(key, value) for key in keys if (value := found[key]) is not _GONE]
 
-    def _key(self, key: bytes) -> Key:
-        return shown(key) if self._text else key
+    def _request(self, start: bytes, until: int) -> m.Scan:
+        return m.Scan(0, 0, self._scope.budget_ms, False, start, until, self._prefix)
 
 
 def not_a_pattern(prefix: str) -> str:
@@ -140,7 +139,7 @@ def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
             prefix = _bucket_prefix(pages.start[row_keys.ROW_PREFIX_BYTES :])
             if prefix in found:
                 partition = row_keys.partition_of(pages.start)
-                pages.start = row_keys.prefix_range(partition, prefix)[1]
+                pages.skip_to(row_keys.prefix_range(partition, prefix)[1])
     wanted = [it for it in found if (it[0] >= _ATOMIC) == atomic and not row_keys.is_lease_name(it)]
     return [shown(bucket) for bucket in sorted(it[1:] for it in wanted) if bucket]
 

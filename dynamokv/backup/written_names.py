@@ -22,10 +22,12 @@ class WrittenNames:
         self._database.execute("CREATE TABLE names (name BLOB PRIMARY KEY) WITHOUT ROWID")
 
     def update(self, names: Iterable[bytes]) -> None:
+        """Add these names."""
         with self._explained():
             self._database.executemany("INSERT OR IGNORE INTO names VALUES (?)", zip(names))
 
     def intersection(self, names: Iterable[bytes]) -> set[bytes]:
+        """Those of these names that were added."""
         query, execute = "SELECT 1 FROM names WHERE name = ?", self._database.execute
         with self._explained():
             return {name for name in names if execute(query, (name,)).fetchone()}

@@ -24,6 +24,7 @@ from dynamokv.protocol.coordinator.forward import ForwardOp, route
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
+from dynamokv.protocol.feeds.page_forward import PAGE_REQUESTS, PageForward
 from dynamokv.protocol.feeds.relay import Relay
 from dynamokv.protocol.membership import seeds
 from dynamokv.protocol.membership.former_members import FormerMembers
@@ -151,8 +152,11 @@ class ClientNode:
         now = self.state.clock.monotonic()
         deadline = now + message.budget_ms / 1000
         origin = _new(Origin, (e.LOCAL, ticket))
-        operation = ForwardOp(self.pending.new_id(), origin, message, deadline)
-        return self.pending.start(operation, now)
+        id = self.pending.new_id()
+        if type(message) in PAGE_REQUESTS:
+            page = PageForward(id, origin, message, deadline, self.feeds.features)
+            return self.pending.start(page, now)
+        return self.pending.start(ForwardOp(id, origin, message, deadline), now)
 
     def attempt(self, request: Any) -> Attempt | None:
         """The first attempt of a request for one key, or None if the case is not plain.
@@ -196,6 +200,9 @@ class ClientNode:
                 self._asked_epoch = message.epoch
                 effects.append(Send(peer, m.TopologyRequest(0, self.state.settings.cluster)))
             return effects
+        self.feeds.note_features(peer, message)
+        if type(message) is m.Features:
+            return []
         if isinstance(message, (m.TopologyReply, m.Announce)):
             return self._adopt(message.topology) + self.feeds.flush()
         if type(message) is m.JoinAnswer:

@@ -29,6 +29,7 @@ class FeedClient:
         publisher: makes the publisher, given what it will know of the members' releases.
 
     Attributes:
+        features: what this process knows of the members' releases.
         active: whether a request is unanswered.
         due: when ``flush`` has something to do, in the clock's monotonic seconds.
     """
@@ -40,8 +41,8 @@ class FeedClient:
         self.due = inf
         self._clock = state.clock
         self._relay = relay
-        self._features = PeerFeatures(state)
-        self._publisher = publisher(self._features)
+        self.features = PeerFeatures(state)
+        self._publisher = publisher(self.features)
 
     def begin(self, ticket: int, request: m.Poll | m.Publish) -> list[Effect]:
         """Send a request of the application."""
@@ -54,10 +55,15 @@ class FeedClient:
         kind = type(message)
         if kind in _ANSWERS and message.id in self._publisher.calls:
             return self._then(self._publisher.receive(member, message))
-        if kind is m.Features or (kind is m.TopologyReply and message.id == ASKS_FEATURES):
-            self._features.on_answer(member, message.level if kind is m.Features else 0)
+        self.note_features(member, message)
         effects = self._relay.receive(member, message)
         return None if effects is None else self._then(effects)
+
+    def note_features(self, member: bytes, message: Any) -> None:
+        """Take note if this message answers the question for a member's features."""
+        kind = type(message)
+        if kind is m.Features or (kind is m.TopologyReply and message.id == ASKS_FEATURES):
+            self.features.on_answer(member, message.level if kind is m.Features else 0)
 
     def on_undelivered(self, member: bytes, request: m.Poll | m.Publish) -> list[Effect]:
         """A request could not be sent."""
@@ -68,7 +74,7 @@ class FeedClient:
 
     def on_peer_down(self, member: bytes) -> list[Effect]:
         """The connection to a member broke, or the member closes."""
-        self._features.forget(member)
+        self.features.forget(member)
         self._publisher.on_peer_down(member)
         return self._then(self._relay.on_peer_down(member))
 

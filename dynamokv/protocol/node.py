@@ -176,6 +176,7 @@ class Node:
             **dict.fromkeys((*_OPERATIONS, *REQUESTS), serve(self._coordinate_for)),
             **{kind: serve(handler) for kind, handler in QUESTIONS.items()},
             m.Scan: serve(self.scans.serve),
+            m.ReadPage: serve(lambda _, peer, it: self.scans.begin(Origin(peer, it.id), it)),
             m.Refused: self._on_reply,
             m.Refresh: self._on_refresh,
             m.Announce: lambda peer, message: life.adopt(message.topology, peer),
@@ -358,7 +359,7 @@ class Node:
             return [e.answer(origin, failed)]
         if type(request) in REQUESTS:
             return self.atomic.begin(origin, request)
-        if type(request) is m.Scan:
+        if type(request) in (m.Scan, m.ReadPage):
             return self.scans.begin(origin, request)
         if type(request) is m.Poll:
             return self.feeds.on_poll(origin, request)

@@ -15,6 +15,7 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from dynamokv import limits
@@ -167,22 +168,34 @@ def read_rows(state: NodeState, message: Scan) -> Scanned:
     Raises:
         StorageError: a partition cannot be read.
     """
-    left, size, keys, found = 2 * state.settings.scan_page_items, 0, list[bytes](), list[bytes]()
-    for partition in message.partitions:
-        if state.node_id not in state.holders(partition):
-            continue
-        if left <= 0 or size > limits.SCAN_PAGE_BYTES:
+    held = (it for it in message.partitions if state.node_id in state.holders(it))
+    return read_partitions(state, message, held, 1, records.without_values)
+
+
+def read_partitions(
+    state: NodeState,
+    message: Scan,
+    partitions: Iterable[int],
+    pages: int,
+    shown: Callable[[bytes], bytes],
+) -> Scanned:
+    """``read_rows`` of only these partitions, for as many rows as ``pages`` of its answers have.
+    ``shown`` returns the part of a record that is sent."""
+    left, room = 2 * pages * state.settings.scan_page_items, pages * limits.SCAN_PAGE_BYTES
+    keys, found = list[bytes](), list[bytes]()
+    for partition in partitions:
+        if left <= 0 or room < 0:
             return Scanned(message.id, partition_range(partition)[0], keys, found)
         left -= limits.TREE_BEGIN_ROWS
         first, end = prefix_range(partition, message.prefix)
         try:
             for key, record in state.reader.scan_visible(max(first, message.start), end):
-                if keys and (left <= 0 or size > limits.SCAN_PAGE_BYTES):
+                if keys and (left <= 0 or room < 0):
                     return Scanned(message.id, key, keys, found)
                 left -= 1
-                size += len(record)
+                room -= len(record)
                 keys.append(key)
-                found.append(records.without_values(record))
+                found.append(shown(record))
         except StorageError:
             state.damaged_read([partition])
             raise

@@ -33,6 +33,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.channels.publisher import WorkerPublisher
 from dynamokv.protocol.effects import Effect, Event, Send
 from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
+from dynamokv.protocol.feeds.page_forward import understood
 from dynamokv.protocol.feeds.relay import Relay
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record_codec import decode
@@ -184,6 +185,7 @@ class WorkerNode:
             return effects
         if type(message) in CALL_ANSWERS:
             return self._on_answer(message)
+        self._feeds.note_features(peer, message)
         if type(message) is m.TopologyReply:
             return self._on_topology(message)
         if type(message) is m.Identified:
@@ -219,7 +221,12 @@ class WorkerNode:
             call.checks = True
             level = Consistency.QUORUM
             request = m.GetRequest(0, 0, 0, level, True, request.names)
-        return [Send(MEMBER, type(request)(id, self.state.version, left_ms, *request[3:]))]
+        request = type(request)(id, self.state.version, left_ms, *request[3:])
+        if type(request) is m.ReadPage:
+            features = self._feeds.features
+            known = understood(request, features.levels.get(MEMBER, 0))
+            return [*features.ask([MEMBER], self._now()), Send(MEMBER, known)]
+        return [Send(MEMBER, request)]
 
     def _on_answer(self, message: Any) -> list[Effect]:
         if message.id > self._unread_id:

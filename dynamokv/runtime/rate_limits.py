@@ -232,7 +232,7 @@ def _limited_part(message: Any) -> Any:
 
 def _names_of(message: Any) -> Sequence[bytes]:
     """The names that a request counts for: at least one."""
-    if type(message) is m.Scan:
+    if type(message) in (m.Scan, m.ReadPage):
         return (message.prefix,)
     return message.names or (getattr(message, "name", b""),)
 

@@ -33,6 +33,7 @@ _LISTS: Final[dict[type[Any], tuple[str, str]]] = {
     m.GetRequest: ("names", "names"),
     m.GetDone: ("records", "seals"),
     m.Scanned: ("keys", "records"),
+    m.Page: ("keys", "records"),
     m.Fetch: ("keys", "keys"),
     Claim: ("keys", "keys"),
     Claimed: ("records", "records"),

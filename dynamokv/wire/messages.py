@@ -37,6 +37,8 @@ from dynamokv.wire.channels import ChannelMessage
 from dynamokv.wire.channels import Publish as Publish
 from dynamokv.wire.channels import Published as Published
 from dynamokv.wire.keys import partition_of
+from dynamokv.wire.pages import Page as Page
+from dynamokv.wire.pages import ReadPage as ReadPage
 from dynamokv.wire.polls import Features as Features
 from dynamokv.wire.polls import News as News
 from dynamokv.wire.polls import Poll as Poll
@@ -329,6 +331,13 @@ class Scanned(NamedTuple):
     records: list[bytes]
 
 
+def scan_of(request: Scan | ReadPage) -> Scan:
+    """The ``Scan`` for the same rows."""
+    if isinstance(request, Scan):
+        return request
+    return Scan(*request[:3], False, request.start, request.until, request.prefix)
+
+
 class Touch(NamedTuple):
     """Extend the expiry of this name's values to ``ttl_ms`` from now, by the coordinator's wall
     clock. Answered by ``GetDone`` with the record, without its values."""
@@ -496,6 +505,7 @@ CallRequest: TypeAlias = (
     PutRequest
     | GetRequest
     | Scan
+    | ReadPage
     | Touch
     | StatusRequest
     | ManageRequest
@@ -558,6 +568,8 @@ Message: TypeAlias = (
     | Horizons
     | Scan
     | Scanned
+    | ReadPage
+    | Page
     | Touch
     | AtomicMessage
     | BatchMessage

@@ -21,7 +21,7 @@ ASKS_FEATURES: Final = 1 << 63
 it for an ordinary id, and repeats it in a ``TopologyReply``."""
 
 FEATURE_LEVEL: Final = 1
-"""What this release understands. 0: no polls. 1: watches, channels and streams."""
+"""What this release understands. 0: no polls. 1: watches, channels, streams and pages."""
 
 
 class Features(NamedTuple):

@@ -28,7 +28,7 @@ from dynamokv.merkle import messages as trees
 from dynamokv.merkle.messages import CompareKeys, CompareLeaves, CompareRoot, CompareRoots
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT, LEAVES, SUM_BYTES
 from dynamokv.types import NODE_ID_BYTES, Consistency
-from dynamokv.wire import atomic, blocks, probes, rounds, votes
+from dynamokv.wire import atomic, blocks, pages, probes, rounds, votes
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import (
@@ -182,6 +182,8 @@ CALLS = Kind(list, _all_are(atomic.is_call))
 OUTCOMES = Kind(list, _all_are(atomic.is_outcome))
 TERMS = Kind(list, _all_are(lambda value: len(value) == atomic.TERM_BYTES))
 
+PAGE_CONTENT = Kind(int, lambda value: min(pages.Content) <= value <= max(pages.Content))
+
 _TAGS: tuple[tuple[int, type[Any], tuple[Kind, ...]], ...] = (
     (1, m.Replicate, (NUMBER, NUMBER, DURATION, ROWS, BLOBS)),
     (2, m.Replicated, (NUMBER,)),
@@ -283,6 +285,8 @@ _TAGS: tuple[tuple[int, type[Any], tuple[Kind, ...]], ...] = (
     (77, blocks.StreamsOffered, (NUMBER, NUMBERS)),
     (78, blocks.FetchBlock, (NUMBER, NUMBER, PARTITION, POSITION, NUMBER)),
     (79, blocks.BlockFetched, (NUMBER, POSITION, BLOB)),
+    (80, m.ReadPage, (NUMBER, NUMBER, DURATION, POSITION, PARTITION, CURSOR, PAGE_CONTENT)),
+    (81, m.Page, (NUMBER, POSITION, ROWS, BLOBS, PAGE_CONTENT, BLOBS, FLAG)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}
@@ -310,6 +314,7 @@ _PARALLEL: dict[type[Any], tuple[str, ...]] = {
     m.CopyReport: ("partitions", "marks"),
     rounds.Horizons: ("partitions", "horizons", "collected", "trees"),
     m.Scanned: ("keys", "records"),
+    m.Page: ("keys", "records"),
     m.Poll: ("handles", "names"),
     m.News: ("handles", "records", "seals"),
 }
@@ -458,6 +463,7 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     # Not handed over, because coordinators send it to replicas too. It takes no credit, because a
     # page waits for the background rate, and its member would seem to be stalled.
     m.Scan: _DATA_CALL | Trait.FOR_ANY_MEMBER | Trait.HEDGED,
+    m.ReadPage: _DATA_CALL | Trait.FOR_ANY_MEMBER | Trait.HEDGED,
     m.StatusRequest: _CALL | Trait.OPEN_TO_CLIENTS | Trait.FOR_ANY_MEMBER | Trait.HEDGED,
     m.ManageRequest: _CALL | Trait.FOR_ANY_MEMBER,
     # It waits at its member, so it takes no credit, and its latency says nothing.
@@ -495,7 +501,7 @@ TRAITS: Final[dict[type[Any], Trait]] = {
 
 CALL_ANSWERS: Final = frozenset(
     {
-        *(m.PutDone, m.GetDone, m.Scanned, m.AtomicDone, m.AtomicBatchDone),
+        *(m.PutDone, m.GetDone, m.Scanned, m.Page, m.AtomicDone, m.AtomicBatchDone),
         *(m.StatusReply, m.News, m.Published, m.Failed),
     }
 )

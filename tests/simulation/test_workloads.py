@@ -31,6 +31,7 @@ def test_an_unchanged_key_is_listed_once(families: tuple[tuple[str, float], ...]
     assert outcome.findings == []
     assert outcome.happened["listings"] > 10
     assert outcome.happened["keys that stood still"] > 20
+    assert outcome.happened["partitions that a listing skipped"] > 0
 
 
 def test_a_third_of_the_seeds_have_listings_and_a_third_concurrent_calls() -> None:

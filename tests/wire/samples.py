@@ -119,6 +119,8 @@ MESSAGES: tuple[Message, ...] = (
     blocks.StreamsOffered(132, [0, 133]),
     blocks.FetchBlock(134, 135, 136, b"\0\x88\0", 137),
     blocks.BlockFetched(138, b"\0\x89\0", b"block"),
+    m.ReadPage(130, 131, 132, ROWS[0], 133, NAMES[1], 3),
+    m.Page(134, ROWS[1], ROWS, [b"record", b""], 2, [bytes(16), b""], True),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -13,7 +13,7 @@ from typing import get_args
 import pytest
 
 from dynamokv.types import Consistency
-from dynamokv.wire import atomic, frame, polls, rounds
+from dynamokv.wire import atomic, frame, pages, polls, rounds
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.probes import State
@@ -128,6 +128,8 @@ TAGS = [
     (77, "StreamsOffered", "id partitions"),
     (78, "FetchBlock", "id epoch partition start size_bytes"),
     (79, "BlockFetched", "id following data"),
+    (80, "ReadPage", "id epoch budget_ms start until prefix content"),
+    (81, "Page", "id following keys records content fingerprints busy"),
 ]
 
 
@@ -185,6 +187,7 @@ def test_every_message_has_one_tag() -> None:
                 "UNSUPPORTED": 9,
             },
         ),
+        (pages.Content, {"FINGERPRINTS": 1, "HEADS": 2, "RECORDS": 3}),
         (polls.Feed, {"KEYS": 1, "REPLICAS": 2, "CHANNELS": 3, "OWNED_CHANNELS": 4}),
         (m.Management, {"LEAVE": 1, "REMOVE": 2, "RECOVER": 3, "PLAN": 4, "LIMIT": 5}),
         (atomic.Action, {"READ": 0, "WRITE": 1, "INCREMENT": 2, "TOUCH": 3}),

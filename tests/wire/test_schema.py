@@ -9,8 +9,8 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.wire import messages as m
-from dynamokv.wire import schema
-from dynamokv.wire.atomic import ANY_VERSION, NO_TOKEN, Action, encode_call
+from dynamokv.wire import pages, schema
+from dynamokv.wire.atomic import ANY_VERSION, NO_LEVEL, NO_TOKEN, Action, encode_call
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, name_of, row_key
 from dynamokv.wire.messages import Message
 from dynamokv.wire.probes import BOOT_MS_MAX, COUNTER_MAX
@@ -525,3 +525,19 @@ def test_only_a_write_of_a_lock_at_a_known_version_is_of_its_holder():
         atomic(Action.WRITE, COUNTER, 7),
     ]
     assert not any(map(schema.is_of_lease_holder, others))
+
+
+def test_a_request_for_a_page_names_no_keys_and_can_be_a_scan() -> None:
+    page = m.ReadPage(1, 2, 3, ROWS[0], 8, b"prefix", 1)
+    scan = m.Scan(1, 2, 3, False, ROWS[0], 8, b"prefix")
+    assert (page.names, page.level, page.partitions) == (
+        (),
+        NO_LEVEL,
+        (int.from_bytes(ROWS[0][:2]),),
+    )
+    assert m.scan_of(page) == m.scan_of(scan) == scan
+
+
+def test_a_fingerprint_depends_on_the_root_and_the_secret() -> None:
+    found = {pages.fingerprint_of(root, key) for root in (b"a", b"b") for key in (b"1", b"2")}
+    assert [len(it) for it in found] == [pages.FINGERPRINT_BYTES] * 4

@@ -6,6 +6,10 @@ valid whatever happens to the members.
 Rules:
     - Each page asks a quorum of the owners of its partitions, because one owner may have missed
       writes. It ends where the shortest answer ends.
+    - An owner first compares the roots of its Merkle trees with those of the quorum. As far as they
+      are equal, its own rows are the page, and no other owner reads anything
+      (``agreed_pages.py``). Only the first attempt does so, because a member that cannot store the
+      topology answers scans, but no comparisons.
     - If an owner refuses or is late, or the owners change, the page begins again. A page has no
       effects, so nothing is lost by that.
     - Pages are background work. They are not among the pending requests: a page that waits for the
@@ -23,6 +27,9 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
+from dynamokv.merkle.messages import SameRoots
+from dynamokv.protocol.coordinator import agreed_pages
+from dynamokv.protocol.coordinator.agreed_pages import Comparison
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.node_state import NodeState
@@ -33,10 +40,17 @@ from dynamokv.protocol.replica import read_rows, serve_scan
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import partition_of, partition_range
-from dynamokv.wire.messages import FailedCode, Scan, Scanned
+from dynamokv.wire.messages import FailedCode, Page, ReadPage, Scan, Scanned, scan_of
+from dynamokv.wire.pages import UNKNOWN, Content
 
 PAGE_BYTES: Final = limits.SCAN_PAGE_BYTES // 4
 """What a full page costs of the background rate: the time of its rows, on all members together."""
+
+PAGES_MAX: Final = 4 * limits.EXCHANGE_LISTINGS_MAX
+"""Pages that a member gathers at once. A listing has up to four under way."""
+
+PARTITIONS_MAX: Final = 128
+"""Partitions of one page. Their roots are compared in half a millisecond."""
 
 ATTEMPT_SECONDS: Final = 0.5
 """How long an attempt waits for its answers. It doubles each time."""
@@ -49,6 +63,9 @@ class _Page:
     """One page, which a client or this process waits for.
 
     Attributes:
+        content: what a ``ReadPage`` asks for; None for a ``Scan``.
+        may_compare: no attempt has been made yet.
+        comparison: of this attempt, if it compares roots.
         id: of the questions of the last attempt.
         version: of these questions.
         due: when the next attempt begins, in the clock's monotonic seconds.
@@ -58,9 +75,12 @@ class _Page:
         failed: owners that did not answer an earlier attempt; they are asked last.
     """
 
-    def __init__(self, origin: Origin, scan: Scan, deadline: float) -> None:
+    def __init__(self, origin: Origin, scan: Scan, content: int | None, deadline: float) -> None:
         self.origin = origin
         self.scan = scan
+        self.content = content
+        self.may_compare = True
+        self.comparison: Comparison | None = None
         self.deadline = deadline
         self.id = self.version = 0
         self.due = 0.0
@@ -91,15 +111,19 @@ class Scans:
             serve_scan(state, peer, scan) if scan.own else self.begin(Origin(peer, scan.id), scan)
         )
 
-    def begin(self, origin: Origin, scan: Scan) -> list[Effect]:
-        state, now = self._state, self._state.clock.monotonic()
-        until = min(scan.until, len(state.owners))
+    def begin(self, origin: Origin, request: Scan | ReadPage) -> list[Effect]:
+        state, now, scan = self._state, self._state.clock.monotonic(), scan_of(request)
+        first, content = partition_of(scan.start), getattr(request, "content", None)
+        until = min(scan.until, len(state.owners), first + PARTITIONS_MAX)
+        if content is not None and first < until:
+            # Its sender would rather ask another owner for the rest than get less of it.
+            until = first + max(1, len(agreed_pages.roots_of(state, range(first, until))))
         scan = scan._replace(own=True, until=until)
         if not scan.partitions:
             return [answer(origin, Scanned(origin.id, partition_range(until)[0], [], []))]
-        page = _Page(origin, scan, now + scan.budget_ms / 1000)
-        if len(self._pages) >= limits.EXCHANGE_LISTINGS_MAX:
-            text = f"this member already serves {len(self._pages)} key listings, which is its limit"
+        page = _Page(origin, scan, content, now + scan.budget_ms / 1000)
+        if len(self._pages) >= PAGES_MAX:
+            text = f"this member already serves {PAGES_MAX} pages of key listings, its limit"
             refused = state.overloaded(Refusal("overloaded_requests", text))
             return [answer(origin, page.quorum.failed_as(origin.id, *refused))]
         self._pages.append(page)
@@ -144,10 +168,23 @@ class Scans:
         page.due = min(now + page.timeout, page.deadline)
         page.timeout *= 2
         state.calls[page.id] = partial(self._on_answer, page)
+        return self._questions(page, now) or self._finish(page)
+
+    def _questions(self, page: _Page, now: float) -> list[Effect]:
+        """What an attempt sends to the other owners that it waits for."""
+        state, scan = self._state, page.scan
+        peers = [peer for peer in page.waiting if peer != state.node_id]
+        compares = page.may_compare and state.node_id in page.waiting
+        page.may_compare, page.comparison = False, None
+        roots = agreed_pages.roots_of(state, scan.partitions) if compares else {}
+        if len(roots) == len(scan.partitions):
+            page.comparison = comparison = Comparison(state, roots)
+            return [Send(peer, comparison.question(peer, page.id)) for peer in peers]
+        if page.content == Content.FINGERPRINTS:
+            return []
         budget_ms = max(1, round((page.deadline - now) * 1000))
         message = scan._replace(id=page.id, epoch=page.version, budget_ms=budget_ms)
-        effects: list[Effect] = [Send(peer, message) for peer in asked if peer != state.node_id]
-        return effects or self._finish(page)
+        return [Send(peer, message) for peer in peers]
 
     def _reachable(self, page: _Page) -> list[NodeId]:
         """The owners that can be asked, the preferred ones first."""
@@ -176,21 +213,61 @@ class Scans:
         owner = NodeId(peer)
         if owner not in page.waiting:
             return []
-        if type(message) is not Scanned or message.following <= page.scan.start:
+        if page.comparison and type(message) is SameRoots:
+            page.comparison.on_answer(owner, message)
+        elif not page.comparison and _goes_on(page.scan, message):
+            page.answers[owner] = message
+        else:
             self._retry(page, owner)
             return []
         page.waiting.remove(owner)
-        page.answers[owner] = message
         return [] if set(page.waiting) - {self._state.node_id} else self._finish(page)
 
     def _finish(self, page: _Page) -> list[Effect]:
-        """All others have answered: add this node's own rows, and reply."""
-        state, me, rows = self._state, self._state.node_id, dict[bytes, bytes]()
+        """All others have answered: reply."""
+        state = self._state
         if page.version != state.version:
             # This node may own less than when it chose the owners.
             self._void(page)
             page.due = 0.0
             return []
+        if page.content == Content.FINGERPRINTS:
+            unknown = [UNKNOWN] * len(page.scan.partitions)
+            found = page.comparison.fingerprints() if page.comparison else unknown
+            nothing = Scanned(0, partition_range(page.scan.until)[0], [], [])
+            return self._reply(page, nothing, found, 0)
+        return self._show_own(page, page.comparison) if page.comparison else self._merge(page)
+
+    def _show_own(self, page: _Page, comparison: Comparison) -> list[Effect]:
+        """Reply with this node's rows of the first partitions, in which the quorum agrees."""
+        state, scan = self._state, page.scan._replace(until=comparison.end)
+        if not scan.partitions:
+            self._settle(0)
+            page.timeout = ATTEMPT_SECONDS
+            return self._ask(page, state.clock.monotonic())
+        has_values = page.content == Content.RECORDS
+        try:
+            own = agreed_pages.read(state, scan, has_values=has_values)
+        except StorageError:
+            self._retry(page, state.node_id)
+            return []
+        found = agreed_pages.fingerprints_of(state, scan, own) if page.content else []
+        # One owner has read the rows instead of two.
+        cost = _cost_of(len(own.keys) + len(scan.partitions)) // 2
+        return self._reply(page, own, found, cost + has_values * sum(map(len, own.records)))
+
+    def _reply(self, page: _Page, rows: Scanned, found: list[bytes], cost: int) -> list[Effect]:
+        """End a page with these rows, and with the fingerprints ``found`` if it asks for some."""
+        self._end(page)
+        self._settle(cost)
+        origin, busy = page.origin, self._state.load.background_rate.share < 1
+        if page.content is None:
+            return [answer(origin, rows._replace(id=origin.id))]
+        return [answer(origin, Page(origin.id, *rows[1:], page.content, found, busy))]
+
+    def _merge(self, page: _Page) -> list[Effect]:
+        """Add this node's own rows to those of the others, and reply."""
+        state, me, rows = self._state, self._state.node_id, dict[bytes, bytes]()
         here = me in page.waiting
         following = min([it.following for it in page.answers.values()], default=b"\xff")
         if here:
@@ -218,15 +295,13 @@ class Scans:
                 return []
         self._end(page)
         keys = sorted(merged)
-        self._give_back(len(keys) + len(page.scan.partitions))
+        self._settle(min(PAGE_BYTES, _cost_of(len(keys) + len(page.scan.partitions))))
         shown = [merged[key] for key in keys]
         return [answer(page.origin, Scanned(page.origin.id, following, keys, shown))]
 
-    def _give_back(self, steps: int) -> None:
-        """Each page is paid for as a full one. Give back what this one did not use."""
-        unused = max(0.0, 1 - steps / (2 * limits.SCAN_PAGE_ITEMS))
-        now = self._state.clock.monotonic()
-        self._state.load.background_rate.spend(now, -round(PAGE_BYTES * unused))
+    def _settle(self, cost: int) -> None:
+        """Each attempt is paid for as a full page. Correct that to what it did cost."""
+        self._state.load.background_rate.spend(self._state.clock.monotonic(), cost - PAGE_BYTES)
 
     def _retry(self, page: _Page, failed: NodeId) -> None:
         """This owner cannot answer: ask others soon."""
@@ -246,3 +321,13 @@ class Scans:
     def _fail(self, page: _Page, code: FailedCode, detail: str) -> list[Effect]:
         self._end(page)
         return [answer(page.origin, page.quorum.failed_as(page.origin.id, code, detail))]
+
+
+def _goes_on(scan: Scan, message: Any) -> bool:
+    """Whether this is an answer to the scan that brings the listing further."""
+    return type(message) is Scanned and message.following > scan.start
+
+
+def _cost_of(steps: int) -> int:
+    """What so many rows and partitions of a merged page cost of the background rate."""
+    return PAGE_BYTES * steps // (2 * limits.SCAN_PAGE_ITEMS)

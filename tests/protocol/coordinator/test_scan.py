@@ -8,7 +8,8 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.coordinator.scan import AGAIN_SECONDS, ATTEMPT_SECONDS
+from dynamokv.protocol.coordinator import agreed_pages
+from dynamokv.protocol.coordinator.scan import AGAIN_SECONDS, ATTEMPT_SECONDS, PAGES_MAX
 from dynamokv.protocol.effects import Effect
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -34,6 +35,12 @@ FIRST = partition_range(0)[0]
 OLD, NEW = record((ELSE, NOW - 9, b"old")), record((ELSE, NOW - 5, b"newer"))
 BESIDE = record((OTHER, NOW - 5, b"beside"))
 NAMES = [name_of(b"", b"k%d" % number) for number in range(20)]
+
+
+@pytest.fixture(autouse=True)
+def without_trees(monkeypatch: pytest.MonkeyPatch) -> None:
+    """All pages are merged here. Those of owners with equal trees are in ``test_agreed_pages``."""
+    monkeypatch.setattr(agreed_pages, "roots_of", lambda *_: {})
 
 
 def request(
@@ -273,13 +280,13 @@ def test_a_page_that_never_had_its_turn_fails() -> None:
 
 def test_there_is_a_limit_to_pages() -> None:
     lone = SingleNode()
-    for ticket in range(limits.EXCHANGE_LISTINGS_MAX):
+    for ticket in range(PAGES_MAX):
         assert no_reply(ask(lone, ticket=ticket))
-    assert failed(ask(lone, ticket=99)) is FailedCode.OVERLOADED
+    assert failed(ask(lone, ticket=999)) is FailedCode.OVERLOADED
     lone.step(e.Forget(3))
-    lone.step(e.Forget(99))
-    assert len(lone.node.scans) == limits.EXCHANGE_LISTINGS_MAX - 1
-    assert no_reply(ask(lone, ticket=99))
+    lone.step(e.Forget(999))
+    assert len(lone.node.scans) == PAGES_MAX - 1
+    assert no_reply(ask(lone, ticket=999))
 
 
 # --- an owner's own rows --------------------------------------------------------------------------

@@ -8,6 +8,8 @@ Rules:
     - A page that fails is asked for again: it has no effects.
     - A key stood still if all its writes were at their quorum when the listing began, and none was
       made until its end. It has to be shown if its values do not expire.
+    - Some pages are asked for as a backup does: a partition whose confirmed fingerprint is that of
+      an earlier page is not read, and the keys of that page count as shown.
     - Everything is drawn from streams of their own: a plan without them is the run that it was.
 """
 
@@ -22,6 +24,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import partition_of, partition_range
 from dynamokv.wire.messages import Message
+from dynamokv.wire.pages import Content
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.key_history import KeyHistory
 from tests.simulation.campaign.workload import Workload
@@ -34,6 +37,9 @@ LISTINGS_PER_REQUEST: Final = 0.05
 
 WIDTHS: Final = (1, 3, 8, 64)
 """Partitions of a page."""
+
+CONTENTS: Final = (None, None, Content.HEADS, Content.RECORDS, *[Content.FINGERPRINTS] * 2)
+"""What a page asks for; None is a plain scan."""
 
 AGAIN_SECONDS: Final = 0.05
 
@@ -51,6 +57,7 @@ class Lister:
     Attributes:
         still: rows that have to be shown, each with the number of its writes.
         shown: how often each row was shown with a value.
+        known: the rows with a value that a whole partition had, by its number and fingerprint.
     """
 
     def __init__(self, world: ProcessManager, number: int) -> None:
@@ -59,6 +66,7 @@ class Lister:
         self.random = Random(f"{world.plan.seed} lister {number}")
         self.still: dict[bytes, int] = {}
         self.shown: Counter[bytes] = Counter()
+        self.known: dict[tuple[int, bytes], list[bytes]] = {}
         self._start = b""
         self._turn = 0
 
@@ -91,7 +99,9 @@ class Lister:
         )
         turn = self._turn
         budget_ms = self.world.plan.budget_ms
-        request = m.Scan(0, 0, budget_ms, False, self._start, until, b"")
+        request: Message = m.Scan(0, 0, budget_ms, False, self._start, until, b"")
+        if content := self.random.choice(CONTENTS):
+            request = m.ReadPage(0, 0, budget_ms, self._start, until, b"", int(content))
 
         def done(reply: Message) -> None:
             if self._turn == turn:
@@ -100,17 +110,42 @@ class Lister:
         self.workload.ask(self.random.choice(users), request, done, self.random)
 
     def _on_page(self, reply: Message) -> None:
-        if type(reply) is not m.Scanned:
+        if not isinstance(reply, m.Scanned | m.Page):
             self._later(AGAIN_SECONDS, self._ask)
             return
-        pairs = zip(reply.keys, reply.records, strict=True)
-        self.shown.update([key for key, record in pairs if records.live_values(record, 0)])
-        self._start = reply.following
+        if type(reply) is m.Page and reply.content == Content.FINGERPRINTS:
+            self._skip(reply.fingerprints)
+        else:
+            self._take(reply)
         if partition_of(self._start) < self.world.plan.partitions:
             self._later(0, self._ask)
             return
         self._check()
         self.rest()
+
+    def _skip(self, fingerprints: list[bytes]) -> None:
+        for partition, fingerprint in enumerate(fingerprints, partition_of(self._start)):
+            first, end = partition_range(partition)
+            if (partition, fingerprint) not in self.known or self._start != first:
+                return
+            self.shown.update(self.known[partition, fingerprint])
+            self._start = end
+            self.workload.happened["partitions that a listing skipped"] += 1
+
+    def _take(self, page: m.Scanned | m.Page) -> None:
+        pairs = zip(page.keys, page.records, strict=True)
+        keys = [key for key, record in pairs if records.live_values(record, 0)]
+        fingerprints = page.fingerprints if type(page) is m.Page else []
+        for partition, fingerprint in enumerate(fingerprints, partition_of(self._start)):
+            first, end = partition_range(partition)
+            if fingerprint and self._start <= first and end <= page.following:
+                own = [key for key in keys if partition_of(key) == partition]
+                if self.known.setdefault((partition, fingerprint), own) != own:
+                    key = min({*own} ^ {*self.known[partition, fingerprint]})
+                    text = "it is in only one of two pages with the same fingerprint"
+                    self.workload.history.report(Rule.QUORUM, key, text)
+        self.shown.update(keys)
+        self._start = page.following
 
     def _check(self) -> None:
         history = self.workload.history

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from dynamokv.protocol.coordinator.agreed_pages import Comparison
 from dynamokv.protocol.coordinator.scan import Scans
 from tests.simulation.mutants.patch import Edit, Mutant
 
@@ -16,7 +17,12 @@ LISTINGS: Final = (
     Mutant(
         "a page ends where the longest answer does",
         "behind the end of an answer are rows that it did not show",
-        (Edit(Scans._finish, "min(following, own.following)", "max(following, own.following)"),),
+        (Edit(Scans._merge, "min(following, own.following)", "max(following, own.following)"),),
+    ),
+    Mutant(
+        "an owner lists alone although the roots differ",
+        "the other owners of the quorum have writes that it has missed",
+        (Edit(Comparison.on_answer, "{*self._asked[peer]}", "set()"),),
     ),
     Mutant(
         "a page counts a copy that this node has no more",

@@ -1,0 +1,96 @@
+"""Pages from one copy: a digest read (as in Cassandra) whose digests are the roots of Merkle trees.
+
+If a quorum of a partition's owners has the same root, each of them has every write that was
+acknowledged at a quorum before the comparison began. So one of them can list the partition alone.
+
+Rules:
+    - A partition counts as equal only if every owner that was asked for it says so. An owner whose
+      tree is unknown does not.
+    - The rows are read after the comparison, and may be newer. The fingerprint that comes with them
+      describes what was read, not what was compared.
+    - While a write is under way, the store may show it before the tree does. The rows then get no
+      fingerprint, because a later backup would trust it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from dynamokv.merkle.messages import CompareRoots, SameRoots
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import read_partitions
+from dynamokv.types import NodeId
+from dynamokv.wire import record as records
+from dynamokv.wire.keys import partition_range
+from dynamokv.wire.messages import Scan, Scanned
+from dynamokv.wire.pages import UNKNOWN, fingerprint_of
+
+PAGES_AT_ONCE: Final = 4
+"""Size of such a page at the full background rate, in merged pages: some 4 ms of work."""
+
+
+def roots_of(state: NodeState, partitions: Iterable[int]) -> dict[int, bytes]:
+    """The roots of the first partitions, as far as this node counts for them and has a tree."""
+    roots = {}
+    for partition in partitions:
+        root = state.trees.root(partition)
+        if root is None or state.node_id not in state.holders(partition):
+            break
+        roots[partition] = root
+    return roots
+
+
+class Comparison:
+    """The roots of consecutive partitions, and what other owners have said about them."""
+
+    def __init__(self, state: NodeState, roots: dict[int, bytes]) -> None:
+        self._state = state
+        self._roots = roots
+        self._asked: dict[NodeId, list[int]] = {}
+        self._differing: set[int] = set()
+
+    def question(self, peer: NodeId, id: int) -> CompareRoots:
+        """The question for an owner of some of the partitions."""
+        state = self._state
+        asked = self._asked[peer] = [it for it in self._roots if peer in state.holders(it)]
+        return CompareRoots(id, state.version, asked, [self._roots[it] for it in asked])
+
+    def on_answer(self, peer: NodeId, answer: SameRoots) -> None:
+        self._differing |= {*self._asked[peer]}.difference(answer.partitions)
+
+    @property
+    def end(self) -> int:
+        """The first partition that this node cannot show alone."""
+        known = self._state.trees.by_partition
+        others = (it for it in self._roots if it in self._differing or it not in known)
+        return next(others, max(self._roots) + 1)
+
+    def fingerprints(self) -> list[bytes]:
+        """For each partition, the fingerprint on which the owners agree."""
+        return [
+            UNKNOWN if partition in self._differing else _fingerprint(self._state, root)
+            for partition, root in self._roots.items()
+        ]
+
+
+def read(state: NodeState, scan: Scan, *, has_values: bool) -> Scanned:
+    """The first rows of partitions that have a tree. Raises ``StorageError``."""
+    filled = filter(state.trees.rows, scan.partitions)
+    pages = state.load.background_rate.part_of(PAGES_AT_ONCE)
+    shown = bytes if has_values else records.without_values
+    return read_partitions(state, scan, filled, pages, shown)
+
+
+def fingerprints_of(state: NodeState, scan: Scan, rows: Scanned) -> list[bytes]:
+    """The fingerprints of the partitions that ``read`` has just shown, wholly or in part."""
+    shown = [it for it in scan.partitions if partition_range(it)[0] < rows.following]
+    return [
+        UNKNOWN if state.reader.is_changing(*partition_range(it)) else _fingerprint(state, root)
+        for it, root in roots_of(state, shown).items()
+    ]
+
+
+def _fingerprint(state: NodeState, root: bytes) -> bytes:
+    assert state.topology is not None
+    return fingerprint_of(root, state.topology.context_key)

@@ -1,0 +1,87 @@
+"""Messages by which a backup or an export reads a ring page by page.
+
+A *fingerprint* identifies all that a partition holds: the versions of its keys, with their expiry
+times, and its tombstones. It is a keyed hash of the root of the partition's Merkle tree.
+
+Rules: those of ``wire.polls``. A member that has not answered with ``Features`` gets a ``Scan`` in
+place of a ``ReadPage``.
+"""
+
+from __future__ import annotations
+
+from _blake2 import blake2b  # as hashlib has it, which loads OpenSSL as well
+from enum import IntEnum
+from typing import Final
+
+from dynamokv.classes import NamedTuple
+from dynamokv.wire.atomic import NO_LEVEL
+from dynamokv.wire.keys import partition_of
+
+FINGERPRINT_BYTES: Final = 16
+
+UNKNOWN: Final = b""
+"""In place of a fingerprint."""
+
+
+class Content(IntEnum):
+    """What a page is to show. Append only."""
+
+    FINGERPRINTS = 1
+    """No rows, and only the fingerprints that a quorum of the owners has confirmed."""
+
+    HEADS = 2
+    """Rows without their values."""
+
+    RECORDS = 3
+    """Rows with their values."""
+
+
+class ReadPage(NamedTuple):
+    """A ``Scan`` that asks for more. It is answered by ``Page`` if a quorum of the owners has equal
+    copies, and otherwise by ``Scanned``, as that scan would be."""
+
+    id: int
+    epoch: int
+    budget_ms: int
+    start: bytes
+    until: int
+    prefix: bytes
+    content: int
+
+    @property
+    def names(self) -> tuple[bytes, ...]:
+        """It names no keys, unlike the other requests of applications."""
+        return ()
+
+    @property
+    def level(self) -> int:
+        """No consistency level, because it always asks a quorum."""
+        return NO_LEVEL
+
+    @property
+    def partitions(self) -> tuple[int]:
+        """Sender and receiver must agree on the owners of the first partition. Otherwise a client
+        would go on asking a former owner, which can only merge."""
+        return (partition_of(self.start),)
+
+
+class Page(NamedTuple):
+    """``Scanned``, with the ``content`` that was asked for.
+
+    ``fingerprints`` are those of the partitions from that of ``start`` on, in the state that the
+    rows show. ``busy``: the member has lowered its background rate, because requests suffer.
+    """
+
+    id: int
+    following: bytes
+    keys: list[bytes]
+    records: list[bytes]
+    content: int
+    fingerprints: list[bytes]
+    busy: bool
+
+
+def fingerprint_of(root: bytes, context_key: bytes) -> bytes:
+    """The fingerprint for this root. The root itself would help a client to guess the secret seed
+    of the trees."""
+    return blake2b(root, digest_size=FINGERPRINT_BYTES, key=context_key, person=b"root").digest()
