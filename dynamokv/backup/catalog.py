@@ -31,6 +31,7 @@ from typing import Any, Final
 from dynamokv.backup import frames, lists
 from dynamokv.backup.frames import Kind
 from dynamokv.backup.lists import Entry
+from dynamokv.backup.partitions import Partition, partitions_in
 from dynamokv.backup.targets import BACKUP_NAME, FILE_NAME, AccessDenied, Target
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import BackupDamaged, BackupError
@@ -42,7 +43,7 @@ CURE: Final = "restore another backup, or delete this file and make a new backup
 """A new backup copies again what was in a file that is gone."""
 
 _TIME: Final = "%Y%m%dT%H%M%SZ"
-_FIELDS: Final = [bytes, str, int, int, int, list, list]
+_FIELDS: Final = [bytes, str, int, int, int, list, list, list]
 
 _log = get_logger("dynamokv.backup")
 
@@ -57,6 +58,7 @@ class Manifest(NamedTuple):
         keys: how many.
         lists: its lists in order, each as [name, size].
         data: the data files that it needs, each as [name, size, how many of these bytes].
+        table: its partitions, as they are stored (``partitions.py``); none before version 2.
     """
 
     ring: bytes
@@ -66,6 +68,12 @@ class Manifest(NamedTuple):
     keys: int
     lists: list[list[Any]]
     data: list[list[Any]]
+    table: list[Any]
+
+    @property
+    def partitions(self) -> list[Partition]:
+        """The partitions in its table. Raises ``ValueError`` if that is malformed."""
+        return partitions_in(self.table, [it[0] for it in self.lists], [it[0] for it in self.data])
 
     @property
     def needed_bytes(self) -> int:
@@ -254,8 +262,10 @@ def manifest_in(item: Any) -> Manifest:
     Raises:
         ValueError: it is none.
     """
+    if type(item) is list and len(item) == len(_FIELDS) - 1:
+        item = [*item, []]  # version 1
     if type(item) is not list or [type(field) for field in item] != _FIELDS:
-        raise ValueError("the backup manifest does not have the expected seven fields")
+        raise ValueError("the backup manifest does not have the expected fields")
     manifest = Manifest(*item)
     for column, types in ((manifest.lists, [str, int]), (manifest.data, [str, int, int])):
         for file in column:
@@ -266,6 +276,8 @@ def manifest_in(item: Any) -> Manifest:
                     f"the backup manifest lists {file[0]!r}, which is not a valid name for a "
                     "backup file"
                 )
+    if manifest.table and sum(it.keys for it in manifest.partitions) != manifest.keys:
+        raise ValueError("the partitions in the backup manifest do not add up to its keys")
     return manifest
 
 

@@ -1,51 +1,36 @@
-"""Incremental backups: a listing of the ring is merged with the lists of earlier backups, and only
-records that have changed are read.
+"""Incremental backups: unchanged partitions are taken over from the last backup. A listing of the
+others is merged with its lists, and only records that have changed are copied.
 
 Rules:
-    - The dots of a record show whether it has changed, because a dot identifies one write. So a key
-      whose expiry was extended is not copied again, and only its list entry is new.
     - Each backup lists all its keys, so it can be restored without the lists of other backups.
       Deleted keys are not listed.
-    - The values of an interrupted backup are reused, but the keys are listed again. So a backup
-      shows the ring as it was during its own run, not partly as it was days before.
-    - A data file of which only a small part is still needed is no longer referred to. Its remaining
-      values are copied, so that pruning can free its space.
+    - Pages come with their values while most keys are new. Otherwise the few new records are read
+      by their keys.
 """
 
 from __future__ import annotations
 
 import os
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from itertools import chain
+from itertools import starmap
 from typing import Final
 
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.backup.catalog import Catalog, Manifest
-from dynamokv.backup.lists import Entry
+from dynamokv.backup.catalog import Catalog
+from dynamokv.backup.earlier import Earlier
 from dynamokv.backup.pace import Pace
-from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows
+from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.targets import open_target
 from dynamokv.backup.writer import Writer
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import BackupDamaged, UsageError
-from dynamokv.logs import get_logger
 from dynamokv.wire import record as records
-from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_name
+from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_name, partition_of
 
 SHARE: Final = 0.5
-"""Default part of the time in which a backup sends requests."""
-
-WORTH_KEEPING: Final = 1 / 4
-"""The part of a data file that has to be needed for a new backup to refer to it."""
-
-ROWS_AT_ONCE: Final = 4096
-"""Listed rows that wait until enough of them have to be read."""
-
-
-_log = get_logger("dynamokv.backup")
-
-_COPIED_AGAIN: Final = "an earlier backup is damaged, so its keys are copied again: %s"
+"""Default part of the time in which a backup sends requests while the ring is busy."""
 
 
 class Summary(NamedTuple):
@@ -73,7 +58,7 @@ class Progress(NamedTuple):
     """A progress report of a backup, restore, verification, export or import.
 
     Attributes:
-        done: the completed fraction, from 0 to 1. Always 0 for an import.
+        done: the completed fraction, from 0 to 1. Always 0 for an import whose size is unknown.
         keys: the number of keys processed so far.
         copied: the bytes written to the backup so far. 0 except in ``create``.
     """
@@ -102,8 +87,9 @@ def create(
             have stored there are not copied again.
         keep: the number of backups to retain, including the new backup. Older backups are deleted.
             None retains all.
-        share: the fraction of time spent sending requests, above 0 and at most 1. The backup pauses
-            for the rest, to limit the load on the ring.
+        share: the fraction of time spent sending requests, above 0 and at most 1, while the ring's
+            other requests are slowed down. The backup pauses for the rest. On an idle ring, it
+            never pauses.
         progress: called with a ``Progress`` after each page of keys.
 
     Returns:
@@ -121,17 +107,16 @@ def create(
     pace = Pace(store, share)
     with closing(open_target(place, writes=True)) as target:
         catalog, rows = Catalog(target), RingRows(store, pace)
-        (ring, cluster), clock = rows.ring, rows.scope.clock
+        ring, clock = rows.ring, rows.scope.clock
         began_ms = clock.wall_ms()
         name = catalog.new_name(began_ms)
         writer = Writer(target, name)
-        copier = _Copier(rows, writer, _Earlier(catalog, ring))
-        for page in rows.pages():
-            copier.take(page)
-            progress(Progress(rows.done, writer.keys, writer.copied))
-        copier.settle()
+        copier = _Copier(rows, writer, Earlier(catalog, ring[0], began_ms, rows.confirmed))
+        for done in copier.steps():
+            progress(Progress(done, writer.keys, writer.copied))
         catalog.refresh()
-        manifest = writer.finish(ring, cluster, began_ms, clock.wall_ms(), catalog.sizes)
+        times_ms = began_ms, clock.wall_ms()
+        manifest = writer.finish(ring, times_ms, copier.fingerprints(), catalog.sizes)
         pruned = _pruned(catalog, name, keep)
         progress(Progress(1.0, writer.keys, writer.copied))
     return Summary(name, writer.keys, copier.read, writer.copied, manifest.needed_bytes, pruned)
@@ -147,99 +132,54 @@ def _pruned(catalog: Catalog, name: str, keep: int | None) -> list[str]:
         ) from error
 
 
-class _Earlier:
-    """The keys of earlier backups of this ring, in its order, each with its latest record.
+class _Copier:
+    """Passes the keys of the ring on to the writer in their order, with the records that it needs.
 
-    The lists of an interrupted backup reach up to some key. Behind it, those of the backup before
-    it go on. What is damaged or gone counts as if it had never been copied.
+    Attributes:
+        read: keys whose records were copied.
     """
 
-    def __init__(self, catalog: Catalog, ring: bytes) -> None:
-        self._catalog = catalog
-        self._usable = set(catalog.sizes)
-        self._sources: list[list[str]] = []
-        last = ""
-        for name in reversed(catalog.finished):
-            manifest = self._manifest(name)
-            if manifest is not None and manifest.ring == ring:
-                last = name
-                self._sources = [[name for name, _ in manifest.lists]]
-                self._usable -= {
-                    name
-                    for name, size, needed in manifest.data
-                    if catalog.sizes.get(name) != size or needed < size * WORTH_KEEPING
-                }
-                break
-        newer = [name for name in reversed(catalog.unfinished) if name > last]
-        self._sources = [catalog.lists_of(name) for name in newer] + self._sources
-        self._entries = self._merged()
-        self._next = next(self._entries, None)
-
-    def find(self, key: bytes, record: bytes) -> Entry | None:
-        """The entry for this key, if its record has not changed. Keys have to come in order."""
-        while self._next is not None and self._next.key < key:
-            self._next = next(self._entries, None)
-        entry = self._next
-        if entry is None or entry.key != key or entry.frame.file not in self._usable:
-            return None
-        if entry.record == record:
-            return entry
-        if is_atomic_name(key[ROW_PREFIX_BYTES:]):
-            # Its expiry is a part of what was read.
-            return None
-        same = records.dots_of(entry.record) == records.dots_of(record)
-        return entry._replace(record=record) if same else None
-
-    def _manifest(self, name: str) -> Manifest | None:
-        try:
-            return self._catalog.manifest(name)
-        except BackupDamaged as error:
-            _log.warning(_COPIED_AGAIN, error)
-            return None
-
-    def _merged(self) -> Iterator[Entry]:
-        last = b""
-        names = chain.from_iterable(self._sources)
-        for name in filter(self._catalog.sizes.__contains__, names):
-            try:
-                for entry in self._catalog.entries([name]):
-                    if entry.key > last:
-                        last = entry.key
-                        yield entry
-            except BackupDamaged as error:
-                _log.warning(_COPIED_AGAIN, error)
-
-
-class _Copier:
-    """Passes listed rows on to the writer in their order, and reads the records that it needs."""
-
-    def __init__(self, rows: RingRows, writer: Writer, earlier: _Earlier) -> None:
+    def __init__(self, rows: RingRows, writer: Writer, earlier: Earlier) -> None:
         self.read = 0
         self._rows = rows
         self._writer = writer
         self._earlier = earlier
-        self._listed: list[tuple[bytes, bytes, Entry | None]] = []
-        self._changed: list[tuple[bytes, bytes]] = []
+        self._unchanged = deque(earlier.unchanged.items())
 
-    def take(self, page: list[tuple[bytes, bytes]]) -> None:
-        """The next rows of the ring."""
-        for key, record in page:
-            entry = self._earlier.find(key, record)
-            self._listed.append((key, record, entry))
-            if entry is None:
-                self._changed.append((key, record))
-            if len(self._changed) >= READ_AT_ONCE or len(self._listed) >= ROWS_AT_ONCE:
-                self.settle()
+    def steps(self) -> Iterator[float]:
+        """Copy all. Yields the part that is done, after each page."""
+        rows = self._rows
+        rows.with_values = self._earlier.is_empty
+        for page in rows.pages(without=self._earlier.unchanged):
+            if page:
+                self._take_over(until=partition_of(page[0][0]))
+                self._copy(page)
+            yield rows.done
+        self._take_over(until=rows.partitions)
+        yield 1.0
 
-    def settle(self) -> None:
-        """Read the records that have changed, and write all rows so far."""
-        found = self._rows.records(self._changed) if self._changed else {}
+    def fingerprints(self) -> list[bytes]:
+        """Those of all partitions, as they were copied."""
+        kept = {number: it.fingerprint for number, it in self._earlier.unchanged.items()}
+        found = self._rows.fingerprints | kept
+        return [found[number] for number in range(self._rows.partitions)]
+
+    def _take_over(self, until: int) -> None:
+        while self._unchanged and self._unchanged[0][0] < until:
+            number, partition = self._unchanged.popleft()
+            listed = map(self._earlier.frames_at, partition.extents)
+            self._writer.take_over(number, partition, listed)
+
+    def _copy(self, page: list[tuple[bytes, bytes]]) -> None:
+        entries = list(starmap(self._earlier.find, page))
+        changed = [row for row, entry in zip(page, entries, strict=True) if entry is None]
+        found = self._rows.records(changed)
         self.read += len(found)
-        for key, listed, entry in self._listed:
+        self._rows.with_values = 2 * len(changed) > len(page)
+        for (key, listed), entry in zip(page, entries, strict=True):
             if entry is not None:
                 self._writer.keep(entry)
             elif record := found.get(key):
                 is_atomic = is_atomic_name(key[ROW_PREFIX_BYTES:])
                 shown = listed if is_atomic else records.without_values(record)
                 self._writer.add(key, shown, record)
-        self._listed, self._changed = [], []

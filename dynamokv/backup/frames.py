@@ -2,7 +2,7 @@
 
 ::
 
-    header   "dynamokv" | version u16 = 1 | kind u16
+    header   "dynamokv" | version u16 | kind u16
     frame    length u32 | checksum u64 | zstd of one CBOR item
 
 Rules:
@@ -27,7 +27,6 @@ from dynamokv import limits
 from dynamokv.wire import codec
 
 MAGIC: Final = b"dynamokv"
-VERSION: Final = 1
 
 ITEM_BYTES_MAX: Final = limits.FRAME_BYTES_MAX
 """The largest item. One record has 24 MiB at most, so a larger size is damage."""
@@ -37,6 +36,8 @@ LEVEL: Final = 3
 
 _HEADER = Struct(">8sHH")
 _FRAME = Struct(">IQ")
+
+_TRUNCATED: Final = "a frame of the backup file is truncated"
 
 HEADER_BYTES: Final = _HEADER.size
 
@@ -49,9 +50,13 @@ class Kind(IntEnum):
     MANIFEST = 18
 
 
+VERSIONS: Final = {Kind.DATA: 1, Kind.LIST: 1, Kind.MANIFEST: 2}
+"""The version that is written of each kind. All earlier ones are read."""
+
+
 def header(kind: Kind) -> bytes:
     """The start of a file."""
-    return _HEADER.pack(MAGIC, VERSION, kind)
+    return _HEADER.pack(MAGIC, VERSIONS[kind], kind)
 
 
 def frame(item: Any) -> bytes:
@@ -66,12 +71,7 @@ def item_in(data: bytes) -> Any:
     Raises:
         ValueError: these bytes are no frame, or a damaged one.
     """
-    if len(data) < _FRAME.size:
-        raise ValueError("a frame of the backup file is truncated")
-    length, checksum = _FRAME.unpack_from(data)
-    body = data[_FRAME.size :]
-    if length != len(body) or xxh3_64_intdigest(body, length) != checksum:
-        raise ValueError("a frame of the backup file fails its checksum")
+    body = _body_of(data)
     try:
         if not 0 <= frame_content_size(body) <= ITEM_BYTES_MAX:
             raise ValueError("a frame of the backup file declares an impossible uncompressed size")
@@ -87,20 +87,48 @@ def items_in(data: bytes, kind: Kind) -> Iterator[Any]:
     Raises:
         ValueError: it is of another kind or version, or damaged.
     """
+    check_header(data, kind)
+    yield from map(item_in, split(data, _HEADER.size))
+
+
+def check_header(data: bytes, kind: Kind) -> None:
+    """Raise ``ValueError`` unless this is the start of a file of this kind that can be read."""
     if len(data) < _HEADER.size:
         raise ValueError("the backup file is shorter than its header")
     magic, version, found = _HEADER.unpack_from(data)
     if magic != MAGIC or found != kind:
         raise ValueError(f"the file is not a {kind.name.lower()} file of a dynamokv backup")
-    if version != VERSION:
+    if not 0 < version <= VERSIONS[kind]:
         raise ValueError(
-            f"the backup file has format version {version}, but this library reads version "
-            f"{VERSION}: upgrade dynamokv"
+            f"the backup file has format version {version}, but this library reads up to version "
+            f"{VERSIONS[kind]}: upgrade dynamokv"
         )
-    at = _HEADER.size
+
+
+def check(data: bytes, length: int) -> None:
+    """Raise ``ValueError`` unless these are undamaged frames of so many bytes. Nothing is
+    decoded."""
+    if len(data) != length:
+        raise ValueError(_TRUNCATED)
+    for one in split(data):
+        _body_of(one)
+
+
+def split(data: bytes, at: int = 0) -> Iterator[bytes]:
+    """The frames from this offset on. Raises ``ValueError`` if the last has no whole head."""
     while at < len(data):
         if len(data) - at < _FRAME.size:
-            raise ValueError("a frame of the backup file is truncated")
+            raise ValueError(_TRUNCATED)
         end = at + _FRAME.size + _FRAME.unpack_from(data, at)[0]
-        yield item_in(data[at:end])
+        yield data[at:end]
         at = end
+
+
+def _body_of(data: bytes) -> bytes:
+    if len(data) < _FRAME.size:
+        raise ValueError(_TRUNCATED)
+    length, checksum = _FRAME.unpack_from(data)
+    body = data[_FRAME.size :]
+    if length != len(body) or xxh3_64_intdigest(body, length) != checksum:
+        raise ValueError("a frame of the backup file fails its checksum")
+    return body

@@ -1,26 +1,31 @@
-"""The rows of a ring, as any client can read them: a range scan for the keys, quorum reads for the
-records.
+"""The rows of a ring, as any client can read them: page by page, each confirmed by a quorum of its
+owners.
 
 Rules:
     - Rows come without their values, in an order that is fixed when the ring is founded. Two
       listings can be compared side by side.
-    - A record is first read from one owner. If it has the versions that the quorum has listed, it
-      is current, and no other owner has to be asked. Otherwise a quorum is.
-    - Members limit the rate of listings themselves, so pauses follow the reads only.
+    - If the owners agree, a page can have its values. Otherwise, and from members of an earlier
+      release, it has none. A record is then first read from one owner. If it has the versions
+      that the quorum has listed, it is current. Otherwise a quorum is asked.
+    - Each page says whether the requests of its member suffer, and pauses are made only then. A
+      merged page does not say it. Members limit the rate of those themselves, so pauses follow the
+      reads of its records only.
     - An atomic key is read as an atomic key, because only a majority decides what it holds. Its
       record here has one version, whose time is the version of the key.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
+from functools import partial
+from itertools import groupby
 from typing import Final, TypeVar
 
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.batches import together
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.calls import Call, Scope
-from dynamokv.api.listing import Pages
+from dynamokv.api.calls import Call, Scope, is_shown
+from dynamokv.api.read_ahead import ReadAhead, Span
 from dynamokv.api.record_reads import read_records
 from dynamokv.api.resolvers import keep_all
 from dynamokv.api.sessions.session import Access
@@ -34,9 +39,11 @@ from dynamokv.wire.keys import (
     ROW_PREFIX_BYTES,
     atomic_name,
     is_atomic_name,
-    is_lease_name,
+    is_lease_row,
     partition_of,
+    partition_range,
 )
+from dynamokv.wire.pages import UNKNOWN, Content
 
 T = TypeVar("T")
 
@@ -55,11 +62,18 @@ class RingRows:
     Attributes:
         scope: the client's, for all buckets and all siblings.
         done: the part of the rows that were listed, from 0 to 1.
+        with_values: whether the next pages are to bring their values along, for ``records``.
+        fingerprints: for each partition that was listed, that of the state which its rows show;
+            ``UNKNOWN`` if they show no single state.
     """
 
     def __init__(self, store: BlockingStore, pace: Pace) -> None:
         self.scope = store._scope._replace(prefix=b"", resolver=keep_all)
         self.done = 0.0
+        self.with_values = True
+        self.fingerprints: dict[int, bytes] = {}
+        self._last: m.Scanned | m.Page | None = None
+        self._brought: dict[bytes, bytes] = {}
         self._session: Access = store._session
         self._pace = pace
 
@@ -70,18 +84,66 @@ class RingRows:
         assert topology is not None, "a client is open once it knows the topology"
         return topology.cluster_id, topology.cluster
 
-    def pages(self) -> Iterator[list[tuple[bytes, bytes]]]:
+    @property
+    def partitions(self) -> int:
+        """The number of the ring's partitions."""
+        return len(self._session.running().state.owners)
+
+    def confirmed(self) -> list[bytes]:
+        """For each partition, the fingerprint on which a quorum of its owners agrees, if any."""
+        found = [UNKNOWN] * self.partitions
+        ahead = ReadAhead(self._spans(()), partial(self._request, Content.FINGERPRINTS))
+        while not ahead.over:
+            start, page = self._pace.run(ahead.next_page, rests=False)
+            for partition, fingerprint in _fingerprints_in(start, page):
+                found[partition] = fingerprint
+        return found
+
+    def pages(self, without: Container[int] = ()) -> Iterator[list[tuple[bytes, bytes]]]:
         """All row keys in order, page by page, with their records, which are without values. Keys
-        without a living value are left out, and so are locks and elections."""
-        pages = Pages(self.scope)
-        while not pages.over:
-            rows = self._pace.run(lambda: pages.rows(self._session), rests=False)
-            yield [row for row in rows if not is_lease_name(row[0][ROW_PREFIX_BYTES:])]
-            self.done = min(1.0, partition_of(pages.start) / max(1, pages.partitions))
+        without a living value are left out, and so are locks and elections, and the partitions
+        ``without``."""
+        ahead = ReadAhead(self._spans(without), self._request_rows)
+        while not ahead.over:
+            is_busy = type(self._last) is m.Page and self._last.busy
+            start, page = self._pace.run(ahead.next_page, rests=is_busy)
+            self._last, self._brought, heads = page, {}, page.records
+            if type(page) is m.Page and page.content == Content.RECORDS:
+                pairs = zip(page.keys, page.records, strict=True)
+                self._brought = {key: it for key, it in pairs if key[ROW_PREFIX_BYTES] < _ATOMIC}
+                heads = list(map(records.without_values, page.records))
+            for partition, fingerprint in _fingerprints_in(start, page):
+                if self.fingerprints.setdefault(partition, fingerprint) != fingerprint:
+                    self.fingerprints[partition] = UNKNOWN
+            self.done = min(1.0, partition_of(page.following) / self.partitions)
+            rows = zip(page.keys, heads, strict=True)
+            yield [it for it in rows if is_shown(self.scope, it[1]) and not is_lease_row(it[0])]
 
     def records(self, rows: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
-        """The records of some listed rows, by row key. Those that were deleted since are left
-        out."""
+        """The records of some listed rows, by row key and in their order. Those that were deleted
+        since may be left out."""
+        brought, read = self._brought, dict[bytes, bytes]()
+        missing = [row for row in rows if row[0] not in brought]
+        for start in range(0, len(missing), READ_AT_ONCE):
+            read |= self._read(missing[start : start + READ_AT_ONCE])
+        return {key: record for key, _ in rows if (record := brought.get(key) or read.get(key))}
+
+    def _spans(self, without: Container[int]) -> list[Span]:
+        runs = groupby(range(self.partitions), without.__contains__)
+        wanted = [list(run) for is_left_out, run in runs if not is_left_out]
+        return [(partition_range(run[0])[0], run[-1] + 1) for run in wanted]
+
+    def _request_rows(self, start: bytes, until: int) -> m.ReadPage:
+        return self._request(Content.RECORDS if self.with_values else Content.HEADS, start, until)
+
+    def _request(self, content: Content, start: bytes, until: int) -> m.ReadPage:
+        return m.ReadPage(0, 0, self.scope.budget_ms, start, until, self.scope.prefix, int(content))
+
+    def _run(self, call: Callable[[], Call[T]]) -> T:
+        """Read records, and pause unless the last page came from a member at ease."""
+        return self._pace.run(call, rests=type(self._last) is not m.Page or self._last.busy)
+
+    def _read(self, rows: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
         names = {key[ROW_PREFIX_BYTES:]: key for key, _ in rows}
         atomic = [name for name in names if is_atomic_name(name)]
         found = {}
@@ -89,7 +151,7 @@ class RingRows:
             listed = {key[ROW_PREFIX_BYTES:]: record for key, record in rows}
             found = self._plain({name: listed[name] for name in names if name not in set(atomic)})
         if atomic:
-            found |= self._pace.run(lambda: read_atomic(self.scope, atomic))
+            found |= self._run(lambda: read_atomic(self.scope, atomic))
         wall_ms = self.scope.clock.wall_ms()
         return {
             names[name]: record
@@ -99,7 +161,7 @@ class RingRows:
 
     def _plain(self, listed: dict[bytes, bytes]) -> dict[bytes, bytes]:
         def read(names: list[bytes], level: Consistency) -> dict[bytes, bytes]:
-            call = self._pace.run(lambda: read_records(self._session, self.scope, names, level))
+            call = self._run(lambda: read_records(self._session, self.scope, names, level))
             return {name: record for name, (record, _) in call.items()}
 
         found = read(list(listed), Consistency.ONE)
@@ -109,6 +171,14 @@ class RingRows:
             if not record or records.without_values(record) != listed[name]
         ]
         return found | read(other, Consistency.QUORUM) if other else found
+
+
+def _fingerprints_in(start: bytes, page: m.Scanned | m.Page) -> list[tuple[int, bytes]]:
+    """Each partition that a page covers, wholly or in part, with its fingerprint."""
+    first, last = partition_of(start), partition_of(page.following)
+    covered = range(first, last + (page.following > partition_range(last)[0]))
+    told = dict(enumerate(page.fingerprints, first)) if type(page) is m.Page else {}
+    return [(partition, told.get(partition, UNKNOWN)) for partition in covered]
 
 
 def read_atomic(scope: Scope, names: list[bytes]) -> Call[dict[bytes, bytes]]:

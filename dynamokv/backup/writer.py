@@ -4,20 +4,29 @@ Rules:
     - Keys come in the ring's order, each with a new record or with a reference to an earlier one.
     - A piece is a data file and its list. The data is written and read back before the list, so
       that a list never refers to bytes that a disk or a network has lost.
+    - A list frame has keys of one partition only. So the next backup can copy the frames of an
+      unchanged partition without decoding them.
     - Memory holds one piece at most, whatever the size of the ring.
 """
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from itertools import groupby
 from typing import Any, Final
 
 from dynamokv.backup import frames, lists
 from dynamokv.backup.catalog import MANIFEST, Manifest
 from dynamokv.backup.frames import Kind
 from dynamokv.backup.lists import Entry, Frame
+from dynamokv.backup.partitions import Extent, Partition, table_of
 from dynamokv.backup.targets import Target
 from dynamokv.errors import BackupDamaged
 from dynamokv.limits import KiB, MiB
+from dynamokv.wire import record as records
+from dynamokv.wire.keys import partition_of
 
 FRAME_BYTES: Final = 512 * KiB
 """Bytes of records in a data frame. A restore decompresses the whole frame for one record."""
@@ -52,7 +61,7 @@ class Writer:
         self._list = bytearray(frames.header(Kind.LIST))
         self._lists: list[list[Any]] = []
         self._sizes: dict[str, int] = {}
-        self._needed: dict[str, float] = {}
+        self._partitions: dict[int, Partition] = defaultdict(Partition)
 
     def keep(self, entry: Entry) -> None:
         """Add a key whose record is in an earlier backup."""
@@ -67,12 +76,28 @@ class Writer:
         self._records_bytes += len(record)
         self._end_frame_if_full()
 
+    def take_over(self, number: int, partition: Partition, listed: Iterable[bytes]) -> None:
+        """Add a whole partition of an earlier backup. ``listed`` are the bytes of its extents."""
+        self._end_frame()
+        self._partitions[number] = replace(partition, extents=[])
+        self.keys += partition.keys
+        for part in listed:
+            self._add_to_list(number, part)
+            self._end_piece_if_full()
+
     def finish(
-        self, ring: bytes, cluster: str, began_ms: int, ended_ms: int, sizes: dict[str, int]
+        self,
+        ring: tuple[bytes, str],
+        times_ms: tuple[int, int],
+        fingerprints: Sequence[bytes],
+        sizes: dict[str, int],
     ) -> Manifest:
         """Write what is left, and the manifest.
 
         Args:
+            ring: its id and its name.
+            times_ms: when the backup began, and when it ended.
+            fingerprints: one for each partition.
             sizes: of all files of earlier backups.
 
         Raises:
@@ -81,14 +106,23 @@ class Writer:
         self._end_frame()
         self._end_piece()
         known = sizes | self._sizes
-        for name in self._needed:
+        partitions = [
+            replace(self._partitions[number], fingerprint=fingerprint)
+            for number, fingerprint in enumerate(fingerprints)
+        ]
+        needed: dict[str, float] = defaultdict(float)
+        for partition in partitions:
+            for name, size in partition.needed.items():
+                needed[name] += size
+        for name in needed:
             if name not in known:
                 raise BackupDamaged(
                     f"backup file {name} was deleted while this backup used it: run one backup at "
                     "a time"
                 )
-        data = [[name, known[name], round(needed)] for name, needed in self._needed.items()]
-        manifest = Manifest(ring, cluster, began_ms, ended_ms, self.keys, self._lists, data)
+        data = [[name, known[name], round(size)] for name, size in needed.items()]
+        table = table_of(partitions, [name for name, _ in self._lists], list(needed))
+        manifest = Manifest(*ring, *times_ms, self.keys, self._lists, data, table)
         content = frames.header(Kind.MANIFEST) + frames.frame(manifest)
         self._write(f"{self._backup}/{MANIFEST}", content)
         return manifest
@@ -97,8 +131,11 @@ class Writer:
         self.keys += 1
         if self._records_bytes >= FRAME_BYTES or len(self._entries) >= FRAME_KEYS:
             self._end_frame()
-            if len(self._data) >= DATA_BYTES or len(self._list) >= LIST_BYTES:
-                self._end_piece()
+            self._end_piece_if_full()
+
+    def _end_piece_if_full(self) -> None:
+        if len(self._data) >= DATA_BYTES or len(self._list) >= LIST_BYTES:
+            self._end_piece()
 
     def _end_frame(self) -> None:
         """Pack the records, and then the keys, which now know where these are."""
@@ -112,12 +149,24 @@ class Writer:
         entries = [
             Entry(key, listed, frame or new, index) for key, listed, frame, index in self._entries
         ]
-        for entry in entries:
-            frame = entry.frame
-            needed = self._needed.get(frame.file, 0.0)
-            self._needed[frame.file] = needed + frame.length / frame.records
-        self._list += frames.frame(lists.item_of(entries))
+        for number, alike in groupby(entries, lambda entry: partition_of(entry.key)):
+            self._list_keys(number, list(alike))
         self._entries, self._records, self._records_bytes = [], [], 0
+
+    def _list_keys(self, number: int, entries: list[Entry]) -> None:
+        """Add a frame with these keys of one partition to the list."""
+        partition = self._partitions[number]
+        partition.keys += len(entries)
+        for frame, count in Counter([entry.frame for entry in entries]).items():
+            size = count * frame.length / frame.records
+            partition.needed[frame.file] = partition.needed.get(frame.file, 0.0) + size
+        ends = [_end_of(entry.record) for entry in entries if records.is_passing(entry.record)]
+        partition.expires_ms = min(filter(None, [partition.expires_ms, *ends]), default=0)
+        self._add_to_list(number, frames.frame(lists.item_of(entries)))
+
+    def _add_to_list(self, number: int, part: bytes) -> None:
+        self._partitions[number].extend(Extent(self._name("list"), len(self._list), len(part)))
+        self._list += part
 
     def _end_piece(self) -> None:
         """Write the data file and its list."""
@@ -143,3 +192,8 @@ class Writer:
             )
         self._sizes[name] = len(content)
         self.copied += len(content)
+
+
+def _end_of(record: bytes) -> int:
+    """When the last value of a record expires."""
+    return max(version.expires_ms for version in records.decode(record).versions)

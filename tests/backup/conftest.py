@@ -6,20 +6,21 @@ from collections.abc import Iterator
 
 import pytest
 
-from dynamokv.backup import creation, ring_rows, writer
+from dynamokv.backup import ring_rows, writer
+from dynamokv.protocol.coordinator import scan
 from dynamokv.testing.handles import SimulatedClient
 from dynamokv.testing.ring import Ring
 
 
 @pytest.fixture
 def small_files(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Frames of some ten records, and data files of some frames."""
+    """Pages and frames of a few dozen records, and data files of some frames."""
     monkeypatch.setattr(writer, "FRAME_BYTES", 1000)
     monkeypatch.setattr(writer, "FRAME_KEYS", 30)
     monkeypatch.setattr(writer, "DATA_BYTES", 2000)
     monkeypatch.setattr(writer, "LIST_BYTES", 4000)
-    monkeypatch.setattr(creation, "READ_AT_ONCE", 16)
-    assert ring_rows.READ_AT_ONCE > 16
+    monkeypatch.setattr(ring_rows, "READ_AT_ONCE", 16)
+    monkeypatch.setattr(scan, "PARTITIONS_MAX", 2)
 
 
 @pytest.fixture

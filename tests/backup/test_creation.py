@@ -18,6 +18,7 @@ from dynamokv.backup.pace import Pace
 from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.backup.targets import open_target
+from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.storage.files import RealFiles
 from dynamokv.testing.ring import Ring
 from dynamokv.wire import messages as m
@@ -50,7 +51,8 @@ def test_unchanged_keys_are_not_copied_again(filled: Any, tmp_path: Path) -> Non
     filled.delete("key-8")
     second = create(filled, tmp_path)
     assert (second.keys, second.read) == (299, 1)
-    assert second.copied < first.copied / 2
+    assert second.copied < first.copied
+    assert sum(it.stat().st_size for it in (tmp_path / second.name).glob("*.data")) < 200
     assert second.name > first.name
 
 
@@ -278,10 +280,12 @@ def test_a_backup_waits_for_members_that_return(ring: Ring, filled: Any, tmp_pat
     assert waits == sorted(waits)
 
 
-def test_reads_leave_the_rest_of_the_time(filled: Any) -> None:
+def test_reads_of_merged_pages_leave_the_rest_of_the_time(filled: Any, monkeypatch: Any) -> None:
+    """Such a page, as all of an earlier release are, does not say whether its member is busy."""
+    monkeypatch.setattr(agreed_pages, "roots_of", lambda *_: {})
     waits: list[float] = []
     rows = RingRows(filled, Pace(filled, 0.25, waits.append))
-    (page, *_) = [page for page in rows.pages() if page]
+    (page, *_) = [page[:10] for page in rows.pages() if page]
     assert waits == []
     clock = filled._scope.clock
     began = clock.monotonic()

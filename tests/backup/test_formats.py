@@ -15,6 +15,7 @@ from dynamokv.backup import frames, lists
 from dynamokv.backup.catalog import Manifest, manifest_in
 from dynamokv.backup.frames import Kind
 from dynamokv.backup.lists import Entry, Frame
+from dynamokv.backup.partitions import table_of
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.types import Actor
 from dynamokv.wire import record as records
@@ -43,6 +44,7 @@ MANIFEST: Final = Manifest(
     2,
     [["20261220T120000Z/000001.list", 141]],
     [["20261220T120000Z/000001.data", 96, 84]],
+    [[bytes(range(16, 32)), 2, 1_700_000_000_000, [[0, 12, 129]], [[0, 84]]], [b"", 0, 0, [], []]],
 )
 
 FILES: Final[dict[Kind, Any]] = {
@@ -53,7 +55,7 @@ FILES: Final[dict[Kind, Any]] = {
 
 
 def golden(kind: Kind) -> bytes:
-    return (GOLDEN / f"backup-{kind.name.lower()}-v1.bin").read_bytes()
+    return (GOLDEN / f"backup-{kind.name.lower()}-v{frames.VERSIONS[kind]}.bin").read_bytes()
 
 
 @pytest.mark.parametrize("kind", Kind)
@@ -64,6 +66,21 @@ def test_golden_files_are_read(kind: Kind) -> None:
     made = frames.header(kind) + frames.frame(FILES[kind])
     assert made[: frames.HEADER_BYTES] == golden(kind)[: frames.HEADER_BYTES]
     assert list(frames.items_in(made, kind)) == [FILES[kind]]
+
+
+def test_a_manifest_of_version_1_has_no_partitions() -> None:
+    (item,) = frames.items_in((GOLDEN / "backup-manifest-v1.bin").read_bytes(), Kind.MANIFEST)
+    assert manifest_in(item) == MANIFEST._replace(table=[])
+
+
+def test_the_partition_table_names_files_by_position() -> None:
+    names = [MANIFEST.lists[0][0]], [FRAME.file]
+    first, _ = MANIFEST.partitions
+    assert (first.extents, first.needed) == ([(names[0][0], 12, 129)], {FRAME.file: 84})
+    assert table_of(MANIFEST.partitions, *names) == MANIFEST.table
+    for wrong in ([b"", 2, 0, [[1, 12, 9]], []], [b"", 2, 0, [], [[-1, 9]]], [b"", 3, 0, [], []]):
+        with pytest.raises(ValueError, match="partition"):
+            manifest_in(list(MANIFEST._replace(table=[wrong])))
 
 
 def test_the_items_are_what_they_were_made_of() -> None:

@@ -1,0 +1,164 @@
+"""What a new backup can take over from earlier ones: whole partitions, and single records.
+
+Rules:
+    - A partition has not changed if a quorum of its owners confirms the fingerprint that the last
+      backup has for it. Every write, delete, touch and collected tombstone changes a fingerprint.
+    - Expiry does not, so a partition is listed again once one of its keys has expired. So are all
+      partitions if the clock has gone back, because the last backup may have left out living keys.
+    - The dots of a record show whether it has changed, because a dot identifies one write. So a key
+      whose expiry was extended is not copied again, and only its list entry is new.
+    - The values of an interrupted backup are reused, but its keys are listed again. So a backup
+      shows the ring as it was during its own run, not partly as it was days before.
+    - A data file of which only a small part is still needed is no longer referred to. Its remaining
+      values are copied, so that pruning can free its space.
+    - What is damaged or gone counts as if it had never been copied.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from dynamokv.backup import frames, lists
+from dynamokv.backup.catalog import Catalog, Manifest, damaged
+from dynamokv.backup.frames import Kind
+from dynamokv.backup.lists import Entry
+from dynamokv.backup.partitions import Extent, Partition
+from dynamokv.errors import BackupDamaged
+from dynamokv.logs import get_logger
+from dynamokv.wire import record as records
+from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_name
+
+WORTH_KEEPING: Final = 1 / 4
+"""The part of a data file that has to be needed for a new backup to refer to it."""
+
+_log = get_logger("dynamokv.backup")
+
+_COPIED_AGAIN: Final = "an earlier backup is damaged, so its keys are copied again: %s"
+
+
+class Earlier:
+    """The last backup of a ring, and those that were interrupted since.
+
+    The lists of an interrupted backup reach up to some key. Behind it, those of the backup before
+    it go on.
+
+    Args:
+        confirmed: returns the present fingerprints of the ring's partitions.
+
+    Attributes:
+        unchanged: the partitions that are as the last backup has them, in order.
+        is_empty: there are no other keys to take over.
+    """
+
+    def __init__(
+        self, catalog: Catalog, ring: bytes, wall_ms: int, confirmed: Callable[[], list[bytes]]
+    ) -> None:
+        self.unchanged: dict[int, Partition] = {}
+        self._catalog = catalog
+        self._usable = set(catalog.sizes)
+        self._list = ("", b"")
+        last, manifest = self._last_of(ring)
+        newer = [name for name in reversed(catalog.unfinished) if name > last]
+        extents = self._whole([name for backup in newer for name in catalog.lists_of(backup)])
+        if manifest is not None:
+            self._usable -= {
+                name
+                for name, size, needed in manifest.data
+                if catalog.sizes.get(name) != size or needed < size * WORTH_KEEPING
+            }
+            partitions = manifest.partitions
+            if any(it.fingerprint for it in partitions) and wall_ms >= manifest.ended_ms:
+                self.unchanged = self._unchanged(partitions, confirmed(), wall_ms)
+            others = [it for number, it in enumerate(partitions) if number not in self.unchanged]
+            extents += [extent for it in others for extent in it.extents]
+            if not partitions:
+                extents += self._whole([name for name, _ in manifest.lists])
+        self.is_empty = not extents
+        self._entries = self._merged(extents)
+        self._next = next(self._entries, None)
+
+    def find(self, key: bytes, record: bytes) -> Entry | None:
+        """The entry for this key, if its record has not changed. Keys have to come in order, and
+        from partitions that are not ``unchanged``."""
+        while self._next is not None and self._next.key < key:
+            self._next = next(self._entries, None)
+        entry = self._next
+        if entry is None or entry.key != key or entry.frame.file not in self._usable:
+            return None
+        if entry.record == record:
+            return entry
+        if is_atomic_name(key[ROW_PREFIX_BYTES:]):
+            # Its expiry is a part of what was read.
+            return None
+        same = records.dots_of(entry.record) == records.dots_of(record)
+        return entry._replace(record=record) if same else None
+
+    def frames_at(self, extent: Extent) -> bytes:
+        """These frames of a list, with their checksums verified. Raises ``BackupDamaged``."""
+        name, offset, length = extent
+        if self._list[0] != name:
+            self._list = name, self._catalog.target.read(name)
+        content = self._list[1]
+        found = content[offset : offset + length]
+        try:
+            frames.check_header(content, Kind.LIST)
+            frames.check(found, length)
+        except ValueError as error:
+            raise damaged(name, error) from error
+        return found
+
+    def _last_of(self, ring: bytes) -> tuple[str, Manifest | None]:
+        for name in reversed(self._catalog.finished):
+            try:
+                manifest = self._catalog.manifest(name)
+            except BackupDamaged as error:
+                _log.warning(_COPIED_AGAIN, error)
+                continue
+            if manifest.ring == ring:
+                return name, manifest
+        return "", None
+
+    def _whole(self, names: list[str]) -> list[Extent]:
+        sizes, start = self._catalog.sizes, frames.HEADER_BYTES
+        return [Extent(name, start, sizes[name] - start) for name in names if name in sizes]
+
+    def _unchanged(
+        self, partitions: list[Partition], fingerprints: list[bytes], wall_ms: int
+    ) -> dict[int, Partition]:
+        return {
+            number: it
+            for number, (it, present) in enumerate(zip(partitions, fingerprints, strict=False))
+            if present
+            and it.fingerprint == present
+            and not 0 < it.expires_ms <= wall_ms
+            and self._usable.issuperset(it.needed)
+            and all(map(self._is_sound, it.extents))
+        }
+
+    def _is_sound(self, extent: Extent) -> bool:
+        try:
+            return extent.file in self._usable and bool(self.frames_at(extent))
+        except BackupDamaged:
+            return False  # reported when its keys are looked for
+
+    def _merged(self, extents: list[Extent]) -> Iterator[Entry]:
+        last, reported = b"", set[str]()
+        for extent in extents:
+            try:
+                for entry in self._entries_at(extent) if extent.file in self._usable else ():
+                    if entry.key > last:
+                        last = entry.key
+                        yield entry
+            except BackupDamaged as error:
+                if extent.file not in reported:
+                    reported.add(extent.file)
+                    _log.warning(_COPIED_AGAIN, error)
+
+    def _entries_at(self, extent: Extent) -> Iterator[Entry]:
+        found = self.frames_at(extent)
+        try:
+            for frame in frames.split(found):
+                yield from lists.entries_in(frames.item_in(frame))
+        except ValueError as error:
+            raise damaged(extent.file, error) from error

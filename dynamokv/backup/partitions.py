@@ -1,0 +1,90 @@
+"""The partition table of a manifest: what lets the next backup take over a partition unread.
+
+::
+
+    partition  [fingerprint, number of keys, expires ms, extents, needs]
+    extent     [list, offset, length], whole frames; ``list`` is a position in the manifest's lists
+    need       [data, bytes]; ``data`` is a position in the manifest's data files
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from dynamokv.classes import NamedTuple
+from dynamokv.wire.pages import UNKNOWN
+
+
+class Extent(NamedTuple):
+    """Consecutive frames of a list: its name, and their offset and length in bytes."""
+
+    file: str
+    offset: int
+    length: int
+
+
+@dataclass(slots=True)
+class Partition:
+    """What a backup has of one partition.
+
+    Attributes:
+        fingerprint: of the state that its keys show; ``UNKNOWN`` if it changed while it was read.
+        keys: how many.
+        expires_ms: when the first of them expires; 0 if none does.
+        extents: where they are listed, in order.
+        needed: for each data file, how many of its bytes they refer to.
+    """
+
+    fingerprint: bytes = UNKNOWN
+    keys: int = 0
+    expires_ms: int = 0
+    extents: list[Extent] = field(default_factory=list)
+    needed: dict[str, float] = field(default_factory=dict)
+
+    def extend(self, extent: Extent) -> None:
+        """Add frames of a list behind those that it has."""
+        if self.extents:
+            file, offset, length = self.extents[-1]
+            if (file, offset + length) == extent[:2]:
+                self.extents[-1] = Extent(file, offset, length + extent.length)
+                return
+        self.extents.append(extent)
+
+
+def table_of(partitions: Iterable[Partition], lists: list[str], data: list[str]) -> list[Any]:
+    """The table for a manifest with these files."""
+    at = {name: position for names in (lists, data) for position, name in enumerate(names)}
+    return [
+        [
+            *(it.fingerprint, it.keys, it.expires_ms),
+            [[at[file], offset, length] for file, offset, length in it.extents],
+            [[at[file], round(size)] for file, size in it.needed.items()],
+        ]
+        for it in partitions
+    ]
+
+
+def partitions_in(table: Sequence[Any], lists: list[str], data: list[str]) -> list[Partition]:
+    """The partitions in the table of a manifest with these files.
+
+    Raises:
+        ValueError: ``table_of`` did not make this.
+    """
+    found = []
+    for row in table:
+        if type(row) is not list or list(map(type, row)) != [bytes, int, int, list, list]:
+            raise ValueError("a partition in the backup manifest does not have the expected fields")
+        extents = [Extent(*_reference(it, lists, 3)) for it in row[3]]
+        needs = [_reference(it, data, 2) for it in row[4]]
+        found.append(Partition(row[0], row[1], row[2], extents, {it[0]: it[1] for it in needs}))
+    return found
+
+
+def _reference(fields: Any, names: list[str], count: int) -> list[Any]:
+    """``count`` numbers, with the name of a file in place of the first."""
+    are_numbers = type(fields) is list and list(map(type, fields)) == [int] * count
+    if not are_numbers or min(fields) < 0 or fields[0] >= len(names):
+        raise ValueError("a partition in the backup manifest has a malformed reference to a file")
+    return [names[fields[0]], *fields[1:]]

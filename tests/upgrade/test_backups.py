@@ -1,0 +1,37 @@
+"""Backups of an earlier release restore, and later ones build on them, also in a mixed ring."""
+
+import subprocess
+import sys
+
+import pytest
+
+import dynamokv
+from dynamokv import backup
+from tests.upgrade.test_rolling_upgrade import free_addresses
+from tests.waiting import SECONDS
+
+pytestmark = pytest.mark.program
+
+KEYS = {f"key-{number}": number for number in range(200)}
+
+
+def test_a_backup_builds_on_one_of_an_earlier_release(old_release, old_source, tmp_path):
+    old, new = free_addresses(2)
+    old_release.join(old, durability="os", partitions=16)
+    with (
+        dynamokv.join(new, seeds=[old], partitions=16) as member,
+        dynamokv.connect([old]) as client,
+    ):
+        member.batch_put(KEYS, timeout=SECONDS).raise_for_errors()
+        command = [sys.executable, "-m", "dynamokv", "backup", old, tmp_path]
+        subprocess.run(command, cwd=old_source, check=True, capture_output=True)
+        (manifest,) = tmp_path.glob("*/manifest")
+        assert manifest.read_bytes().startswith(b"dynamokv\0\1")
+        member.put("key-7", "new", timeout=SECONDS)
+        made = [backup.create(it, tmp_path) for it in (client, member, client)]
+        assert [(it.keys, it.read) for it in made] == [(200, 1), (200, 0), (200, 0)]
+        assert sorted(client.keys()) == sorted(KEYS)
+    for name, expected in ((manifest.parent.name, KEYS), (None, KEYS | {"key-7": "new"})):
+        with dynamokv.join("127.0.0.1:0", partitions=16) as restored:
+            backup.restore(restored, tmp_path, name=name)
+            assert dict(restored.items()) == expected
