@@ -1,21 +1,24 @@
 """Throttling and retries for the requests of a backup or restore.
 
 Rules:
-    - Each request is followed by a pause in proportion to its duration. A slow answer is a sign of
-      load, so a busy ring gets longer pauses than an idle ring.
+    - A request is followed by a pause in proportion to its duration, because a slow answer is a
+      sign of load. A caller that knows that no other requests suffer leaves the pause out.
     - A request that fails for lack of a quorum, or times out, is retried with exponential backoff.
       A backup that takes hours must survive the restart of a member.
 """
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import suppress
 from typing import Final, TypeVar
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call
+from dynamokv.api.sessions.session import BlockingAccess
 from dynamokv.errors import Overloaded, QuorumError, UsageError
 from dynamokv.runtime.thread import ThreadFuture
 
@@ -51,6 +54,24 @@ class Pace:
         """Let time pass on the clocks of the ring. For a simulated ring, that is virtual time."""
         with suppress(TimeoutError):
             self._store._session.scheduler().wait(ThreadFuture(), seconds)
+
+    def begin(self, call: Callable[[], Call[T]]) -> Future[T]:
+        """``run`` on a thread of its own. A task with pauses runs it here instead, and so does one
+        of a simulated ring, which has only one thread."""
+        future: Future[T] = Future()
+
+        def run() -> None:
+            try:
+                future.set_result(self.run(call))
+            except BaseException as error:
+                future.set_exception(error)
+
+        if self._rest or not isinstance(self._store._session, BlockingAccess):
+            future.set_result(self.run(call))
+        else:
+            # A daemon, or an interrupted program would not end before the last retry.
+            threading.Thread(target=run, name="dynamokv-restore", daemon=True).start()
+        return future
 
     def run(self, call: Callable[[], Call[T]], *, rests: bool = True) -> T:
         """The result of a call, which has to be repeatable. ``rests``: a pause follows.

@@ -25,7 +25,7 @@ from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.backup.targets import open_target
 from dynamokv.causality.vector_clock import KeyState
 from dynamokv.classes import NamedTuple
-from dynamokv.errors import BackupDamaged
+from dynamokv.errors import BackupDamaged, BackupError
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_name
 
@@ -120,10 +120,14 @@ def restore(
         catalog = Catalog(target)
         name = catalog.chosen(name)
         manifest = catalog.manifest(name)
-        for number, (key, record) in enumerate(Reader(catalog, manifest).rows(), 1):
-            writes.add(key, record)
-            if not number % KEYS_A_REPORT:
-                progress(Progress(number / manifest.keys, number, 0))
+        try:
+            for number, (key, record) in enumerate(Reader(catalog, manifest).rows(), 1):
+                writes.add(key, record)
+                if not number % KEYS_A_REPORT:
+                    progress(Progress(number / manifest.keys, number, 0))
+        except BackupError:
+            writes.flush()  # so that nothing is written after this call has ended
+            raise
         writes.flush()
         progress(Progress(1.0, manifest.keys, 0))
     return Restored(name, writes.written, writes.kept, writes.expired)

@@ -10,6 +10,8 @@ Rules:
       restore is simply repeated. Only a key with a part of its siblings is written again.
     - Of a key that is added twice, the last record counts. It replaces the first one even if the
       caller wants no replacements, because the ring did not have that key before.
+    - Two batches are under way, so that the members write one while the next is prepared. A batch
+      waits for earlier ones that have one of its keys.
     - An expiry stays at its moment. What has expired meanwhile is left out. If it is the newest of
       several siblings, a tombstone replaces it, because it hides the older ones.
     - An atomic key gets a version above the one in the backup, because ``compare_and_set`` and
@@ -21,8 +23,9 @@ Rules:
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Sequence
+from concurrent.futures import Future
 from typing import Final
 
 from dynamokv import limits
@@ -32,12 +35,14 @@ from dynamokv.api.calls import Call, Scope
 from dynamokv.api.record_reads import read_records
 from dynamokv.api.replies import error_of, put_error
 from dynamokv.api.sessions.session import Access
+from dynamokv.api.sets.stored import is_set
 from dynamokv.backup import sets
 from dynamokv.backup.pace import Pace
 from dynamokv.backup.ring_rows import NO_ACTOR, ask_atomic, single_version
 from dynamokv.backup.written_names import WrittenNames
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Dot, Version
+from dynamokv.classes import NamedTuple
 from dynamokv.errors import Indeterminate
 from dynamokv.logs import get_logger
 from dynamokv.types import Consistency
@@ -47,9 +52,15 @@ from dynamokv.wire.atomic import Action
 from dynamokv.wire.context import token_of
 from dynamokv.wire.keys import is_atomic_name, is_lease_name
 
-WRITE_AT_ONCE: Final = 256
-WRITE_BYTES_AT_ONCE: Final = 1 << 20
-"""Keys, and bytes of their records, that are written together."""
+WRITE_AT_ONCE: Final = 2048
+WRITE_BYTES_AT_ONCE: Final = 2 << 20
+"""Keys, and bytes of their records, that are written together: a dozen requests, which keep all
+members busy."""
+
+SINGLES_AT_ONCE: Final = 256
+"""Atomic and expiring keys among them, each of which may need requests of its own."""
+
+BATCHES_UNDER_WAY: Final = 2
 
 CATCH_UP_SECONDS: Final = 120.0
 """How long a restore waits in all for clocks that are behind the versions of its backup. Beyond
@@ -86,8 +97,26 @@ def check_limits(name: bytes, record: bytes, wall_ms: int) -> None:
             )
 
 
+class _Batch(NamedTuple):
+    """Rows that are being written.
+
+    Attributes:
+        names: all of them.
+        living: those with a value.
+        again: those that an earlier batch has written.
+        written: those that this one writes.
+        end: of the writes of its ordinary keys.
+    """
+
+    names: set[bytes]
+    living: set[bytes]
+    again: set[bytes]
+    written: set[bytes]
+    end: Future[None]
+
+
 class RingWrites:
-    """Writes rows into a ring, in batches.
+    """Writes rows into a ring, in batches. The counts are complete after ``flush``.
 
     Args:
         overwrite: replace the values of keys that the ring has.
@@ -108,8 +137,9 @@ class RingWrites:
         self._pace = pace
         self._overwrite = overwrite
         self._own = None if unique else WrittenNames()
+        self._under_way: deque[_Batch] = deque()
         self._rows: dict[bytes, bytes] = {}
-        self._bytes = 0
+        self._bytes = self._singles = 0
         self._catch_up_seconds = CATCH_UP_SECONDS
         self._has_warned = False
 
@@ -119,13 +149,26 @@ class RingWrites:
             return
         self._rows[name] = record
         self._bytes += len(record)
-        if len(self._rows) >= WRITE_AT_ONCE or self._bytes >= WRITE_BYTES_AT_ONCE:
-            self.flush()
+        self._singles += records.is_passing(record) or is_atomic_name(name)
+        is_full = len(self._rows) >= WRITE_AT_ONCE or self._bytes >= WRITE_BYTES_AT_ONCE
+        if is_full or self._singles >= SINGLES_AT_ONCE:
+            self._begin()
 
     def flush(self) -> None:
-        """Write the rows that wait."""
+        """Write the rows that wait, and wait until all are written."""
+        self._begin()
+        while self._under_way:
+            self._count(self._under_way.popleft())
+
+    def _begin(self) -> None:
+        """Begin to write the rows that wait."""
+        rows, self._rows, self._bytes, self._singles = self._rows, {}, 0, 0
+        under_way = self._under_way
+        while len(under_way) >= BATCHES_UNDER_WAY or any(
+            rows.keys() & it.names for it in under_way
+        ):
+            self._count(under_way.popleft())
         wall_ms = self._scope.clock.wall_ms()
-        rows, self._rows, self._bytes = self._rows, {}, 0
         living = {name: record for name, record in rows.items() if _has_value(record, wall_ms)}
         again = set() if self._own is None else self._own.intersection(rows)
         replaced = set(rows) if self._overwrite else again
@@ -136,22 +179,27 @@ class RingWrites:
             if is_atomic_name(name)
         }
         plain = {name: record for name, record in wanted.items() if name not in atomic}
-        written: list[bytes] = []
-        if plain:
-            written += self._pace.run(lambda: self._write(plain, wall_ms, replaced))
+        written: set[bytes] = set()
         if atomic:
-            written += self._restore_atomic(atomic, replaced)
+            written.update(self._restore_atomic(atomic, replaced))
+        end = self._pace.begin(lambda: self._write(plain, wall_ms, replaced, written))
+        under_way.append(_Batch(set(rows), set(living), again, written, end))
+
+    def _count(self, batch: _Batch) -> None:
+        """Wait for the end of a batch, and count its keys."""
+        batch.end.result()
         if self._own is not None:
-            self._own.update(written)
-        self.written += len({*written} - again)
-        self.kept += len(living.keys() - written)
-        self.expired += len(rows) - len(living)
+            self._own.update(batch.written)
+        self.written += len(batch.written - batch.again)
+        self.kept += len(batch.living - batch.written)
+        self.expired += len(batch.names - batch.living)
 
     def _write(
-        self, saved: dict[bytes, bytes], saved_ms: int, replaced: set[bytes]
-    ) -> Call[list[bytes]]:
+        self, saved: dict[bytes, bytes], saved_ms: int, replaced: set[bytes], written: set[bytes]
+    ) -> Call[None]:
         """Write records as they are at the time ``saved_ms``; those of ``replaced`` even if the
-        ring has their keys. Returns the names that were written."""
+        ring has their keys. The names are added to ``written`` before they are sent, because an
+        attempt that fails may have written some, and the next one finds those in the ring."""
         session, scope, names = self._session, self._scope, list(saved)
         found = yield from read_records(session, scope, names, Consistency.QUORUM, sealed=True)
         rows = {name: _versions_over(found[name][0], saved[name], saved_ms) for name in names}
@@ -159,9 +207,10 @@ class RingWrites:
         contexts = {
             name: token_of(record, seal)
             for name, (record, seal) in found.items()
-            if name in replaced or not _is_there(record, rows[name], wall_ms)
+            if not record or name in replaced or not _is_there(record, rows[name], wall_ms)
         }
-        for turn in range(max(map(len, rows.values()))):
+        written.update(contexts)
+        for turn in range(max(map(len, rows.values()), default=0)):
             alike: dict[tuple[bool, int], list[bytes]] = defaultdict(list)
             for name in contexts:
                 if turn < len(rows[name]):
@@ -176,7 +225,6 @@ class RingWrites:
             ]
             for reply in (yield requests) if requests else ():
                 _check(reply)
-        return list(contexts)
 
     def _requests(
         self,
@@ -249,8 +297,16 @@ def _write_key(
     return replaces, (wall_ms_of(saved.dot.time - done.version) + 1) / 1000
 
 
+def _simple_value(record: bytes) -> bytes | None:
+    """The value of the usual record: one version, which does not expire and is no set."""
+    value = records.lasting_value(record)
+    return None if value is None or is_set(value) else value
+
+
 def _has_value(record: bytes, wall_ms: int) -> bool:
     """Whether a read would find something. The siblings of a set may merge to nothing."""
+    if _simple_value(record) is not None:
+        return True
     if found := sets.set_of(record, wall_ms):
         return bool(found.state.adds or found.others)
     return bool(record and records.live_values(record, wall_ms))
@@ -258,6 +314,8 @@ def _has_value(record: bytes, wall_ms: int) -> bool:
 
 def _versions_over(held: bytes, saved: bytes, wall_ms: int) -> list[Version]:
     """The versions to write in place of the ring's record ``held``, oldest first."""
+    if (value := _simple_value(saved)) is not None:
+        return [Version(_NO_DOT, value, False, 0)]
     found = sets.set_of(saved, wall_ms)
     if found is None:
         return _values_of(saved, wall_ms)

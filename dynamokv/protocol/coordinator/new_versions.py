@@ -63,8 +63,13 @@ def make(
     except ValueError:
         state.counters["contexts_refused"] += 1
         return PutError.CONTEXT
-    key_state = records.decode(held) if held else EMPTY
     own = own_dot(token)
+    if not (held or seen or own):
+        # A new key, as each of a restore is: there is nothing to merge.
+        dot, kept, tombstone, expires_ms = _version(state, request, value)
+        record = records.encode_over(None, *dot, kept, tombstone=tombstone, expires_ms=expires_ms)
+        return NewVersion(record, token_after(token, dot, key, context_key))
+    key_state = records.decode(held) if held else EMPTY
     told = join_contexts(seen, {own.actor: own.time}) if own else seen
     _check_amnesia(state, key, told, key_state.context)
     version = _version(state, request, value, key_state.context, told)
