@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import sys
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, TextIO
@@ -129,12 +130,25 @@ def outcome(done: tuple[int, int, int]) -> str:
 
 
 @contextmanager
-def reporting(stream: TextIO) -> Iterator[Callable[[backup.Progress], None]]:
+def reporting(
+    stream: TextIO, clock: Callable[[], float] = time.monotonic
+) -> Iterator[Callable[[backup.Progress], None]]:
     """A ``progress`` callback for ``dynamokv.backup`` that draws a progress bar."""
+    began = clock()
 
     def report(progress: backup.Progress) -> None:
         copied = f", {size(progress.copied)} copied" if progress.copied else ""
-        bar.show(progress.done, f"{progress.keys:,} keys{copied}")
+        bar.show(progress.done, f"{progress.keys:,} keys{copied}{_pace(progress, clock() - began)}")
 
     with ProgressBar(stream) as bar:
         yield report
+
+
+def _pace(progress: backup.Progress, seconds: float) -> str:
+    """The mean rate and the time left, once there is enough to tell them by."""
+    if seconds < 1:
+        return ""
+    rate = f", {progress.keys / seconds:,.0f}/s"
+    if not 0 < progress.done < 1:
+        return rate
+    return f"{rate}, {duration(seconds * (1 - progress.done) / progress.done)} to go"

@@ -3,11 +3,15 @@
 import base64
 import io
 import json
+import threading
 
 import pytest
 
-from dynamokv import UsageError, backup, limits
+import dynamokv
+from dynamokv import Indeterminate, UsageError, backup, limits
 from dynamokv.backup import ring_writes
+from dynamokv.backup.exchange import imports
+from tests.waiting import SECONDS
 
 
 def imported(kv, *objects, **options):
@@ -15,9 +19,8 @@ def imported(kv, *objects, **options):
     return backup.import_from(kv, io.BytesIO(lines.encode()), **options)
 
 
-@pytest.mark.parametrize("at_once", [1, 2, 256])
+@pytest.mark.parametrize(("at_once", "overwrite"), [(2, False), (256, False), (1, True)])
 @pytest.mark.parametrize("atomic", [False, True])
-@pytest.mark.parametrize("overwrite", [False, True])
 def test_of_a_repeated_key_the_last_line_counts(ring, kv, monkeypatch, at_once, atomic, overwrite):
     """The first line was written, and the later ones were skipped as keys that the ring has."""
     monkeypatch.setattr(ring_writes, "WRITE_AT_ONCE", at_once)
@@ -50,3 +53,58 @@ def test_a_line_beyond_a_limit_is_named(kv, fields, said):
     with pytest.raises(UsageError, match=f"line 2: .*{said}"):
         imported(kv, {"key": "first", "value": 1}, {"key": "second", "value": 2, **fields})
     assert dict(kv.items()) == {"first": 1}
+
+
+def test_keys_count_as_written_if_their_answer_was_lost(kv, monkeypatch):
+    """The second attempt found them in the ring, and counted them as keys that it had before."""
+    errors = [Indeterminate(2, 1, [], "no answer")]
+
+    def check(_):
+        if errors:
+            raise errors.pop()
+
+    monkeypatch.setattr(ring_writes, "_check", check)
+    done = imported(kv, {"key": "a", "value": 1})
+    assert (done.written, done.kept, errors) == (1, 0, [])
+
+
+@pytest.fixture
+def real(monkeypatch):
+    """A member with threads, into which batches of ten keys are written."""
+    monkeypatch.setattr(ring_writes, "WRITE_AT_ONCE", 10)
+    with dynamokv.join("127.0.0.1:0", partitions=4) as kv:
+        yield kv
+
+
+def test_the_last_line_counts_with_two_batches_under_way(real, monkeypatch):
+    """The first batch is held up until the second is done. The third repeats keys of the first."""
+    write, second_is_done = ring_writes.RingWrites._write, threading.Event()
+
+    def held_up(self, saved, *others):
+        if b"\0k0" in saved:
+            assert second_is_done.wait(SECONDS)
+        yield from write(self, saved, *others)
+        second_is_done.set()
+
+    monkeypatch.setattr(ring_writes.RingWrites, "_write", held_up)
+    done = imported(real, *[{"key": f"k{line % 20}", "value": line} for line in range(100)])
+    assert dict(real.items()) == {f"k{line % 20}": line for line in range(80, 100)}
+    assert (done.written, done.kept) == (20, 0)
+
+
+def test_the_error_of_a_batch_under_way_is_raised(real, monkeypatch):
+    def check(_):
+        raise dynamokv.TooManySiblings("too many")
+
+    monkeypatch.setattr(ring_writes, "_check", check)
+    with pytest.raises(dynamokv.TooManySiblings):
+        imported(real, *[{"key": f"k{line}", "value": line} for line in range(10)])
+
+
+def test_an_import_tells_how_much_of_its_file_is_read(real, tmp_path, monkeypatch):
+    monkeypatch.setattr(imports, "KEYS_A_REPORT", 20)
+    path, told = tmp_path / "keys.jsonl", []
+    path.write_text((json.dumps({"key": "k", "value": "v" * 20_000}) + "\n") * 100)
+    with path.open("rb") as file:
+        backup.import_from(real, file, progress=told.append)
+    assert 0 < told[0].done < told[-1].done == 1

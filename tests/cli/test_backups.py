@@ -113,16 +113,24 @@ def test_files_that_cannot_be_opened_are_named(
     assert f"{nowhere} cannot be written: No such file" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(("done", "pace"), [(0.25, "50/s, 1.0 min to go"), (0.0, "50/s")])
+def test_the_meter_shows_the_rate_and_the_time_left(done: float, pace: str) -> None:
+    terminal = Terminal()
+    with reporting(terminal, iter([100.0, 120.0]).__next__) as meter:
+        meter(Progress(done, 1000, 0))
+    assert f"] 1,000 keys, {pace}\x1b" in terminal.getvalue()
+
+
 def test_the_meter_is_for_terminals_only() -> None:
     terminal, pipe = Terminal(), io.StringIO()
     for stream in (terminal, pipe):
-        with reporting(stream) as meter:
+        with reporting(stream, lambda: 0.0) as meter:
             meter(Progress(0.5, 1000, 2048))
             meter(Progress(0.6, 2000, 2048))
     assert terminal.getvalue() == (
         f"\r[{'#' * 12}{'.' * 12}] 1,000 keys, 2.0 KiB copied\x1b[K\r\x1b[K"
     )
     assert pipe.getvalue() == ""
-    with reporting(terminal) as meter:
+    with reporting(terminal, lambda: 0.0) as meter:
         meter(Progress(1.0, 5, 0))
     assert f"[{'#' * 24}] 5 keys\x1b" in terminal.getvalue()

@@ -9,7 +9,8 @@ Rules:
 
 from __future__ import annotations
 
-from typing import BinaryIO, Final
+import os
+from typing import BinaryIO, Final, cast
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key
@@ -98,12 +99,20 @@ def import_from(
             writes.add(*row)
             count += 1
             if not count % KEYS_A_REPORT:
-                progress(Progress(0.0, count, 0))
+                progress(Progress(_part_read(cast(BinaryIO, file)), count, 0))
     except InvalidEntry as error:
         writes.flush()
         raise _refusal(error, count, format) from error.__cause__
     writes.flush()
     return Restored("", writes.written, writes.kept, writes.expired)
+
+
+def _part_read(file: BinaryIO) -> float:
+    """The part of a file that was read; 0 for one without a size, such as a pipe."""
+    try:
+        return min(1.0, file.tell() / os.fstat(file.fileno()).st_size)
+    except (OSError, AttributeError, ZeroDivisionError):
+        return 0.0
 
 
 def _refusal(error: InvalidEntry, imported: int, format: str) -> UsageError:
