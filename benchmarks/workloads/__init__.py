@@ -23,6 +23,7 @@ WORKLOADS: Final = {
     "startup": "time to import, connect and restart",
     "listing": "write latency while a million keys are listed",
     "backup": "write latency during a backup; size of an incremental backup",
+    "bulk": "speed of a listing, a backup and a restore, against Redis",
     "synced": "what fsync costs a put",
     "elastic": "latency and correctness while members join, leave and are replaced",
     "joining": "the rate of a join, against a Redis replica; a join under load",

@@ -23,7 +23,9 @@ from tests import waiting
 pytestmark = pytest.mark.program
 
 NEEDS_PROC = re.compile(r"\bcpu|\.memory\.|rocksdict\.amplification")
-NEEDS_REDIS = re.compile(r"copies\.(redis|.*\.speedup)|joining\.redis\..*")
+NEEDS_REDIS = re.compile(
+    r"copies\.(redis|.*\.speedup)|joining\.redis\..*|bulk\.(scan|save|.*redis).*"
+)
 
 
 def workload(name):
@@ -118,6 +120,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("limited", (".wait",)),
         ("switching", ()),
         ("joining", (".missing", ".failed")),
+        ("bulk", (".wrong", "cpu")),
         ("many", (".failed",)),
         ("trees", (".cost",)),
         ("storage", (".working",)),
