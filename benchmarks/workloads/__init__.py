@@ -15,6 +15,7 @@ WORKLOADS: Final = {
     "shared": "a process that shares a member against a client; failover time",
     "copies": "a get from a local copy, against Redis; the cost of idle watches",
     "watch": "how soon another process learns of a put, a message or a released lock",
+    "stampede": "how often a cached function runs when 50 callers miss at once",
     "latency": "the rate at which p99 stays under 10 ms for reads, against Redis",
     "overload": "goodput at three times the peak throughput, and recovery",
     "healing": "repair of a member that was killed or lost its disk",

@@ -50,6 +50,32 @@ def for_tasks(blocking: Access) -> Access:
     return cast("Access", blocking.connection)  # a simulated session serves any loop
 
 
+def connect_soon(access: Access) -> Future[None]:
+    """Open a connection on a thread, unless one does that already. Returns that attempt."""
+    if isinstance(access, AnyLoopSession) or (isinstance(access, Session) and not access.thread):
+        access = access.for_threads()
+    ours: Future[None] = Future()
+    ours.set_running_or_notify_cancel()  # so that no waiter can cancel it
+    attempt = _attempts.setdefault(access, ours)
+    if attempt is ours:
+        # Not one of the library's own threads, because those refuse to wait.
+        thread = threading.Thread(target=_open, args=[access], name="dynamokv-connect", daemon=True)
+        try:
+            resources.start_thread(thread)
+        except Exception as error:  # for all that wait
+            _attempts.pop(access).set_exception(error)
+    return attempt
+
+
+def _open(access: Access) -> None:
+    try:
+        access.running()
+    except BaseException as error:  # for all that wait
+        _attempts.pop(access).set_exception(error)
+    else:
+        _attempts.pop(access).set_result(None)
+
+
 async def run_call(session: Access, call: Call[T]) -> T:
     """The result of a call, for a bucket that has no asyncio store to run it."""
     if not session.opened:
@@ -98,30 +124,7 @@ class AnyLoopSession(Access):
         return self._blocking.call_all(messages)
 
     async def connect(self) -> None:
-        ours: Future[None] = Future()
-        ours.set_running_or_notify_cancel()  # so that no waiter can cancel it
-        attempt = _attempts.setdefault(self._blocking, ours)
-        if attempt is ours:
-            # Not one of the library's own threads, because those refuse to wait.
-            thread = threading.Thread(
-                target=self._attempt, args=[ours], name="dynamokv-connect", daemon=True
-            )
-            try:
-                resources.start_thread(thread)
-            except Exception as error:  # for all that wait
-                _attempts.pop(self._blocking).set_exception(error)
-        await asyncio.wrap_future(attempt)
-
-    def _attempt(self, attempt: Future[None]) -> None:
-        try:
-            try:
-                self._blocking.running()
-            finally:
-                del _attempts[self._blocking]
-        except BaseException as error:  # for all that wait
-            attempt.set_exception(error)
-        else:
-            attempt.set_result(None)
+        await asyncio.wrap_future(connect_soon(self._blocking))
 
     async def requests(self, messages: list[Any]) -> list[Any]:
         try:

@@ -1,0 +1,109 @@
+"""A circuit breaker: while calls of the ring would wait for a timeout, cached functions skip it.
+
+Rules:
+    - Only a slow failure opens the breaker. A quick one costs nothing, and may concern few keys.
+    - The ring is probed in the background, so no caller waits to learn whether it is back.
+    - Only outages are tolerated. A wrong call, setting or secret raises, as does a closed handle.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+from collections.abc import Iterator
+from concurrent.futures import Future
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.cached.claims import log
+from dynamokv.api.calls import Call, Scope
+from dynamokv.api.sessions.any_loop import connect_soon
+from dynamokv.api.sessions.scheduler import Scheduler, Task
+from dynamokv.api.sessions.session import Access
+from dynamokv.errors import (
+    DiskFull,
+    DynamoKVError,
+    HandleError,
+    JoinTimeout,
+    Overloaded,
+    QuorumError,
+)
+
+OUTAGES: Final = (QuorumError, Overloaded, JoinTimeout, DiskFull)
+
+SLOW_SECONDS: Final = 0.1
+"""A failure is slow from this duration on, or from half of the timeout if that is less."""
+
+BACKOFF_SECONDS: Final = (0.01, 0.25)
+"""The first and the longest pause before an overloaded ring is asked again."""
+
+WARNING_SECONDS: Final = 30.0
+"""The least time between two warnings of one handle."""
+
+
+class Breaker:
+    """The breaker of one handle in one process. Any thread may use it."""
+
+    def __init__(self) -> None:
+        self._connecting: Future[None] | None = None
+        self._probing: Scheduler | None = None
+        self._next_warning = -math.inf
+
+    @staticmethod
+    def of(session: Access) -> Breaker:
+        """The breaker that the cached functions of a handle share."""
+        return _breakers.get(session) or _breakers.setdefault(session, Breaker())
+
+    def admits(self, session: Access) -> bool:
+        """Whether a call should ask the ring."""
+        if (scheduler := self._probing) is not None:
+            return scheduler.closed  # then the call raises
+        if (attempt := self._connecting) is not None and attempt.done():
+            retries = isinstance(attempt.exception(), JoinTimeout) and not session.opened
+            self._connecting = connect_soon(session) if retries else None
+        return self._connecting is None
+
+    @contextlib.contextmanager
+    def tolerating(self, session: Access, scope: Scope, key: str) -> Iterator[None]:
+        """An outage ends the block, and is logged."""
+        began = scope.clock.monotonic()
+        try:
+            yield
+        except HandleError:
+            raise
+        except OUTAGES as error:
+            now = scope.clock.monotonic()
+            if now >= self._next_warning:
+                self._next_warning = now + WARNING_SECONDS
+                log.warning("cached functions run without their cache: %s", error)
+            if isinstance(error, JoinTimeout):
+                self._connecting = connect_soon(session)
+            elif session.opened and _was_slow(scope, began) and self._probing is None:
+                self._probing = scheduler = session.scheduler()
+                scheduler.post(Task(scheduler, self._probe(scheduler, scope, key)).start)
+
+    def _probe(self, scheduler: Scheduler, scope: Scope, key: str) -> Call[None]:
+        """Read the key until that succeeds, or shows that a call would fail quickly."""
+        while not scheduler.closed:
+            began = scope.clock.monotonic()
+            try:
+                yield from atomic_calls.exists(scope, key)
+            except Overloaded:
+                yield BACKOFF_SECONDS[1]
+                continue
+            except DynamoKVError:
+                if _was_slow(scope, began):
+                    continue
+            break
+        self._probing = None
+
+
+def _was_slow(scope: Scope, began: float) -> bool:
+    return scope.clock.monotonic() - began >= min(SLOW_SECONDS, scope.budget_ms / 2000)
+
+
+_breakers: WeakKeyDictionary[Access, Breaker] = WeakKeyDictionary()
+
+os.register_at_fork(after_in_child=_breakers.clear)

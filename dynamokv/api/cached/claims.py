@@ -1,0 +1,150 @@
+"""Claims: the right to compute one result, as the leases of memcache (Nishtala et al., 2013).
+
+An atomic key holds either a result or a claim. A claim is a random integer that expires unless it
+is renewed. A result is never stored as an integer, so the two cannot be confused.
+
+Rules:
+    - A result only ever replaces its own claim. An invalidation deletes the claim, so a computation
+      that began before it stores nothing.
+    - A claim is renewed and given up on the scheduler. So a function that blocks keeps its claim,
+      and a caller that is cancelled need not wait.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from typing import Final
+
+from dynamokv.api.atomic.calls import ask
+from dynamokv.api.calls import Call, Scope
+from dynamokv.api.sessions.scheduler import Scheduler, Task
+from dynamokv.errors import ClosedError, DynamoKVError, Overloaded, Unavailable
+from dynamokv.logs import get_logger
+from dynamokv.wire import atomic
+from dynamokv.wire import messages as m
+from dynamokv.wire.atomic import Action
+
+log = get_logger("dynamokv.cached")
+
+RENEW_AFTER: Final = 0.25
+"""Share of a claim's lifetime between two renewals. Each one wakes the callers that wait."""
+
+RETRY_AFTER: Final = 0.02
+"""Share of a claim's lifetime after which a write that has failed is repeated."""
+
+_NO_SUCH_VERSION: Final = 1
+"""Versions are timestamps, so a write that expects this one only reports what the key holds."""
+
+
+def is_claim(content: bytes) -> bool:
+    """Whether the content of a key is a claim, and not a result."""
+    return content[:1] == atomic.INTEGER
+
+
+class Claim:
+    """One caller's claim on a key, from ``take`` to ``end``.
+
+    Args:
+        scope: of the cache; its ``ttl_ms`` is that of results.
+        ttl_ms: the lifetime of the claim.
+
+    Attributes:
+        was_taken: whether the ring has confirmed the claim.
+    """
+
+    def __init__(self, scheduler: Scheduler, scope: Scope, key: str, ttl_ms: int) -> None:
+        self.content = atomic.integer(int.from_bytes(scheduler.rng.randbytes(8)) >> 1)
+        self.was_taken = False
+        self._scheduler = scheduler
+        self._scope = scope
+        self._key = key
+        self._ttl_ms = ttl_ms
+        self._version = _NO_SUCH_VERSION
+        self._renewed = scope.clock.monotonic()
+        self._result = b""
+        self._may_stand = True
+        self._has_ended = False
+        self._task = Task(scheduler, self._keep())
+        scheduler.post(self._task.start)
+
+    def take(self, version: int) -> Call[m.AtomicDone]:
+        """Claim the key if it still has this version. A refusal says what it holds instead."""
+        try:
+            done = yield from self._write(self.content, version, self._ttl_ms)
+        except (Overloaded, Unavailable):
+            self._may_stand = False
+            raise
+        self._version = done.version
+        self.was_taken = self._may_stand = done.applied
+        return done
+
+    def fulfil(self, result: bytes) -> Call[None]:
+        """Store the result, unless the claim is gone. If this fails, ``end`` keeps trying."""
+        self._result = result
+        return self._settle()
+
+    def end(self) -> None:
+        """Stop renewing. A claim that still stands is replaced by its result, or deleted."""
+        self._has_ended = True
+        if not self._scheduler.is_inherited:
+            with contextlib.suppress(ClosedError):
+                self._scheduler.post(self._task.wake)
+
+    def _keep(self) -> Call[None]:
+        self._scheduler.on_close[self._task.wake] = None
+        while self._is_wanted:
+            yield self._ttl_ms / 1000 * RENEW_AFTER
+            if self.was_taken:
+                yield from self._persist(self._renew)
+        del self._scheduler.on_close[self._task.wake]
+        yield from self._persist(self._settle)
+
+    def _persist(self, write: Callable[[], Call[None]]) -> Call[None]:
+        """Repeat a write until it is answered, or the claim must have expired."""
+        now, seconds = self._scope.clock.monotonic, self._ttl_ms / 1000
+        until = now() + seconds
+        while True:
+            with contextlib.suppress(DynamoKVError):
+                return (yield from write())
+            if now() >= until or self._scheduler.closed:
+                return None
+            yield seconds * RETRY_AFTER
+
+    def _renew(self) -> Call[None]:
+        if self._is_wanted and (yield from self._replace(self.content, self._ttl_ms)):
+            self._renewed = self._scope.clock.monotonic()
+
+    @property
+    def _is_wanted(self) -> bool:
+        return self._may_stand and not self._has_ended and not self._scheduler.closed
+
+    def _settle(self) -> Call[None]:
+        yield from self._replace(self._result, self._scope.ttl_ms)
+        self._may_stand = False
+
+    def _replace(self, content: bytes, ttl_ms: int) -> Call[bool]:
+        """Write in place of the claim. Returns False if that is gone."""
+        while self._may_stand:
+            done = yield from self._write(content, self._version, ttl_ms)
+            if not done.applied and done.content != self.content:
+                self._on_gone()
+                break
+            self._version = done.version  # if it was refused, a renewal has come between
+            if done.applied:
+                return True
+        return False
+
+    def _on_gone(self) -> None:
+        self._may_stand = False
+        seconds = self._scope.clock.monotonic() - self._renewed
+        if self.was_taken and seconds >= self._ttl_ms / 1000:
+            log.warning(
+                "the result for %s is not cached, because its claim was not renewed for %.1f s: "
+                "if the function blocks the event loop or holds the GIL, raise lock_ttl",
+                self._key,
+                seconds,
+            )
+
+    def _write(self, content: bytes, version: int, ttl_ms: int) -> Call[m.AtomicDone]:
+        return ask(self._scope, self._key, None, Action.WRITE, content, version, ttl_ms)
