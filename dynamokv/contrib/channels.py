@@ -77,12 +77,12 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         self.group_expiry = group_expiry
         self._missed_type = missed_type
         self._ring_channel = f"channels:{prefix}"
-        self._source = _cache(cache)._source
+        self._cache = _cache(cache)
         self._publisher = PerProcess(lambda: Publisher(self._store, self._ring_channel))
         self._local = PerProcess(lambda: _LocalChannels(self))
 
     def _store(self) -> Any:
-        return self._source.store(hurried=lambda: False)
+        return self._cache.store
 
     async def send(self, channel: str, message: dict[str, Any]) -> None:
         """Send a message to a channel. If no process receives on it, the message is dropped.

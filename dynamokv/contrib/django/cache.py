@@ -88,6 +88,13 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         self._opened: tuple[BlockingStore, AtomicBucket] | None = None
 
     @property
+    def store(self) -> BlockingStore:
+        """The member or client that this cache uses, for other calls such as ``lock`` or
+        ``publish``. Read it for each use, because it is another one after a fork, and in tests.
+        Raises the errors of ``join`` or ``connect`` if the store cannot be opened."""
+        return self._source.store(hurried=lambda: False)
+
+    @property
     def _bucket(self) -> AtomicBucket:
         """The bucket in the open store, which is another one after a fork, and in tests."""
         store = self._source.store(hurried=self._ignores_all)
