@@ -69,9 +69,12 @@ class BaseSubscription(Handle, Generic[V]):
         """End the subscription, and with it any loop over it. Any thread may call this. It also
         ends when it is garbage collected, or when its store is closed."""
         self._closed = True
-        self.__del__()
+        self._stop()
 
     def __del__(self) -> None:
+        self._stop()
+
+    def _stop(self) -> None:
         if self._inbox is not None and not self._inbox.scheduler.is_inherited:
             self._inbox.close()
 
@@ -91,6 +94,7 @@ class BaseSubscription(Handle, Generic[V]):
         if self._closed:
             self.close()  # another thread may have closed it while it was being started
             raise ClosedError(CLOSED)
+        self._store._session.tie(self)
 
     def _deadline(self, timeout: Duration | None) -> Callable[[], float | None]:
         """What returns the seconds that are left of a timeout."""

@@ -48,9 +48,12 @@ class BaseWatch(Handle, Generic[E]):
         """End the watch, and with it any loop over it. Any thread may call this. A watch also ends
         when it is garbage collected, or when its store is closed."""
         self._closed = True
-        self.__del__()
+        self._stop()
 
     def __del__(self) -> None:
+        self._stop()
+
+    def _stop(self) -> None:
         if self._watcher is not None and not self._watcher.scheduler.is_inherited:
             self._watcher.stop()
 
@@ -66,6 +69,7 @@ class BaseWatch(Handle, Generic[E]):
         if self._closed:
             self.close()  # another thread has closed it while it was being started
             raise ClosedError("this watch was closed")
+        self._store._session.tie(self)
 
     def _entry(self, result: State | DynamoKVError | None) -> E | None:
         if isinstance(result, DynamoKVError):

@@ -28,6 +28,7 @@ from dynamokv.api.sessions.session import (
     STUCK,
     Access,
     BlockingAccess,
+    Feed,
     Session,
     ViewSession,
     closed_error,
@@ -116,6 +117,9 @@ class AnyLoopSession(Access):
 
     def scheduler(self) -> Scheduler:
         return self._session().scheduler_for_threads()
+
+    def tie(self, feed: Feed) -> None:
+        self._blocking.tie(feed)
 
     def for_threads(self) -> Access:
         return self._blocking

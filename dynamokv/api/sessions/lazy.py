@@ -20,9 +20,10 @@ import os
 import threading
 from collections.abc import Callable, Coroutine, Hashable
 from typing import TYPE_CHECKING, Any, TypeVar
+from weakref import WeakValueDictionary
 
 from dynamokv.api.sessions.scheduler import Scheduler
-from dynamokv.api.sessions.session import BlockingAccess, Session, closed_error
+from dynamokv.api.sessions.session import BlockingAccess, Feed, Session, closed_error
 from dynamokv.errors import ClosedError, UsageError
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.thread import CLOSED, LoopThread
@@ -90,6 +91,7 @@ class LazySession(BlockingAccess):
         self._thread_name = thread_name
         self._connection: _Connection | None = None
         self._closed = False
+        self._feeds: WeakValueDictionary[int, Feed] = WeakValueDictionary()
 
     # --- life -------------------------------------------------------------------------------------
 
@@ -104,9 +106,19 @@ class LazySession(BlockingAccess):
             if connection is None:
                 return
             connection.users -= 1
-            if connection.users or not self._unlist(connection):
-                return
-        connection.session.end()
+            is_last = not connection.users and self._unlist(connection)
+        if is_last:
+            connection.session.end()
+            return
+        for reference in self._feeds.valuerefs():
+            if (feed := reference()) is not None:
+                feed._stop()
+
+    def tie(self, feed: Feed) -> None:
+        self._feeds[id(feed)] = feed  # first, so that either ``end`` or this check sees the other
+        if self._closed:
+            feed._stop()
+            raise ClosedError(CLOSED)
 
     def _session(self) -> Session:
         """The open session of this process."""

@@ -16,7 +16,7 @@ import os
 from collections.abc import Callable, Coroutine
 from functools import partial
 from itertools import compress
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
 from dynamokv.api.replies import error_without_answer
 from dynamokv.api.sessions.application_loop import ApplicationLoop, LoopStopped, running_loop
@@ -64,6 +64,13 @@ def _note_fork() -> None:
 
 
 os.register_at_fork(after_in_child=_note_fork)
+
+
+class Feed(Protocol):
+    """A watch or a subscription."""
+
+    def _stop(self) -> None:
+        """Give the callers that wait a ``ClosedError``. Any thread may call."""
 
 
 class Access(abc.ABC):
@@ -114,6 +121,10 @@ class Access(abc.ABC):
     async def connect(self) -> None:
         """Open the process for a task, if a call may do that. Raises as ``running`` does."""
         self.running()
+
+    def tie(self, feed: Feed) -> None:  # noqa: B027
+        """Stop a feed when this handle closes, even if its connection stays open. Raises
+        ``ClosedError`` if that has happened."""
 
     def for_threads(self) -> Access:
         """The access of the blocking view of an asyncio handle."""
