@@ -184,6 +184,10 @@ BACKGROUND_FLOOR: Final = 1 / 8
 """Share of the base rate that is left under the worst load, so that a ring that is never idle
 heals too."""
 
+ROW_SLACK_BYTES: Final = 128
+"""A member whose memory is full still lets a row grow by this much: a tombstone may be longer than
+the value that it replaces."""
+
 TRANSIT_PEERS_MAX: Final = 4096
 """Peers and clients whose clocks are compared with this node's. Beyond it the oldest is dropped."""
 

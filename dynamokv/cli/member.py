@@ -106,7 +106,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_process_options(parser: argparse.ArgumentParser) -> None:
-    """The options of the command itself, as opposed to the settings of the member."""
+    """The options that concern the process, as opposed to the member's place in the ring."""
+    parser.add_argument(
+        "--memory-bytes-max",
+        metavar="SIZE",
+        help="without --data-dir: refuse writes above this much data in memory, such as 512MiB",
+    )
     parser.add_argument(
         "--leave",
         action="store_true",
@@ -247,7 +252,7 @@ def _given(arguments: argparse.Namespace) -> dict[str, Any]:
     """Only the given arguments: the others come from the environment, the file and the defaults."""
     fields = (
         "seeds", "data_dir", "cluster", "zone", "weight", "durability", "expect_members",
-        "advertise", "insecure", "secret_file", "replace", "shared",
+        "advertise", "insecure", "secret_file", "replace", "shared", "memory_bytes_max",
     )  # fmt: skip
     given = {name: getattr(arguments, name) for name in fields}
     return {name: value for name, value in given.items() if value is not None}

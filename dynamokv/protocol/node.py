@@ -42,6 +42,7 @@ from dynamokv.protocol.membership.paxos import AcceptorState
 from dynamokv.protocol.membership.replies import identify, report_other_ring
 from dynamokv.protocol.membership.request_gate import RequestGate, take_due
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.memory import brings_data
 from dynamokv.protocol.range_transfer.backpressure import adapt_rate, on_slow_down
 from dynamokv.protocol.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.range_transfer.streams import StreamReceiver
@@ -379,6 +380,9 @@ class Node:
             if not (state.writable and owns):
                 deadline = now + request.budget_ms / 1000
                 return self.pending.start(ForwardOp(new_id(), origin, request, deadline), now)
+        if kind is PutOp and state.memory_full and brings_data(request):
+            failed = m.Failed.because(origin.id, *state.overloaded(state.memory_full))
+            return [e.answer(origin, failed)]
         return self.pending.start(kind(new_id(), origin, request, now, new_id), now)
 
     def _on_write_failed(self, event: e.WriteFailed) -> list[Effect]:

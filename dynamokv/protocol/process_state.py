@@ -78,6 +78,7 @@ class ProcessState(Ownership):
         read_turn: counts the reads of replicas, which rotate by it. Request ids would not do: if
             gets and puts alternate, all gets have even ids.
         writable: no disk of this process refuses writes, as far as is known.
+        memory_full: set while this member's memory has reached its bound (``overload/memory.py``).
     """
 
     def __init__(
@@ -99,6 +100,7 @@ class ProcessState(Ownership):
         self.greeted_by: set[NodeId] = set()
         self.read_turn = 0
         self.writable = True
+        self.memory_full: Refusal | None = None
         self.counters: Counter[str] = Counter()
         self.load = LoadControl(
             in_flight_max=settings.in_flight_max,

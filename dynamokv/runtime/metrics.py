@@ -27,7 +27,7 @@ WATCHED = (
     "clock_drift_refused", "wrong_cluster",
     "rate_limited",
     "overloaded", "overloaded_requests", "overloaded_bytes", "overloaded_queue",
-    "overloaded_owners", "overloaded_calls", "overloaded_waiting",
+    "overloaded_owners", "overloaded_calls", "overloaded_waiting", "overloaded_memory",
     "expired", "credit_refused", "hedges_refused", "retries_refused",
     "peers_up", "peers_slow", "peers_down", "members_replaced",
     "hints_delivered", "hints_dropped", "hints_refused",
@@ -54,7 +54,7 @@ def node_metrics(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
         reads=runtime.calls.reads,
         writes=runtime.calls.writes,
         storage=storage,
-        fraction=_fraction(config, _bytes(storage)),
+        fraction=_fraction(config, storage),
         loop_lag=runtime.background.loop_lag,
         in_flight=len(runtime.member.pending.operations),
         calls=runtime.calls.queue,
@@ -137,11 +137,16 @@ def _bytes(storage: Mapping[str, Stat]) -> int:
     return int(used)
 
 
-def _fraction(config: NodeConfig, used: int) -> float | None:
-    """The share of the volume that the store uses, of what it could use. None without a data
-    directory."""
+def _fraction(config: NodeConfig, storage: Mapping[str, Stat]) -> float | None:
+    """The share that the store uses of what it could use: of its volume, or of its bounded memory.
+    None without either."""
+    if config.memory_bytes_max is not None:
+        memory = storage["memory_bytes"]
+        assert isinstance(memory, int)
+        return memory / config.memory_bytes_max
     if config.data_dir is None:
         return None
+    used = _bytes(storage)
     try:
         volume = os.statvfs(config.data_dir)
     except OSError:  # a relative path, and the process has changed its directory

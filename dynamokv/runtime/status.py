@@ -164,6 +164,8 @@ def status_of(
     reach now. A client checks its own default level against these, which may differ from this
     member's."""
     state, topology = core.state, core.state.topology
+    if state.memory_full:
+        disk_error = ""  # The member still serves reads and deletes, so it stays ready.
     works = phase == "serving" and sound and not disk_error and not storage.get("quarantined")
     levels = levels_in_reach(state) if works else []
     reason = _why_not_ready(core, config, phase, levels)
@@ -185,6 +187,7 @@ def status_of(
         "degraded": bool(degraded),
         "degraded_because": degraded,
         "disk_error": disk_error,
+        "memory_full": state.memory_full is not None,
         "durability": config.durability.value,
         "encrypted": config.has_keys,
         "epoch": state.epoch,

@@ -12,15 +12,24 @@ of its range. Otherwise each page of a listing would cost as much as the whole s
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from dynamokv.errors import StorageError
+from dynamokv.errors import DiskFull, StorageError
+from dynamokv.limits import ROW_SLACK_BYTES
 from dynamokv.ports import Row, Stat
 
 GROUP_BYTES: Final = 2
 """The first bytes that the keys of a group share."""
+
+ROW_BYTES: Final = 192
+"""What CPython needs for a row beside its bytes: two ``bytes`` objects, and an entry in each of two
+dicts, which are between one and two thirds full."""
+
+RESERVE: Final = 1 / 8
+"""How far a ``BoundedMemoryEngine`` may exceed its bound. The first half is for writes that were
+under way and for repair; the second half is for tombstones."""
 
 
 class MemoryEngine:
@@ -99,3 +108,61 @@ class MemoryEngine:
 
     def close(self) -> None:
         """No effect: there are no files to close."""
+
+
+class BoundedMemoryEngine(MemoryEngine):
+    """A ``MemoryEngine`` with a bound on its memory.
+
+    A refused batch fails all of its writes, deletes too. So the engine only reports that it has
+    reached the bound, and the member then refuses writes one by one, before they are in a batch.
+    The engine itself refuses data only when the reserve is used up too.
+
+    Args:
+        is_essential: whether the row of this key is written however full the memory is.
+
+    Attributes:
+        on_full: called with True when the bound is reached, and with False when there is room.
+    """
+
+    def __init__(self, bytes_max: int, is_essential: Callable[[bytes], bool]) -> None:
+        super().__init__()
+        self.bytes_max = bytes_max
+        self.on_full: Callable[[bool], None] = lambda _: None
+        self._is_essential = is_essential
+        self._is_full = False
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory that the rows take, as closely as it can be counted."""
+        return self.size_bytes + len(self.rows) * ROW_BYTES
+
+    def apply(self, batch: Sequence[Row], *, sync: bool) -> None:
+        """As for ``MemoryEngine``.
+
+        Raises:
+            DiskFull: the batch adds data, and the reserve is used up. Nothing was applied.
+        """
+        if self._is_full:
+            self._admit(batch)
+        super().apply(batch, sync=sync)
+        if self._is_full != (self.memory_bytes >= self.bytes_max):
+            self._is_full = not self._is_full
+            self.on_full(self._is_full)
+
+    def _admit(self, batch: Sequence[Row]) -> None:
+        """A batch that begins within the reserve is taken whole: its rows are in memory already."""
+        reserve_used = (self.memory_bytes / self.bytes_max - 1) / RESERVE
+        for key, value in batch if reserve_used >= 1 / 2 else ():
+            if value is None or self._is_essential(key):
+                continue
+            held = self.rows.get(key)
+            grows = len(value) - len(held or b"") > ROW_SLACK_BYTES
+            if grows or (held is None and reserve_used >= 1):
+                raise DiskFull(
+                    f"this member's memory is full (memory_bytes_max={self.bytes_max:,}): delete "
+                    "keys, raise memory_bytes_max, or add members"
+                )
+
+    def stats(self) -> Mapping[str, Stat]:
+        """Also ``memory_bytes``, which the bound is compared with."""
+        return {**super().stats(), "memory_bytes": self.memory_bytes}

@@ -119,7 +119,6 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("watch", ()),
         ("limited", (".wait",)),
         ("switching", ()),
-        ("joining", (".missing", ".failed")),
         ("bulk", (".wrong", "cpu")),
         ("many", (".failed",)),
         ("trees", (".cost",)),
@@ -188,6 +187,15 @@ def test_a_newcomer_that_is_killed_repeatedly_resumes_its_copy(quick):
     assert medians["newcomer.starts"] > 1
     assert medians["newcomer.missing"] == 0
     assert 0 < medians["newcomer.copied.over_rows"] <= 1.1
+
+
+def test_a_member_that_joins_an_idle_ring_has_every_row(tmp_path):
+    output = tmp_path / "latest.json"
+    assert main(["joining", "--quick", "--idle-only", f"--output={output}"]) == 0
+    medians = {row["name"]: row["median"] for row in json.loads(output.read_text("utf-8"))["rows"]}
+    names = expected(workload("joining"))
+    assert medians.keys() == {name for name in names if not re.search("loaded|steady", name)}
+    assert zeros(medians) == {"joining.idle.missing"}
 
 
 def measured_peers(*names):

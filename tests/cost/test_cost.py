@@ -11,19 +11,19 @@ from tests.cost.requests import REQUESTS
 
 BOUNDS = {
     "core: get": Cost(27, 1020),
-    "core: put": Cost(42, 1656),
+    "core: put": Cost(42, 1659),
     "core: fetch": Cost(9, 203),
-    "core: replicate": Cost(10, 391),
+    "core: replicate": Cost(10, 394),
     "core: get for a client": Cost(32, 1107),
-    "core: put for a client": Cost(47, 1738),
+    "core: put for a client": Cost(47, 1741),
     "client: get": Cost(37, 1445),
     "client: put": Cost(39, 1342),
     "store: write": Cost(31, 1007),
     "store: write in company": Cost(15, 580),
     "member: get": Cost(67, 2191),
-    "member: put": Cost(110, 3688),
-    "member: get in company": Cost(23, 733),
-    "member: put in company": Cost(36, 1233),
+    "member: put": Cost(110, 3691),
+    "member: get in company": Cost(23, 734),
+    "member: put in company": Cost(36, 1234),
 }
 
 

@@ -20,9 +20,10 @@ from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.coordinator.fast_path import FastHandler, serve_current
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import Operation, PendingRequests
-from dynamokv.protocol.effects import LOCAL, Effect, Origin
+from dynamokv.protocol.effects import LOCAL, Effect, Origin, answer
 from dynamokv.protocol.membership.request_gate import Handler
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.memory import brings_data
 from dynamokv.wire.atomic import (
     Action,
     AtomicBatch,
@@ -34,7 +35,7 @@ from dynamokv.wire.atomic import (
     Propose,
     ProposeAll,
 )
-from dynamokv.wire.messages import Siblings
+from dynamokv.wire.messages import Failed, FailedCode, Siblings
 from dynamokv.wire.schema import Trait, having
 
 REQUESTS: Final = having(Trait.ATOMIC)
@@ -90,6 +91,12 @@ class AtomicCoordinator:
             if batched:
                 request = request._replace(confirmed=marks(state, request.names))
             operation = ForwardOp(new_id(), origin, request, now + request.budget_ms / 1000)
+        elif state.memory_full and batched:
+            # The sender repeats the calls one by one, so that reads and deletes pass.
+            text = state.memory_full.text
+            return [answer(origin, Failed.because(origin.id, FailedCode.REGROUP, text))]
+        elif state.memory_full and brings_data(request):
+            return [answer(origin, Failed.because(origin.id, *state.overloaded(state.memory_full)))]
         elif batched:
             operation = AtomicBatchOp(origin, request, now, new_id, self._surveys)
         else:

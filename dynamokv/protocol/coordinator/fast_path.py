@@ -290,7 +290,9 @@ class FastPath:
         load, now = state.load, state.clock.monotonic()
         value = request.values[0]
         size = MESSAGE_BYTES + len(request.names[0]) + len(value)
-        if request.contexts or not state.writable or load.admission.refusal(size, reads=False):
+        if request.contexts or not state.writable or state.memory_full:
+            return None
+        if load.admission.refusal(size, reads=False):
             return None
         operation = FastPut(pending.new_id(), origin, request, now)
         [made] = make_plain(state, request, [key], [value])

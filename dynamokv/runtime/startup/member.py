@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
+from typing import Final
 
 from dynamokv import limits, resources
 from dynamokv.addresses import spelled
@@ -13,6 +15,8 @@ from dynamokv.config import CLUSTER_WIDE, NodeConfig
 from dynamokv.errors import ClusterMismatch, JoinTimeout
 from dynamokv.ports import StorageEngine
 from dynamokv.protocol.membership.replies import same_name
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.ring.record import RingRecord
 from dynamokv.runtime import forked, metrics
 from dynamokv.runtime.clocks import SystemClock, SystemRng
@@ -27,14 +31,19 @@ from dynamokv.runtime.startup.readiness import arrived
 from dynamokv.runtime.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
-from dynamokv.storage.memory import MemoryEngine
+from dynamokv.storage.memory import BoundedMemoryEngine, MemoryEngine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import Durability
 from dynamokv.wire import keys as row_keys
 
+HINT_SHARE: Final = 1 / 8
+"""The part of ``memory_bytes_max`` that hints may take."""
+
 
 def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine:
     """Open the store of a member. It may read a lot, so call it off the event loop."""
+    if config.memory_bytes_max is not None:
+        return BoundedMemoryEngine(config.memory_bytes_max, _is_bookkeeping)
     if config.data_dir is None:
         return MemoryEngine()
     if config.engine is not None:
@@ -107,6 +116,7 @@ async def _member(config: NodeConfig, timeout: float, in_memory: bool) -> Runtim
             address=_own_address(known, config.advertise or bound),
             zone=config.zone or "",
             durable=config.data_dir is not None and not in_memory,
+            hint_bytes=_hint_bytes(config),
         ),
         reader=committer,
         clock=clock,
@@ -117,6 +127,8 @@ async def _member(config: NodeConfig, timeout: float, in_memory: bool) -> Runtim
     runtime = Runtime(
         loop, node, transport, committer, lambda running: metrics.document(running, config)
     )
+    if isinstance(engine, BoundedMemoryEngine):
+        engine.on_full = partial(_on_memory_full, node.state, engine.bytes_max)
     apply_limits(runtime, config)
     warn_of_others(config)
     if keys is not None:
@@ -124,6 +136,17 @@ async def _member(config: NodeConfig, timeout: float, in_memory: bool) -> Runtim
     if config.durability is Durability.INTERVAL:
         runtime.background.every("fsync", config.fsync_interval, committer.flush_soon)
     return runtime
+
+
+def _hint_bytes(config: NodeConfig) -> int:
+    """Hints for a member that is down must not fill a bounded memory."""
+    if config.memory_bytes_max is None:
+        return config.hint_bytes
+    return min(config.hint_bytes, int(config.memory_bytes_max * HINT_SHARE))
+
+
+def _on_memory_full(state: NodeState, bytes_max: int, is_full: bool) -> None:
+    state.memory_full = memory_full(state.settings.address, bytes_max) if is_full else None
 
 
 async def _listen(transport: ZeroMQTransport, address: str, timeout: float) -> str:

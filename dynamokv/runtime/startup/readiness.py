@@ -115,6 +115,8 @@ class Startup:
                 return self._ready.result()
             if text := await self._refusal():
                 raise AuthenticationError(text)
+            if full := self.state.memory_full:
+                raise JoinRefused(f"this member's share of the data does not fit: {full.text}")
             now = self.loop.time()
             if progress != (progress := self.progress()):
                 progress_at = now
@@ -143,7 +145,7 @@ class Startup:
             JoinTimeout: this process is not ready, and there was no progress for ``timeout``
                 seconds.
             AuthenticationError: the members have other keys than this process, or none.
-            JoinError: a member refused this process, and said why.
+            JoinError: a member refused this process, or its share does not fit into its memory.
         """
         await self._until_ready(timeout)
         with contextlib.suppress(TimeoutError):
