@@ -53,8 +53,8 @@ LAG_SECONDS: Final = 0.05
 """An event loop that is late by this much counts as hindered, whatever the cause."""
 
 LASTING_LAG_SECONDS: Final = 0.015
-"""The same for two decisions in a row: background work that fills the loop delays each callback of
-the application by about this much."""
+"""The same for two decisions in a row, while background work exceeds the base rate. Work that fills
+the loop delays each callback of the application by about this much."""
 
 MEMORY: Final = 64
 """Decisions over which the usual latency follows a lasting increase: half a minute."""
@@ -178,8 +178,8 @@ class BackgroundRate:
             return False
         self._refill(now)
         used = self._spent / (now - self._decided_at) / self._base_rate
-        is_late = lag > LAG_SECONDS or min(lag, self._lag) > LASTING_LAG_SECONDS
-        is_hindered = self._requests_are_slow(used) or is_late
+        fills_loop = used > 1 and min(lag, self._lag) > LASTING_LAG_SECONDS
+        is_hindered = self._requests_are_slow(used) or lag > LAG_SECONDS or fills_loop
         self._is_serving = self._count > 0
         share = self._next_share(used, is_hindered=is_hindered)
         self.share = min(self._share_max, max(self.floor, share))

@@ -109,8 +109,10 @@ def test_it_halves_while_the_loop_is_late() -> None:
     assert pressed.decisions(1, lag=LASTING_LAG_SECONDS / 2) > [0.125]
 
 
-def test_a_loop_that_is_a_little_late_counts_only_if_that_lasts() -> None:
-    assert Pressed().decisions(3, lag=LASTING_LAG_SECONDS * 2) == [1.0, 0.5, 0.25]
+def test_a_loop_that_stays_a_little_late_keeps_the_work_near_the_base_rate() -> None:
+    rates = Pressed(None).copy(40, can=80, lag=LASTING_LAG_SECONDS * 2)
+    assert rates[:4] == [80, 80, 40, 20]
+    assert 8 <= min(rates[4:]) < max(rates[4:]) < 24
 
 
 @pytest.mark.parametrize(
