@@ -191,9 +191,9 @@ class NodeConfig(ByFields):
     """Rate limits for individual buckets, such as ``carts=100/s; sessions=500/s``."""
 
     background_bytes_per_second: int | None = None
-    """Maximum bytes per second for repair, hinted handoff and data transfers. A row that is copied
-    alone counts as its size plus 2 KiB. Default: no limit. With or without one, the rate drops
-    while requests or the event loop are slow."""
+    """Maximum bytes per second for repair, hinted handoff and data transfers. A row counts as its
+    size plus 2 KiB, or plus 128 bytes in a stream. Default: no limit. With or without one, the rate
+    drops while requests or the event loop are slow."""
 
     tree_check_interval: float = limits.TREE_CHECK_SECONDS
     """Seconds between two scrubs. Each scrub reads one whole partition, and checks it against its
