@@ -46,6 +46,15 @@ def test_the_time_left_grows_while_nothing_moves_and_is_unknown_while_blocked():
     assert change(source)["seconds_left"] is None
 
 
+def test_a_move_that_returns_to_copying_adds_to_the_time_left_and_not_to_the_rate():
+    source, ring, others = source_of_four_moves()
+    source.learn(ring := ring.joint(others))
+    before = change(source)
+    source.learn(ring.postponed(others[:1]))
+    assert change(source)["rows_per_second"] == before["rows_per_second"]
+    assert change(source)["seconds_left"] > before["seconds_left"]
+
+
 def test_the_next_change_does_not_inherit_the_rate():
     source, ring, others = source_of_four_moves()
     source.learn(ring := ring.joint(others))

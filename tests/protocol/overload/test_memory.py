@@ -29,7 +29,7 @@ KEY, LOCK = atomic_name(b"", b"key"), atomic_name(LEASE_BUCKET.encode(), b"key")
 
 def full(*count, **settings):
     member = SingleNode(*count, **settings)
-    member.state.memory_full = FULL
+    member.state.memory_full = memory_full("a:1", 1 << 20)
     return member
 
 
