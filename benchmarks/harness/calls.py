@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
-from dynamokv import AsyncNode, DistributedKVStore
+from dynamokv import AsyncNode, DistributedKVStore, Overloaded
 from dynamokv.limits import VALUE_BYTES_MAX
 from dynamokv.runtime.latency import percentile
 
@@ -30,6 +30,9 @@ LARGE: Final = random.Random(1).randbytes(VALUE_BYTES_MAX - 64)
 
 CALLERS: Final = 64
 """Concurrent callers of a throughput figure."""
+
+PUT_ATTEMPTS: Final = 50
+BACKOFF_SECONDS: Final = 0.2
 
 MILLISECONDS: Final = 1e3
 MICROSECONDS: Final = 1e6
@@ -67,10 +70,16 @@ def random_key(among: int, prefix: str = "key") -> str:
 async def put_all(
     store: AsyncNode | DistributedKVStore, items: Iterable[tuple[str, bytes]], batch: int = 1000
 ) -> None:
-    """Write the items in batches, to prepare a measurement."""
+    """Write the items in batches, to prepare a measurement. An overloaded ring is asked again."""
     remaining = iter(items)
     while part := dict(itertools.islice(remaining, batch)):
-        (await store.batch_put(part, timeout=60)).raise_for_errors()
+        for _ in range(PUT_ATTEMPTS):
+            receipt = await store.batch_put(part, timeout=60)
+            if not any(isinstance(error, Overloaded) for error in receipt.errors.values()):
+                break
+            part = {key: value for key, value in part.items() if key in receipt.errors}
+            await asyncio.sleep(BACKOFF_SECONDS)
+        receipt.raise_for_errors()
 
 
 async def latencies(call: Call, count: int, among: int = len(KEYS)) -> list[float]:
