@@ -75,11 +75,11 @@ def value_of(found: Any, *, lenient: bool = False) -> Any:
     Raises:
         ValueError: a marked part is not as ``plain`` makes it.
     """
+    if type(found) not in (list, dict) or not found:
+        return found
     part = partial(value_of, lenient=lenient)
     if type(found) is list:
         return [part(item) for item in found]
-    if type(found) is not dict:
-        return found
     if not _is_mark(found, lenient):
         return {key: part(item) for key, item in found.items()}
     ((mark, content),) = found.items()

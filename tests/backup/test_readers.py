@@ -180,6 +180,21 @@ def test_an_endless_entry_is_refused(
     assert file.sent < 200_000
 
 
+def test_the_lines_of_each_csv_entry_are_bounded(monkeypatch) -> None:
+    monkeypatch.setattr(csv_reader, "LINES_MAX", 5)
+    rows = b"key,value\n" + b'a,"1\n2"\n\n' * 10
+    assert len(read("csv", rows)) == 10
+    with pytest.raises(InvalidEntry, match=r"^line 32: the entry does not end within 5 lines"):
+        read("csv", rows + b'b,"' + b"\n" * 9)
+
+
+@pytest.mark.parametrize("first", ["key", "user:1"])
+def test_a_large_first_object_is_known_by_its_first_member(first: str) -> None:
+    found = {first: "a", "value": "x" * 2_000_000}
+    pairs = [{"key": key, "value": Foreign(value)} for key, value in found.items()]
+    assert read("json", json.dumps(found).encode()) == ([found] if first == "key" else pairs)
+
+
 @pytest.mark.parametrize(
     ("item", "named"),
     [

@@ -19,8 +19,8 @@ from dynamokv.backup.exchange.streams import Content, Entries, Text, located
 
 DELIMITERS: Final = ",;\t|"
 
-BLANK_ROWS_MAX: Final = 1 << 20
-"""Consecutive blank rows: as many as a spreadsheet has. More are taken for an endless file."""
+LINES_MAX: Final = 1 << 20
+"""Lines of an entry, with the blank rows before it: as many as a value or a spreadsheet has."""
 
 _EXCEL_HINT: Final = re.compile(r"sep=.\s*")
 _FLAGS: Final = {"true": True, "false": False}
@@ -38,21 +38,22 @@ def read_rows(content: Content) -> Entries:
         try:
             rows = csv.reader(_lines(text), delimiter=_delimiter(text.peek_line()), strict=True)
             columns = _columns(next(rows))
-            start, blank = text.line, 0
+            start = text.line
             for row in rows:
                 if any(row):
                     yield f"line {start}", _entry(columns, row)
                     text.begin_entry()
-                    blank = 0
-                elif (blank := blank + 1) > BLANK_ROWS_MAX:
-                    raise ValueError(f"more than {BLANK_ROWS_MAX:,} consecutive rows are blank")
                 start = text.line
         except csv.Error as error:
             raise ValueError(f"the row is not valid CSV ({error}): check its quotes") from None
 
 
 def _lines(text: Text) -> Iterator[str]:
+    count = 0
     while line := text.peek_line():
+        count = count + 1 if text.entry_size else 1
+        if count > LINES_MAX:
+            raise ValueError(f"the entry does not end within {LINES_MAX:,} lines")
         # The limit of the csv module is global, so it is raised only for a file that needs it.
         if (size := text.entry_size + len(line)) > csv.field_size_limit():
             csv.field_size_limit(2 * size)

@@ -28,6 +28,9 @@ are ``-Infinity`` and an escaped surrogate pair."""
 _ENTRY_MEMBERS_MAX: Final = 16
 """An object with more members is no entry, even if one of them is named ``key`` or ``value``."""
 
+_LOOKAHEAD_CHARACTERS: Final = 1 << 18
+"""A first object of more characters is judged by its first member, and not decoded twice."""
+
 _REST_OF_A_NUMBER: Final = re.compile(r"[.eE+-]*\Z")
 _NO_SPACE: Final = re.compile(r"\S")
 _STARTS_WITH_A_FIELD: Final = re.compile(rf'\{{\s*"(?:{"|".join(FIELDS)})"')
@@ -69,7 +72,7 @@ def read_document(content: Content) -> Entries:
 def _is_map(text: Text) -> bool:
     """Whether the object that begins here maps keys to values."""
     try:
-        found, size = _peek_value(text)
+        found, size = _peek_value(text, _LOOKAHEAD_CHARACTERS)
         if len(found) <= _ENTRY_MEMBERS_MAX and ("key" in found or "value" in found):
             return False
         while not _NO_SPACE.search(text.buffer, text.at + size):
@@ -120,15 +123,19 @@ def _value(text: Text) -> Any:
     return value
 
 
-def _peek_value(text: Text) -> tuple[Any, int]:
-    """The value that begins here, and its number of characters."""
+def _peek_value(text: Text, bound: int | None = None) -> tuple[Any, int]:
+    """The value that begins here, and its number of characters. Raises ``TooLarge`` instead of
+    reading on beyond ``bound``."""
     while True:
         try:
             value, end = _DECODER.raw_decode(text.buffer, text.at)
         except json.JSONDecodeError as error:
             is_near_end = len(text.buffer) - error.pos <= _TOKEN_CHARACTERS
-            if (is_near_end or error.msg.startswith("Unterminated")) and text.read_more():
-                continue
+            if is_near_end or error.msg.startswith("Unterminated"):
+                if bound and len(text.buffer) - text.at > bound:
+                    raise TooLarge(bound) from None
+                if text.read_more():
+                    continue
             line = text.line + text.buffer.count("\n", text.at, error.pos)
             reason = error.msg.removesuffix(" at")
             raise ValueError(f"the text is not valid JSON: {reason} in line {line}") from None

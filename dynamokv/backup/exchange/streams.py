@@ -29,6 +29,10 @@ ENTRY_CHARACTERS_MAX: Final = 8 * limits.VALUE_BYTES_MAX
 
 CHUNK_BYTES: Final = 64 * limits.KiB
 
+GROWTH: Final = 16
+"""The factor by which the buffer grows for an entry that it does not hold yet. The entry is parsed
+again each time, so few steps must reach the maximum size."""
+
 FAULTS: Final = (ValueError, TypeError, ArithmeticError, RecursionError)
 """What the libraries raise for entries that they cannot read, among them those nested too deep."""
 
@@ -166,13 +170,12 @@ class Text:
         return taken
 
     def read_more(self) -> bool:
-        """Extend the buffer; False at the end of the file. Its unused part is doubled, so that
-        parsing an entry again after each extension takes linear time."""
+        """Extend the buffer; False at the end of the file."""
         unused = len(self.buffer) - self.at
         room = ENTRY_CHARACTERS_MAX - self.entry_size - unused
         if room < 0:
             raise TooLarge(ENTRY_CHARACTERS_MAX)
-        pieces, missing = [], min(unused, room)
+        pieces, missing = [], min(GROWTH * unused, room)
         try:
             for piece in filter(None, self._pieces):
                 pieces.append(piece)
