@@ -29,10 +29,11 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 from dynamokv.backup import frames, lists
+from dynamokv.backup.folders import BACKUP_NAME, AccessDenied
 from dynamokv.backup.frames import Kind
 from dynamokv.backup.lists import Entry
 from dynamokv.backup.partitions import Partition, partitions_in
-from dynamokv.backup.targets import BACKUP_NAME, FILE_NAME, AccessDenied, Target
+from dynamokv.backup.targets import FILE_NAME, Target
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import BackupDamaged, BackupError
 from dynamokv.logs import get_logger

@@ -24,7 +24,7 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any, Final, TypeVar
 
-from dynamokv.backup.targets import BACKUP_NAME, AccessDenied
+from dynamokv.backup.folders import BACKUP_NAME, AccessDenied
 from dynamokv.errors import BackupError, UsageError
 
 T = TypeVar("T")

@@ -20,13 +20,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, Protocol
 
+from dynamokv.backup.folders import BACKUP_NAME, AccessDenied
 from dynamokv.backup.frames import MAGIC
 from dynamokv.errors import BackupError, DataDirLocked, DiskFull, StorageError, UsageError
 from dynamokv.storage.files import FULL, DirectoryLock, RealFiles, whose
 from dynamokv.storage.lsm.atomic_files import write_file
 from dynamokv.storage.lsm.file_names import TEMPORARY
-
-BACKUP_NAME: Final = re.compile(r"\d{8}T\d{6}Z", re.ASCII)
 
 FILE_NAME: Final = re.compile(
     rf"{BACKUP_NAME.pattern}/(?:manifest|\d{{6,}}\.(?:data|list))", re.ASCII
@@ -34,10 +33,6 @@ FILE_NAME: Final = re.compile(
 """The names of all files that a backup writes."""
 
 _SCHEME: Final = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
-
-
-class AccessDenied(BackupError):
-    """This user, or these credentials, may not use a file of the target."""
 
 
 class Target(Protocol):

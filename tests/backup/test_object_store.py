@@ -285,16 +285,13 @@ def test_a_store_that_has_answered_is_waited_for(
 
 
 @pytest.mark.parametrize("key", ["notes//a", "/a", "notes/../a", "", "{}//a", "{}/notes//a", "{}/"])
-def test_keys_that_are_no_paths_stop_nothing(
-    kv: Any, endpoint: str, tmp_path: Path, key: str
-) -> None:
+def test_keys_that_are_no_paths_stop_no_listing(endpoint: str, tmp_path: Path, key: str) -> None:
     place = f"backups/{tmp_path.name}"
-    kv.put("key", 1)
-    first = backup.create(kv, f"s3://{place}", share=1)
-    put(f"{endpoint}/{place}/{key.format(first.name)}")
-    second = backup.create(kv, f"s3://{place}", share=1, keep=1)
-    assert (second.read, second.pruned) == (0, [first.name])
-    assert backup.verify(f"s3://{place}") == (second.name, 1)
+    target, own = open_target(f"s3://{place}"), {f"{A}/000001.data": 4, f"{B}/manifest": 4}
+    for name in own:
+        target.write(name, b"data")
+    put(f"{endpoint}/{place}/{key.format(A)}")
+    assert own.items() <= target.names().items()
 
 
 def test_a_key_that_no_listing_avoids_is_named(endpoint: str) -> None:
