@@ -31,7 +31,7 @@ def trespasses(text):
                     yield name
 
 
-@pytest.mark.parametrize("name", ADAPTERS[2:])
+@pytest.mark.parametrize("name", ADAPTERS)
 def test_an_adapter_uses_the_public_api_alone(name):
     assert not list(trespasses((ROOT / "dynamokv" / "contrib" / f"{name}.py").read_text("utf-8")))
 

@@ -28,6 +28,11 @@ SUITE = Suite(
     ],
     at_least=59,
     quick=True,
+    excluded={
+        "test_sliding_window_counter_previous_window": (
+            "it allows 30 ms for eight round trips, and the library marks it as flaky"
+        )
+    },
     # Their windows last a second or two, or they wait for the clock's next second.
     timed=["test_strategy.py", "::test_expiry_"],
 )
