@@ -141,3 +141,28 @@ async def settings(kv: BlockingStore, level: dynamokv.Level, ttl: dynamokv.Durat
     kv.put("k", 1, consistency="qourum")  # type: ignore[arg-type]
     kv.put("k", 1, ttl="60")  # type: ignore[arg-type]
     kv.bucket("b", resolver="unoin")  # type: ignore[call-overload]
+
+
+async def cached(kv: BlockingStore) -> None:
+    @kv.cached(ttl=MINUTE, name="plain")
+    def plain(number: int, *, unit: str = "") -> str:
+        return f"{number}{unit}"
+
+    @kv.cached(ttl=60, name="coroutine")
+    async def coroutine(name: str) -> User | None:
+        return await kv.bucket("users", type=User).asyncio.get(name)
+
+    class Shop:
+        @kv.cached(ttl=60, name="method")
+        def price(self, item: str) -> float:
+            return len(item)
+
+    assert_type(plain(1, unit="m"), str)
+    assert_type(plain.invalidate(1), None)
+    assert_type(await coroutine("ann"), User | None)
+    assert_type(await coroutine.invalidate("ann"), None)
+    assert_type(Shop().price("tea"), float)
+    assert_type(Shop().price.uncached(item="tea"), float)
+
+    plain("1")  # type: ignore[arg-type]
+    Shop().price.invalidate(1)  # type: ignore[arg-type]

@@ -4,6 +4,8 @@ import asyncio
 import inspect
 import itertools
 import pickle
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -337,3 +339,19 @@ def test_only_the_first_call_waits_for_a_ring_that_is_not_up(key, api, monkeypat
         with dynamokv.join(address, durability="os"):
             until(lambda: f() == f(), "a hit")
         assert breaker.Breaker.of(kv._session)._connecting is None
+
+
+def test_a_forked_child_shares_the_results_of_its_parent(node, key):
+    program = """
+import asyncio, os, sys, dynamokv
+@dynamokv.from_url(sys.argv[1]).cached(name=sys.argv[2])
+async def pid(x):
+    return os.getpid()
+parent = asyncio.run(pid(1))
+if not os.fork():
+    os._exit([asyncio.run(pid(1)), asyncio.run(pid(2))] != [parent, os.getpid()])
+child, status = os.wait()
+assert (status, asyncio.run(pid(2))) == (0, child)
+"""
+    command = [sys.executable, "-c", program, f"dynamokv://{node.address}", key]
+    subprocess.run(command, check=True, timeout=2 * SECONDS)
