@@ -12,6 +12,8 @@ Rules:
       caller wants no replacements, because the ring did not have that key before.
     - Two batches are under way, so that the members write one while the next is prepared. A batch
       waits for earlier ones that have one of its keys.
+    - The size of a batch follows the speed of the ring. A fixed size would be a standing queue on a
+      slow or busy ring.
     - An expiry stays at its moment. What has expired meanwhile is left out. If it is the newest of
       several siblings, a tombstone replaces it, because it hides the older ones.
     - An atomic key gets a version above the one in the backup, because ``compare_and_set`` and
@@ -53,9 +55,15 @@ from dynamokv.wire.context import token_of
 from dynamokv.wire.keys import is_atomic_name, is_lease_name
 
 WRITE_AT_ONCE: Final = 2048
-WRITE_BYTES_AT_ONCE: Final = 2 << 20
-"""Keys, and bytes of their records, that are written together: a dozen requests, which keep all
-members busy."""
+WRITE_BYTES_AT_ONCE: Final = 1 << 20
+"""The most keys, and bytes of their records, that are written together."""
+
+FEWEST_AT_ONCE: Final = 128
+"""Keys of the first batch, and of those for a slow ring."""
+
+BATCH_SECONDS: Final = 1.5 * limits.QUEUE_SECONDS
+"""How long a batch is to take. Its reads and its writes then wait for less than the time after
+which a member refuses the requests of applications."""
 
 SINGLES_AT_ONCE: Final = 256
 """Atomic and expiring keys among them, each of which may need requests of its own."""
@@ -105,6 +113,7 @@ class _Batch(NamedTuple):
         living: those with a value.
         again: those that an earlier batch has written.
         written: those that this one writes.
+        began: in the clock's monotonic seconds.
         end: of the writes of its ordinary keys.
     """
 
@@ -112,6 +121,7 @@ class _Batch(NamedTuple):
     living: set[bytes]
     again: set[bytes]
     written: set[bytes]
+    began: float
     end: Future[None]
 
 
@@ -137,6 +147,7 @@ class RingWrites:
         self._pace = pace
         self._overwrite = overwrite
         self._own = None if unique else WrittenNames()
+        self._at_once = min(FEWEST_AT_ONCE, WRITE_AT_ONCE)
         self._under_way: deque[_Batch] = deque()
         self._rows: dict[bytes, bytes] = {}
         self._bytes = self._singles = 0
@@ -150,7 +161,7 @@ class RingWrites:
         self._rows[name] = record
         self._bytes += len(record)
         self._singles += records.is_passing(record) or is_atomic_name(name)
-        is_full = len(self._rows) >= WRITE_AT_ONCE or self._bytes >= WRITE_BYTES_AT_ONCE
+        is_full = len(self._rows) >= self._at_once or self._bytes >= WRITE_BYTES_AT_ONCE
         if is_full or self._singles >= SINGLES_AT_ONCE:
             self._begin()
 
@@ -182,12 +193,16 @@ class RingWrites:
         written: set[bytes] = set()
         if atomic:
             written.update(self._restore_atomic(atomic, replaced))
+        began = self._scope.clock.monotonic()
         end = self._pace.begin(lambda: self._write(plain, wall_ms, replaced, written))
-        under_way.append(_Batch(set(rows), set(living), again, written, end))
+        under_way.append(_Batch(set(rows), set(living), again, written, began, end))
 
     def _count(self, batch: _Batch) -> None:
-        """Wait for the end of a batch, and count its keys."""
+        """Wait for the end of a batch, count its keys, and choose the size of the next one."""
         batch.end.result()
+        seconds = max(self._scope.clock.monotonic() - batch.began, BATCH_SECONDS / 2)
+        fitting = round(len(batch.names) * BATCH_SECONDS / seconds)
+        self._at_once = min(WRITE_AT_ONCE, max(FEWEST_AT_ONCE, fitting))
         if self._own is not None:
             self._own.update(batch.written)
         self.written += len(batch.written - batch.again)
@@ -202,7 +217,14 @@ class RingWrites:
         attempt that fails may have written some, and the next one finds those in the ring."""
         session, scope, names = self._session, self._scope, list(saved)
         found = yield from read_records(session, scope, names, Consistency.QUORUM, sealed=True)
-        rows = {name: _versions_over(found[name][0], saved[name], saved_ms) for name in names}
+        # The usual key, which the ring lacks and which has one simple value, needs no decisions.
+        new = {
+            name: value
+            for name, (record, _) in found.items()
+            if not record and (value := _simple_value(saved[name])) is not None
+        }
+        others = [name for name in names if name not in new]
+        rows = {name: _versions_over(found[name][0], saved[name], saved_ms) for name in others}
         wall_ms = scope.clock.wall_ms()
         contexts = {
             name: token_of(record, seal)
@@ -210,18 +232,17 @@ class RingWrites:
             if not record or name in replaced or not _is_there(record, rows[name], wall_ms)
         }
         written.update(contexts)
-        for turn in range(max(map(len, rows.values()), default=0)):
-            alike: dict[tuple[bool, int], list[bytes]] = defaultdict(list)
-            for name in contexts:
-                if turn < len(rows[name]):
-                    version = rows[name][turn]
-                    alike[version.tombstone, version.expires_ms].append(name)
+        for turn in range(max([1, *map(len, rows.values())])):
+            alike: dict[tuple[bool, int], dict[bytes, bytes]] = defaultdict(dict)
+            alike[False, 0] = {} if turn else new
+            for name, versions in rows.items():
+                if name in contexts and turn < len(versions):
+                    _, value, tombstone, expires_ms = versions[turn]
+                    alike[tombstone, expires_ms][name] = value
             requests = [
                 request
-                for (delete, expires_ms), names in alike.items()
-                for request in self._requests(
-                    {name: rows[name][turn].value for name in names}, contexts, delete, expires_ms
-                )
+                for (delete, expires_ms), values in alike.items()
+                for request in self._requests(values, contexts, delete, expires_ms)
             ]
             for reply in (yield requests) if requests else ():
                 _check(reply)
@@ -314,8 +335,6 @@ def _has_value(record: bytes, wall_ms: int) -> bool:
 
 def _versions_over(held: bytes, saved: bytes, wall_ms: int) -> list[Version]:
     """The versions to write in place of the ring's record ``held``, oldest first."""
-    if (value := _simple_value(saved)) is not None:
-        return [Version(_NO_DOT, value, False, 0)]
     found = sets.set_of(saved, wall_ms)
     if found is None:
         return _values_of(saved, wall_ms)

@@ -108,3 +108,19 @@ def test_an_import_tells_how_much_of_its_file_is_read(real, tmp_path, monkeypatc
     with path.open("rb") as file:
         backup.import_from(real, file, progress=told.append)
     assert 0 < told[0].done < told[-1].done == 1
+
+
+@pytest.mark.parametrize(("seconds", "largest"), [(0.001, 40), (1.0, 10)])
+def test_batches_grow_only_while_the_ring_is_quick(ring, kv, monkeypatch, seconds, largest):
+    monkeypatch.setattr(ring_writes, "FEWEST_AT_ONCE", 10)
+    monkeypatch.setattr(ring_writes, "WRITE_AT_ONCE", 40)
+    write, sizes = ring_writes.RingWrites._write, []
+
+    def slow(self, saved, *others):
+        sizes.append(len(saved))
+        ring.advance(seconds)
+        return write(self, saved, *others)
+
+    monkeypatch.setattr(ring_writes.RingWrites, "_write", slow)
+    assert imported(kv, *[{"key": f"k{line}", "value": 1} for line in range(200)]).written == 200
+    assert (sizes[0], max(sizes)) == (10, largest)

@@ -45,7 +45,7 @@ def group(
     # Owners are compared as they are: those of a partition that moves differ from plain ones.
     open_groups: dict[object, tuple[list[int], int]] = {}
     for position, (name, size) in enumerate(zip(names, sizes, strict=True)):
-        owners = state.locate(name)[1]
+        owners = state.shared_owners or state.locate(name)[1]
         if writes and state.node_id not in owners:
             shared: object = first_owner(state, name), owners
         else:

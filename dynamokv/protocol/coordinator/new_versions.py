@@ -33,9 +33,11 @@ from dynamokv.classes import NamedTuple
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import record as records
 from dynamokv.wire.context import (
+    READ_TOKEN,
     SEAL_BYTES,
     open_token,
     own_dot,
+    seal_of,
     sealed_context,
     token_after,
     token_of,
@@ -58,17 +60,14 @@ def make(
     """The record of a write with a context, or the reason why it is refused."""
     held = state.held(key)
     context_key = _context_key(state)
+    if not held and token == READ_TOKEN + seal_of(b"", key, context_key):
+        return _make_first(state, request, key, value, token)
     try:
         seen = open_token(token, key, context_key)
     except ValueError:
         state.counters["contexts_refused"] += 1
         return PutError.CONTEXT
     own = own_dot(token)
-    if not (held or seen or own):
-        # A new key, as each of a restore is: there is nothing to merge.
-        dot, kept, tombstone, expires_ms = _version(state, request, value)
-        record = records.encode_over(None, *dot, kept, tombstone=tombstone, expires_ms=expires_ms)
-        return NewVersion(record, token_after(token, dot, key, context_key))
     key_state = records.decode(held) if held else EMPTY
     told = join_contexts(seen, {own.actor: own.time}) if own else seen
     _check_amnesia(state, key, told, key_state.context)
@@ -78,6 +77,19 @@ def make(
         state.counters["sibling_cap_refused"] += 1
         return PutError.SIBLINGS
     return NewVersion(record, token_after(token, version.dot, key, context_key))
+
+
+def _make_first(
+    state: NodeState, request: PutRequest, key: bytes, value: bytes, token: bytes
+) -> NewVersion:
+    """``make`` for a key that neither its writer nor this node knows, as in a restore."""
+    wall_ms, tombstone = state.clock.wall_ms(), request.delete
+    dot = _new(Dot, (state.actor, state.hybrid.tick(wall_ms, 0)))
+    kept, expires_ms = b"" if tombstone else value, _expires_ms(request, wall_ms)
+    record = records.encode_over(
+        None, dot[0], dot[1], kept, tombstone=tombstone, expires_ms=expires_ms
+    )
+    return _new(NewVersion, (record, token_after(token, dot, key, _context_key(state))))
 
 
 def make_plain(
