@@ -70,6 +70,7 @@ plugins:
             merge_init_into_class: true
             separate_signature: true
             line_length: 80
+            show_overloads: false
             show_root_heading: true
             show_root_members_full_path: true
             show_signature_annotations: true

@@ -69,7 +69,7 @@ def public_names(module_name: str) -> Iterator[str]:
     module = importlib.import_module(module_name)
     names = getattr(module, "__all__", None) or [
         name
-        for name, value in vars(module).items()
+        for name, value in inspect.getmembers(module, callable)
         if not name.startswith("_") and getattr(value, "__module__", None) == module_name
     ]
     return (f"{module_name}.{name}" for name in names)
@@ -102,6 +102,12 @@ def test_the_reference_has_every_method_and_property_also_if_inherited() -> None
 def test_the_reference_has_every_setting(settings: type) -> None:
     names = {f"dynamokv.{settings.__name__}.{field.name}" for field in fields(settings)}
     assert not names - described()
+
+
+def test_the_adapters_that_the_readme_names_exist() -> None:
+    named = set(re.findall(r"dynamokv\.contrib\.\w+\.\w+", (ROOT / "README.md").read_text("utf-8")))
+    assert len(named) > 5
+    assert not named - described()
 
 
 def test_every_page_has_the_anchors_that_it_has_in_the_repository() -> None:
