@@ -20,6 +20,7 @@ SUITE = Suite(
     at_least=180,
     quick=True,
     excluded={"Caches::test_cull": NO_CULLING, "Caches::test_zero_cull": NO_CULLING},
+    timed=["Caches::test_touch"],
 )
 
 CLASSES = {"Caches", "CacheSessionTests", "CacheDBSessionTests"}
