@@ -4,7 +4,8 @@ Rules:
     - Results, groups and chord counters are atomic keys. So the part of a chord that counts last
       reads the results of all others, and no task's state goes back.
     - A chord counts the tasks of nested groups too, as with Redis. Celery's base class counts a
-      nested group as one part, and a worker then waits for tasks that it has yet to run.
+      nested group as one part, and a worker then waits for tasks that it has yet to run. It also
+      loads the whole group for each part. So only the last part is passed on to it.
     - A result over the size limit fails its task. A failure over the limit is stored without its
       details. Otherwise the task would stay pending, and its caller would wait for ever.
     - ``result_backend_always_retry`` also covers the calls that Celery makes for chords and groups.
@@ -132,9 +133,9 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         """Delete a key."""
         self._retried(lambda: self._bucket.delete(key))
 
-    def expire(self, key: str, value: float | None) -> None:
-        """Let a key expire in ``value`` seconds. With 0 or None, it never expires."""
-        self._retried(lambda: self._bucket.touch(key, value or None))
+    def expire(self, key: str, value: float | None) -> bool:
+        """Let a key expire in ``value`` seconds, or never for 0. Returns whether the key exists."""
+        return self._retried(lambda: self._bucket.touch(key, value or None))
 
     # --- tasks ------------------------------------------------------------------------------------
 
@@ -167,9 +168,12 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         """
         deadline = math.inf if timeout is None else time.monotonic() + timeout
         key, seen = self.get_key_for_task(task_id), None
-        while (meta := self.get_task_meta(task_id))["status"] not in states.READY_STATES:
+        while True:
+            meta = self.get_task_meta(task_id)
             if on_interval:
-                on_interval()
+                on_interval()  # Also when ready, as with Redis: it raises a failed parent's error.
+            if meta["status"] in states.READY_STATES:
+                return meta
             left = deadline - time.monotonic()
             if left <= 0:
                 raise self.TimeoutError("The operation timed out.")
@@ -178,7 +182,6 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
                 seen = self._bucket.wait(key, seen, timeout=pause) or seen
             except (*_TRANSIENT, dynamokv.UpgradeRequired):
                 time.sleep(pause)  # Poll instead: the next read raises if the ring is away.
-        return meta
 
     # --- chords -----------------------------------------------------------------------------------
 
@@ -195,15 +198,27 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **options: Any) -> None:
         """Count a finished part of a chord, and send the chord's body after the last one."""
-        if request.chord:
-            request = copy(request)
-            request.chord = {**request.chord, "chord_size": 0}  # ``incr`` returns this at the end
-            super().on_chord_part_return(request, state, result, **options)
+        if not (request.group and request.chord):
+            return
+        # Celery 5.7 has a setting for how long the keys of a running chord stay.
+        seconds = getattr(self, "_chord_result_expires", self.expires)
+        group_exists = self.expire(self.get_key_for_group(request.group), seconds)
+        if request.id:
+            self.expire(self.get_key_for_task(request.id), seconds)
+        if group_exists:
+            counter = self.get_key_for_chord(request.group)
+            size, count = divmod(self._add(counter, 1), _SIZE_UNIT)
+            if count != size:
+                self.expire(counter, seconds)
+                return
+        # The base class sends the body, or fails it if the group or a part has no good result.
+        request = copy(request)
+        request.chord = {**request.chord, "chord_size": 1}
+        super().on_chord_part_return(request, state, result, **options)
 
     def incr(self, key: str) -> int:
-        """Count a part of a chord. Returns 0 for the last part, and less for an earlier one."""
-        size, count = divmod(self._add(key, 1), _SIZE_UNIT)
-        return count - size if size else -1
+        """Return 1. The base class sees only the last part of a chord, as a chord of one part."""
+        return 1
 
     def _add(self, key: str, delta: int) -> int:
         """Add to a counter. All retries of the call share one idempotency key."""

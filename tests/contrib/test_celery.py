@@ -4,6 +4,7 @@ import pickle
 import threading
 from collections import Counter
 from datetime import timedelta
+from unittest.mock import Mock
 
 import celery
 import pytest
@@ -107,7 +108,7 @@ def test_results_groups_and_counters_expire(backend_of, node, expires, seconds):
     backend, name = backend_of(result_expires=expires), f"expires {expires}"
     backend.mark_as_done(name, 1)
     backend.save_group(name, backend.app.GroupResult(name, []))
-    backend.incr(backend.get_key_for_chord(name))
+    backend.set_chord_size(name, 1)
     for key_for in (backend.get_key_for_task, backend.get_key_for_group, backend.get_key_for_chord):
         entry = node.atomic("celery").read(key_for(name))
         assert entry.exists
@@ -133,39 +134,70 @@ def test_a_group_is_restored_joined_and_forgotten(backend_of):
     assert backend.restore_group("group") is None
 
 
-def test_a_chord_that_is_sent_again_counts_from_zero(backend_of):
-    backend = backend_of()
-    key = backend.get_key_for_chord("again")
-    backend.incr(key)
-    backend.apply_chord(("again", []), None)
-    backend.set_chord_size("again", 2)
-    assert [backend.incr(key), backend.incr(key)] == [-1, 0]
+class Chord:
+    """A chord of the task a, and of a nested group of the tasks b and c."""
+
+    def __init__(self, backend, name):
+        self.backend, self.name, self.sent = backend, name, []
+
+        @backend.app.task(shared=False)
+        def body(results):
+            pass
+
+        body.apply_async = lambda arguments, *_, **__: self.sent.append(arguments)
+        self.body = body.s().set(task_id=f"{name} body")
+        self.begin()
+
+    def begin(self):
+        app = self.backend.app
+        a, b, c = (app.AsyncResult(f"{self.name} {part}") for part in "abc")
+        self.backend.apply_chord((self.name, [a, app.GroupResult("inner", [b, c])]), self.body)
+
+    def finish(self, parts):
+        for part in parts:
+            request = Context(id=f"{self.name} {part}", group=self.name, chord=self.body)
+            self.backend.mark_as_done(request.id, part, request)
+
+    def finish_all(self):
+        """The body is sent after the last part, and not before."""
+        self.finish("a")  # before the size is known
+        self.backend.set_chord_size(self.name, 3)
+        self.backend.set_chord_size(self.name, 3)
+        self.finish("b")
+        assert self.backend.get_state(self.body.id) == states.PENDING
+        assert not self.sent
+        self.finish("c")
+        assert self.sent == [(["a", ["b", "c"]],)]
 
 
-def test_a_chord_waits_for_each_task_of_a_nested_group(backend_of):
+def test_a_chord_waits_for_each_task_of_a_nested_group(backend_of, monkeypatch):
     """The worker that finished the second of three tasks waited for the third one for ever."""
-    backend, sent = backend_of(), []
-    app = backend.app
+    backend = backend_of()
+    monkeypatch.setattr(backend, "restore_group", Mock(wraps=backend.restore_group))
+    Chord(backend, "nested").finish_all()
+    assert backend.restore_group.call_count == 1
+    assert backend.get(backend.get_key_for_chord("nested")) is None
 
-    @app.task(shared=False)
-    def body(results):
-        pass
 
-    body.apply_async = lambda arguments, *_, **__: sent.append(arguments)
-    nested = app.GroupResult("inner", [app.AsyncResult("b"), app.AsyncResult("c")])
-    backend.apply_chord(("outer", [app.AsyncResult("a"), nested]), body.s())
+def test_a_chord_that_is_sent_again_counts_from_zero(backend_of):
+    chord = Chord(backend_of(), "again")
+    chord.finish("a")
+    chord.begin()
+    chord.finish_all()
 
-    def finish(name):
-        backend.mark_as_done(name, name, Context(id=name, group="outer", chord=body.s()))
 
-    finish("a")  # before the size is known
-    backend.set_chord_size("outer", 3)
-    backend.set_chord_size("outer", 3)
-    finish("b")
-    assert not sent
-    finish("c")
-    assert sent == [(["a", ["b", "c"]],)]
-    assert backend.get(backend.get_key_for_chord("outer")) is None
+def test_a_chord_whose_group_has_expired_fails(backend_of):
+    chord = Chord(backend_of(), "expired")
+    chord.backend.delete_group("expired")
+    chord.finish("a")
+    assert "no longer exists" in str(chord.backend.get_result(chord.body.id))
+
+
+def test_a_running_chord_keeps_its_keys_for_longer(backend_of, node):
+    backend = backend_of(result_expires=1000, result_chord_expires=9000)
+    Chord(backend, "long").finish("a")
+    for key in ("celery-task-meta-long a", "celery-taskset-meta-long", "chord-unlock-long"):
+        assert node.atomic("celery").read(key).ttl == pytest.approx(9000, abs=100)
 
 
 def test_compression_lets_a_large_result_fit(backend_of):
@@ -185,7 +217,7 @@ def test_every_call_is_retried_if_the_settings_say_so(backend_of, monkeypatch, m
     def calls(backend):
         backend.mark_as_done(method, 1)
         assert backend.mget([backend.get_key_for_task(method)]) != [None]
-        backend.incr(method)
+        backend.set_chord_size(method, 1)
         backend.expire(method, 5)
         backend.delete(backend.get_key_for_task(method))
 
@@ -206,11 +238,10 @@ def test_a_wrong_call_is_not_retried(backend_of):
 
 
 def test_a_part_of_a_chord_counts_once_although_its_answer_is_lost(backend_of, monkeypatch):
-    backend = backend_of(**RETRIES)
-    key = backend.get_key_for_chord("lost answer")
-    backend.set_chord_size("lost answer", 2)
-    fail_first(monkeypatch, "incr", 2, dynamokv.Indeterminate(2, 1), applied=True)
-    assert [backend.incr(key), backend.incr(key)] == [-1, 0]
+    chord = Chord(backend_of(**RETRIES), "lost answer")
+    errors = fail_first(monkeypatch, "incr", 2, dynamokv.Indeterminate(2, 1), applied=True)
+    chord.finish_all()
+    assert not errors
 
 
 def test_a_waiter_is_woken_by_the_result_and_does_not_spin(backend_of):
@@ -227,7 +258,7 @@ def test_a_waiter_is_woken_by_the_result_and_does_not_spin(backend_of):
     waiting.until(lambda: rounds["n"] == 3, "the waiter has seen the start")
     backend.mark_as_done("woken", 7)
     thread.join(waiting.SECONDS)
-    assert (found, rounds["n"]) == ([7], 3)
+    assert (found, rounds["n"]) == ([7], 4)
 
 
 @pytest.mark.parametrize("watches", [True, False])
