@@ -62,13 +62,14 @@ class NodeOverrides(_Common, total=False):
     rate_limit: _Rate | None
     client_rate_limit: _Rate | None
     bucket_rate_limits: Mapping[str, _Rate] | Iterable[tuple[str, _Rate]] | str
-    background_bytes_per_second: _Bytes
+    background_bytes_per_second: _Bytes | None
     tree_check_interval: _Seconds
     hint_bytes: _Bytes
     hint_bytes_per_target: _Bytes
     tombstone_grace: _Seconds
     memtable_bytes: _Bytes
     cache_bytes: _Bytes
+    memory_bytes_max: _Bytes | None
     engine: Callable[[Path], StorageEngine] | None
 
 
