@@ -40,6 +40,9 @@ _new: Final = tuple.__new__
 
 _CALLS: Final = having(Trait.CALL)
 
+_SPECIAL: Final = FEED_REQUESTS | PAGE_REQUESTS
+"""Requests that are not simply forwarded. All others pay for one check of this set."""
+
 LINK_SECONDS: Final = 1.0
 """How long a request waits for the first link to an owner. Later, the owner counts as down."""
 
@@ -147,16 +150,21 @@ class ClientNode:
 
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """``step`` for a ``Request``, without the event object."""
+        if type(message) in _SPECIAL:
+            return self._special_request(ticket, message)
+        now = self.state.clock.monotonic()
+        deadline = now + message.budget_ms / 1000
+        origin = _new(Origin, (e.LOCAL, ticket))
+        return self.pending.start(ForwardOp(self.pending.new_id(), origin, message, deadline), now)
+
+    def _special_request(self, ticket: int, message: Any) -> list[Effect]:
         if type(message) in FEED_REQUESTS:
             return self.feeds.begin(ticket, message)
         now = self.state.clock.monotonic()
         deadline = now + message.budget_ms / 1000
-        origin = _new(Origin, (e.LOCAL, ticket))
-        id = self.pending.new_id()
-        if type(message) in PAGE_REQUESTS:
-            page = PageForward(id, origin, message, deadline, self.feeds.features)
-            return self.pending.start(page, now)
-        return self.pending.start(ForwardOp(id, origin, message, deadline), now)
+        origin = Origin(e.LOCAL, ticket)
+        page = PageForward(self.pending.new_id(), origin, message, deadline, self.feeds.features)
+        return self.pending.start(page, now)
 
     def attempt(self, request: Any) -> Attempt | None:
         """The first attempt of a request for one key, or None if the case is not plain.
