@@ -11,7 +11,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Coroutine
 from functools import partial, update_wrapper
-from types import MethodType
+from types import FunctionType, MethodType
 from typing import Any, Concatenate, Final, ParamSpec, Protocol, Self, TypeVar, overload
 
 from dynamokv.api.atomic import calls as atomic_calls
@@ -165,6 +165,11 @@ class _Method:
     def __init__(self, cached: Any) -> None:
         self._cached = cached
         update_wrapper(self, cached.uncached, updated=())
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        """Pass for a function. pydantic takes any other attribute of a model for a field."""
+        return FunctionType
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         return self._cached(*args, **kwargs)

@@ -19,6 +19,7 @@ from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum, Flag
 from hashlib import blake2b
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from pathlib import Path, PurePath
 from typing import Any, Final
 from uuid import UUID
@@ -126,6 +127,10 @@ def _parts(value: Any) -> Iterable[str]:
     pydantic = sys.modules.get("pydantic")
     if pydantic and isinstance(value, pydantic.BaseModel):
         return _items(_fields(value))
+    if pydantic and isinstance(value, pydantic.AnyUrl):
+        return [_form(str(value))]
+    if isinstance(value, (IPv4Address, IPv4Network, IPv6Address, IPv6Network)):
+        return [_form(str(value))]
     if isinstance(value, (date, time)):
         zone = getattr(getattr(value, "tzinfo", None), "key", None)
         return [value.isoformat(), _form(zone)]

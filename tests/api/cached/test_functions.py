@@ -190,6 +190,26 @@ def test_computations_that_wait_for_each_other_end(node, key, monkeypatch):
         assert list(pool.map(f, (0, 1), (True, True))) == [0, 1]
 
 
+def test_methods_of_a_pydantic_model(node, key):
+    runs = itertools.count(1)
+
+    class Order(pytest.importorskip("pydantic").BaseModel):
+        id: int
+
+        @node.cached(name=key, key=lambda self: self.id)
+        def total(self):
+            return next(runs)
+
+        @node.cached(name=f"{key} of class", key=lambda cls: ())
+        @classmethod
+        def newest(cls):
+            return next(runs)
+
+    assert [Order(id=1).total(), Order(id=1).total(), Order(id=2).total()] == [1, 1, 2]
+    Order(id=1).total.invalidate()
+    assert [Order(id=1).total(), Order.newest(), Order.newest()] == [3, 4, 4]
+
+
 def test_methods(node):
     runs = itertools.count(1)
 

@@ -10,6 +10,7 @@ from collections import OrderedDict, namedtuple
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
+from ipaddress import ip_address, ip_interface, ip_network
 from pathlib import PurePosixPath
 from uuid import UUID
 
@@ -69,6 +70,8 @@ def test_different_values_have_different_keys():
         *(Point(1), Point(True), Point, Colour, Right.READ, Right.READ | Right.WRITE, 10**5000),
         *(date(2020, 1, 1), datetime(2020, 1, 1), datetime(2020, 1, 1, tzinfo=UTC), timedelta(1)),
         *(OrderedDict(a=1, b=2), OrderedDict(b=2, a=1), UUID(int=1), PurePosixPath("1"), "\ud800"),
+        *(ip_address(1), ip_address(2), ip_address("::1"), ip_network(1), ip_network("::1")),
+        *(ip_interface("10.0.0.1/8"), ip_interface("10.0.0.1/16")),
     ]
     assert len({key(value) for value in values}) == len(values)
 
@@ -103,6 +106,11 @@ def test_pydantic_models():
     assert used.handle
     assert key(used) == key(Query(tags=["a", "b"]))
     assert len({key(it) for it in (used, private, Query(tags=[]), Query(tags=[], more=1))}) == 4
+
+
+def test_urls_of_pydantic():
+    url = pytest.importorskip("pydantic").HttpUrl
+    assert key(url("http://a.test")) == key(url("http://A.test/")) != key(url("http://a.test/?b"))
 
 
 def test_what_has_no_stable_form_is_refused_with_the_cure():
