@@ -71,7 +71,7 @@ TREES: Final = (
         (
             Edit(
                 Node._event_handlers,
-                "e.Stop: lambda _: shutdown.begin(state),",
+                "e.Stop: lambda _: self.streams.stop() + shutdown.begin(state),",
                 "e.Stop: life.identity.write_clean_shutdown,",
             ),
         ),
