@@ -174,6 +174,14 @@ class TableInstalled(NamedTuple):
     error: str = ""
 
 
+class ChangesStored(NamedTuple):
+    """A page of rows that were written during a stream is durable, or the disk refused it.
+    ``following``: where the next page begins; empty if none is to follow."""
+
+    id: int
+    following: bytes
+
+
 class HintsRefused(NamedTuple):
     """The disk refused a write that contains hints. ``peer`` is told, if it sent the hints under
     this ``id``."""
@@ -252,6 +260,7 @@ Event: TypeAlias = (
     | BlockRead
     | TableBuilt
     | TableInstalled
+    | ChangesStored
     | HintsRefused
     | ClaimStored
     | HorizonsGone
@@ -287,6 +296,7 @@ After: TypeAlias = (
     | BlockRead
     | TableBuilt
     | TableInstalled
+    | ChangesStored
     | HintsRefused
     | ClaimStored
     | HorizonsGone

@@ -112,8 +112,10 @@ class Node:
         self.stream_source = StreamSource(state)
         self.streams = streams = StreamReceiver(state, new_id, self.feeds.features, life.copies)
         streams.on_ended, streams.may_write = anti_entropy.on_stream_ended, lambda: life.identified
-        anti_entropy.streaming = streams.by_partition
-        state.topology_listeners.append(streams.on_topology_changed)
+        anti_entropy.is_held_back = streams.holds_back
+        streams.catch_up.on_ended = anti_entropy.look_again
+        for side in (self.stream_source, streams, streams.catch_up):
+            state.topology_listeners.append(side.on_topology_changed)
         self._steady, self._next_upkeep = False, 0.0
         self._background_due: float | None = None
         self._handlers = self._event_handlers()
@@ -148,6 +150,7 @@ class Node:
             e.BlockRead: self.stream_source.on_read,
             e.TableBuilt: self.streams.on_built,
             e.TableInstalled: self.streams.on_installed,
+            e.ChangesStored: self.streams.catch_up.on_stored,
             e.HintsRefused: self.hint_delivery.on_refused,
             e.HorizonsGone: state.horizons.on_gone,
             e.ClaimStored: lambda event: on_claim_stored(state, event, self._on_reply),
@@ -211,7 +214,10 @@ class Node:
             SameRoots: self._on_reply,
             blocks.AskStreams: serve(self.stream_source.offer),
             blocks.FetchBlock: serve(self.stream_source.on_fetch),
-            **dict.fromkeys((blocks.StreamsOffered, blocks.BlockFetched), self._on_reply),
+            blocks.FetchChanges: serve(self.stream_source.on_fetch_changes),
+            **dict.fromkeys(
+                (blocks.StreamsOffered, blocks.BlockFetched, blocks.ChangesFetched), self._on_reply
+            ),
         }
 
     @property
@@ -326,6 +332,7 @@ class Node:
                 self.feeds.due,
                 self.state.load.background_rate.due,
                 self.streams.due,
+                self.streams.catch_up.due,
             )
         return min(self._background_due, self.pending.next_deadline())
 
@@ -335,7 +342,7 @@ class Node:
         now = self.state.clock.monotonic()
         effects = adapt_rate(self.state, now, tick.lag)
         effects += self.pending.expire(now) + self.reach.tick(now) + self.builder.tick(now)
-        effects += self.streams.tick(now)
+        effects += self.streams.tick(now) + self.streams.catch_up.tick(now)
         effects += self.anti_entropy.tick(now) + self.hint_delivery.tick(now)
         effects += self.collector.tick(now) + self.life.change(now) + self.scans.tick(now)
         if now < self._next_upkeep:

@@ -61,7 +61,28 @@ class BlockFetched(NamedTuple):
     data: bytes
 
 
-StreamMessage: TypeAlias = AskStreams | StreamsOffered | FetchBlock | BlockFetched
+class FetchChanges(NamedTuple):
+    """Ask for the rows of these partitions that were written since their first block was read, from
+    the key ``start`` on."""
+
+    id: int
+    epoch: int
+    partitions: list[int]
+    start: bytes
+
+
+class ChangesFetched(NamedTuple):
+    """The first of these rows. ``following`` is the key of the next one; empty if there is none."""
+
+    id: int
+    following: bytes
+    keys: list[bytes]
+    records: list[bytes]
+
+
+StreamMessage: TypeAlias = (
+    AskStreams | StreamsOffered | FetchBlock | BlockFetched | FetchChanges | ChangesFetched
+)
 
 
 @dataclass(frozen=True, slots=True)

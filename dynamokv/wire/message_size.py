@@ -13,7 +13,7 @@ from dynamokv import limits
 from dynamokv.merkle.messages import Branches, Compared, CompareKeys, CompareLeaves, CompareRoots
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll
-from dynamokv.wire.blocks import BlockFetched
+from dynamokv.wire.blocks import BlockFetched, ChangesFetched
 from dynamokv.wire.messages import Message
 from dynamokv.wire.rounds import Horizons, Round
 from dynamokv.wire.votes import Accept, Promise
@@ -33,6 +33,7 @@ _LISTS: Final[dict[type[Any], tuple[str, str]]] = {
     m.GetRequest: ("names", "names"),
     m.GetDone: ("records", "seals"),
     m.Scanned: ("keys", "records"),
+    ChangesFetched: ("keys", "records"),
     m.Page: ("keys", "records"),
     m.Fetch: ("keys", "keys"),
     Claim: ("keys", "keys"),

@@ -287,6 +287,8 @@ _TAGS: tuple[tuple[int, type[Any], tuple[Kind, ...]], ...] = (
     (79, blocks.BlockFetched, (NUMBER, POSITION, BLOB)),
     (80, m.ReadPage, (NUMBER, NUMBER, DURATION, POSITION, PARTITION, CURSOR, PAGE_CONTENT)),
     (81, m.Page, (NUMBER, POSITION, ROWS, BLOBS, PAGE_CONTENT, BLOBS, FLAG)),
+    (82, blocks.FetchChanges, (NUMBER, NUMBER, NUMBERS, CURSOR)),
+    (83, blocks.ChangesFetched, (NUMBER, CURSOR, ROWS, BLOBS)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}
@@ -314,6 +316,7 @@ _PARALLEL: dict[type[Any], tuple[str, ...]] = {
     m.CopyReport: ("partitions", "marks"),
     rounds.Horizons: ("partitions", "horizons", "collected", "trees"),
     m.Scanned: ("keys", "records"),
+    blocks.ChangesFetched: ("keys", "records"),
     m.Page: ("keys", "records"),
     m.Poll: ("handles", "names"),
     m.News: ("handles", "records", "seals"),
@@ -487,6 +490,7 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     # First copies.
     blocks.AskStreams: Trait.ANSWERED_AT_CLOSE,
     blocks.FetchBlock: Trait.ANSWERED_AT_CLOSE,
+    blocks.FetchChanges: _COMPARISON,
     # Membership, and the failure detector.
     m.TopologyRequest: Trait.OPEN_TO_CLIENTS,
     m.Identify: Trait.NONE,

@@ -36,7 +36,7 @@ _KINDS = {
             e.SeedResolved,
             e.ClaimStored,
             e.Changed,
-            *(e.BlockRead, e.TableBuilt, e.TableInstalled),
+            *(e.BlockRead, e.TableBuilt, e.TableInstalled, e.ChangesStored),
         ]
     )
 }

@@ -121,6 +121,8 @@ MESSAGES: tuple[Message, ...] = (
     blocks.BlockFetched(138, b"\0\x89\0", b"block"),
     m.ReadPage(130, 131, 132, ROWS[0], 133, NAMES[1], 3),
     m.Page(134, ROWS[1], ROWS, [b"record", b""], 2, [bytes(16), b""], True),
+    blocks.FetchChanges(139, 140, [0, 141], ROWS[0]),
+    blocks.ChangesFetched(142, ROWS[1], ROWS, [b"record", b""]),
 )
 
 MODEST: tuple[Message, ...] = (

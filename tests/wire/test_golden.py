@@ -130,6 +130,8 @@ TAGS = [
     (79, "BlockFetched", "id following data"),
     (80, "ReadPage", "id epoch budget_ms start until prefix content"),
     (81, "Page", "id following keys records content fingerprints busy"),
+    (82, "FetchChanges", "id epoch partitions start"),
+    (83, "ChangesFetched", "id following keys records"),
 ]
 
 

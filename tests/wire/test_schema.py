@@ -428,7 +428,7 @@ OTHER_ANSWERS = {
     *("Refused", "Refresh", "TopologyReply", "JoinAnswer", "Identified", "RecoverState", "Agreed"),
     *("Promise", "Accepted", "Outvoted", "Superseded", "ProbeAck", "ProbeNack", "WrongCluster"),
     *("SameRoots", "Branches", "Differing", "Compared", "Features"),
-    *("StreamsOffered", "BlockFetched"),
+    *("StreamsOffered", "BlockFetched", "ChangesFetched"),
 }
 NOTICES = {"Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons"}
 

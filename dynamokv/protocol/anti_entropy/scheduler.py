@@ -30,7 +30,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from dynamokv import limits
@@ -114,7 +114,7 @@ class AntiEntropyScheduler:
         rounds: the comparisons that no difference has asked for.
         on_equal: called when this node has all that a peer holds of a partition. It returns whether
             the partition need not be compared with others.
-        streaming: partitions that are not exchanged, because a stream may bring them.
+        is_held_back: whether a partition is not to be exchanged yet; see ``look_again``.
         on_step: called after each step of an exchange, with whether it is stalled, and over.
     """
 
@@ -134,9 +134,9 @@ class AntiEntropyScheduler:
         self._new_rounds = False
         self._step_at = 0.0
         self._start_at = 0.0
-        self._roots = RootComparison(state, new_id, self._on_equal_root, self._on_roots_answered)
+        self._roots = RootComparison(state, new_id, self._on_equal_root, self.look_again)
         self.on_equal: Callable[[NodeId, int], bool] = lambda _peer, _partition: False
-        self.streaming: Container[int] = ()
+        self.is_held_back: Callable[[int], bool] = lambda _partition: False
         self.on_step: Callable[[NodeId, int, bool, bool], None] = lambda *_: None
 
     # --- what to compare --------------------------------------------------------------------------
@@ -151,6 +151,10 @@ class AntiEntropyScheduler:
         self.schedule(partition)
         if source is not None:
             self._equal(source, partition)
+
+    def look_again(self) -> None:
+        """A scheduled comparison that had to wait may be able to start now."""
+        self._startable = True
 
     def on_return(self, peer: NodeId) -> list[Effect]:
         """A member is up again. It may have missed writes, and so may this node: compare soon."""
@@ -295,7 +299,7 @@ class AntiEntropyScheduler:
                     break
                 if partition in busy or self._roots.is_open(peer, partition):
                     continue
-                if partition in self.streaming:
+                if self.is_held_back(partition):
                     continue
                 if peer in state.full and state.is_moving(partition):
                     # It answers only when it has stored the move, and would hold up the others.
@@ -399,9 +403,6 @@ class AntiEntropyScheduler:
         self.state.counters["trees_compared"] += 1
         if self._scheduled.get(peer, {}).pop(partition, 0) is None:
             self._equal(peer, partition)
-
-    def _on_roots_answered(self) -> None:
-        self._startable = True
 
     def _drop(self, session: ExchangeSession) -> None:
         session.give_up()

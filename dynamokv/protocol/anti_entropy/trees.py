@@ -42,6 +42,9 @@ TOLD_MAX: Final = 8
 """Pending changes of a tree. To count the rows of all trees, a node looks at each of these in one
 step."""
 
+WRITTEN_MAX: Final = 4096
+"""Keys that are noted for a streamed partition. Beyond that, an exchange has to find them."""
+
 
 class PartitionTree:
     """The Merkle tree of one partition, and its number of rows.
@@ -53,13 +56,16 @@ class PartitionTree:
     Attributes:
         seed: hash seed of the tree.
         after: the queue: for each changed key, the head of its record; ``None`` if it was deleted.
+        written: the keys that have left the queue since a stream began; ``None`` without a stream,
+            or if they were too many.
     """
 
-    __slots__ = ("_before", "_passing", "_rows", "_tree", "after", "seed")
+    __slots__ = ("_before", "_passing", "_rows", "_tree", "after", "seed", "written")
 
     def __init__(self, tree: Tree, rows: int = 0, passing: int = 0) -> None:
         self.seed = tree.seed
         self.after: dict[bytes, bytes | None] = {}
+        self.written: set[bytes] | None = None
         self._before: dict[bytes, bytes | None] = {}
         self._tree = tree
         self._rows = rows
@@ -88,6 +94,10 @@ class PartitionTree:
     def _apply_pending(self) -> None:
         before, after = self._before, self.after
         self._before, self.after = {}, {}
+        if self.written is not None:
+            self.written.update(after)
+            if len(self.written) > WRITTEN_MAX:
+                self.written = None
         for key, new in after.items():
             self._replace(key, before[key], new)
 
@@ -369,6 +379,8 @@ class MerkleTrees:
         self.by_partition[partition] = tree
         if before is None:
             self.fresh.append(partition)
+        elif before.written is not None:
+            tree.written = before.written.union(before.after)
         return before
 
     # --- clean shutdown and restart ---------------------------------------------------------------

@@ -1,18 +1,31 @@
 """Streams, sending side: an owner offers its large partitions, and reads their blocks on request.
 
 Rules:
-    - No state is kept between blocks. Each is read from the store as it is then, so any owner can
-      continue a stream that another one has begun.
+    - Each block is read from the store as it is then, so any owner can continue a stream that
+      another one has begun.
+    - From the first block to the end of the move, the keys that are written are noted for
+      ``catch_up``.
     - Blocks hold only visible rows. A peer must not learn of a write that this store may lose.
     - Only members are answered, and one block is read for each at a time.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import suppress
+
 from dynamokv import limits
+from dynamokv.errors import StorageError
 from dynamokv.protocol.effects import BlockRead, Effect, ReadBlock, Send, refuse
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.wire.blocks import AskStreams, BlockFetched, FetchBlock, StreamsOffered
+from dynamokv.wire.blocks import (
+    AskStreams,
+    BlockFetched,
+    ChangesFetched,
+    FetchBlock,
+    FetchChanges,
+    StreamsOffered,
+)
 from dynamokv.wire.keys import partition_range
 from dynamokv.wire.messages import RefusedReason
 
@@ -42,6 +55,9 @@ class StreamSource:
             text = "this member cannot send that block now"
             return refuse(peer, message.id, RefusedReason.NOT_READY, text)
         self._reading.add(peer)
+        tree = state.trees.tree(message.partition)
+        if tree is not None and tree.written is None:
+            tree.written = set()
         size_bytes = min(message.size_bytes, limits.ANSWER_BYTES_MAX)
         return [ReadBlock(peer, message.id, message.start, end, size_bytes)]
 
@@ -51,6 +67,32 @@ class StreamSource:
         if block is None:
             return refuse(peer, id, RefusedReason.STORAGE, error[: limits.TEXT_BYTES_MAX])
         return [Send(peer, BlockFetched(id, block.following, block.data))]
+
+    def on_fetch_changes(self, state: NodeState, peer: bytes, ask: FetchChanges) -> list[Effect]:
+        """Send the first of the rows that were noted, as far as they can be read."""
+        keys, found, size_bytes = list[bytes](), list[bytes](), 0
+        for key in self._written(peer, ask):
+            if len(keys) >= state.settings.scan_page_items or size_bytes > limits.SCAN_PAGE_BYTES:
+                return [Send(peer, ChangesFetched(ask.id, key, keys, found))]
+            with suppress(StorageError):  # the exchange meets the damage again, and has it repaired
+                if record := state.reader.visible(key):
+                    keys.append(key)
+                    found.append(record)
+                    size_bytes += len(record)
+        return [Send(peer, ChangesFetched(ask.id, b"", keys, found))]
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """Stop noting the keys of partitions whose moves have ended."""
+        for partition in changed:
+            tree = self.state.trees.tree(partition)
+            if tree is not None and not self.state.is_moving(partition):
+                tree.written = None
+
+    def _written(self, peer: bytes, ask: FetchChanges) -> Iterator[bytes]:
+        for partition in sorted(set(ask.partitions)):
+            tree = self.state.trees.tree(partition)
+            if tree is not None and tree.written is not None and self._serves(peer, partition):
+                yield from sorted(key for key in tree.written.union(tree.after) if key >= ask.start)
 
     def _serves(self, peer: bytes, partition: int) -> bool:
         state = self.state

@@ -7,8 +7,8 @@ Rules:
     - A stream runs only while its move is copying. No tombstone of the partition is collected then,
       and the copy counts for nothing. Any change of the move ends the stream, and discards its
       blocks.
-    - A stream proves nothing. Its blocks are read at different times, so the comparisons of the
-      joint move find what was written meanwhile.
+    - A stream proves nothing. Its blocks are read at different times, and what was written
+      meanwhile comes in the joint move: by ``catch_up``, or else by its comparisons.
     - A stream continues behind the last row that the store has. So it needs no record of its own,
       and resumes after a restart, after a damaged block, and at another owner.
     - A write that is staged while a table is installed has not seen the table's row. The two
@@ -33,6 +33,7 @@ from dynamokv.ports import Range, Row
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.range_transfer.catch_up import CatchUp
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.range_transfer.offers import Features, Offers
 from dynamokv.types import NodeId
@@ -105,6 +106,7 @@ class StreamReceiver:
 
     Attributes:
         by_partition: the streams that have not ended, in key order.
+        catch_up: what follows a stream that has ended.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
         on_ended: called with a partition, and the source of its last block; ``None`` if its stream
             was given up.
@@ -120,6 +122,7 @@ class StreamReceiver:
     ) -> None:
         self.state = state
         self.by_partition: dict[int, Stream] = {}
+        self.catch_up = CatchUp(state, new_id, copies)
         self.due = math.inf
         self.on_ended: Callable[[int, NodeId | None], None] = lambda *_: None
         self.may_write: Callable[[], bool] = lambda: True
@@ -145,6 +148,10 @@ class StreamReceiver:
             streams.update(in_order)
             self._offers.clear()
             self.due = self.state.clock.monotonic()
+
+    def holds_back(self, partition: int) -> bool:
+        """Whether an exchange of this partition would copy what is on its way."""
+        return partition in self.by_partition or partition in self.catch_up.behind
 
     def on_peer_down(self, peer: NodeId) -> None:
         self._offers.forget(peer)
@@ -332,6 +339,7 @@ class StreamReceiver:
             state.counters["copied_bytes"] += len(block.data)
             stream.failures = 0
             if block.following == stream.end and self._runs(stream):
+                self.catch_up.sources[stream.partition] = source
                 self._end(stream, source)
         if any(summary.has_own for summary in table.summaries):
             state.take_new_actor()

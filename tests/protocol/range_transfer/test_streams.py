@@ -14,6 +14,7 @@ from dynamokv.wire import record as records
 from dynamokv.wire.blocks import (
     AskStreams,
     BlockFetched,
+    ChangesFetched,
     FetchBlock,
     StreamsOffered,
     decode_block,
@@ -50,6 +51,7 @@ def test_a_join_streams_all_rows_and_lists_no_key():
 
 def test_writes_during_the_stream_arrive_by_the_comparison():
     ring = Streaming()
+    ring.on(ChangesFetched, lost)
     ring.join()
     ring.until(e.BuildTable)
     ring.cluster.pause(ring.new, frozen=False)

@@ -6,10 +6,12 @@ from typing import Final
 
 from dynamokv.protocol.anti_entropy.trees import MerkleTrees, PartitionTree
 from dynamokv.protocol.range_transfer.offers import Offers
+from dynamokv.protocol.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.range_transfer.streams import StreamReceiver
 from dynamokv.runtime.commit_queue import CommitQueue
 from dynamokv.storage.lsm.streams import Streams
 from dynamokv.wire import blocks
+from tests.protocol.range_transfer import test_catch_up
 from tests.protocol.range_transfer import test_streams as tests
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 from tests.storage.lsm import test_streams as of_store
@@ -104,6 +106,12 @@ STREAMS: Final = (
         "a write of this node that it does not know proves a loss",
         (Edit(StreamReceiver._take_in, "state.take_new_actor()", "pass"),),
         trial=shown_by(tests.test_a_streamed_write_of_the_own_actor_is_amnesia),
+    ),
+    Mutant(
+        "the writes during a stream are not noted",
+        "a joint move begins with equal roots, and reads no partition",
+        (Edit(StreamSource.on_fetch, "tree.written = set()", "pass"),),
+        trial=shown_by(test_catch_up.test_writes_during_a_stream_arrive_without_a_listing_of_keys),
     ),
     Mutant(
         "an owner of an earlier release is asked for streams",
