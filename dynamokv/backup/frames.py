@@ -31,8 +31,9 @@ MAGIC: Final = b"dynamokv"
 ITEM_BYTES_MAX: Final = limits.FRAME_BYTES_MAX
 """The largest item. One record has 24 MiB at most, so a larger size is damage."""
 
-LEVEL: Final = 3
-"""zstd's default: a third of the time of level 6, for a few hundredths more bytes."""
+LEVEL: Final = 1
+"""For values that hardly compress, zstd's default of 3 takes four times as long, which is a third
+of a backup's work. JSON gets as small with either."""
 
 _HEADER = Struct(">8sHH")
 _FRAME = Struct(">IQ")
