@@ -110,13 +110,11 @@ def create(
         ring, clock = rows.ring, rows.scope.clock
         began_ms = clock.wall_ms()
         name = catalog.new_name(began_ms)
-        writer = Writer(target, name)
-        copier = _Copier(rows, writer, Earlier(catalog, ring[0], began_ms, rows.confirmed))
-        for done in copier.steps():
-            progress(Progress(done, writer.keys, writer.copied))
-        catalog.refresh()
-        times_ms = began_ms, clock.wall_ms()
-        manifest = writer.finish(ring, times_ms, copier.fingerprints(), catalog.sizes)
+        with closing(Writer(target, name)) as writer:
+            copier = _Copier(rows, writer, Earlier(catalog, ring[0], began_ms, rows.confirmed))
+            for done in copier.steps():
+                progress(Progress(done, writer.keys, writer.copied))
+            manifest = writer.finish(ring, (began_ms, clock.wall_ms()), copier.fingerprints())
         pruned = _pruned(catalog, name, keep)
         progress(Progress(1.0, writer.keys, writer.copied))
     return Summary(name, writer.keys, copier.read, writer.copied, manifest.needed_bytes, pruned)

@@ -9,7 +9,6 @@ Rules:
 
 from __future__ import annotations
 
-import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -19,6 +18,7 @@ from typing import Final, TypeVar
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call
 from dynamokv.api.sessions.session import BlockingAccess
+from dynamokv.backup.background import in_background
 from dynamokv.errors import Overloaded, QuorumError, UsageError
 from dynamokv.runtime.thread import ThreadFuture
 
@@ -58,19 +58,10 @@ class Pace:
     def begin(self, call: Callable[[], Call[T]]) -> Future[T]:
         """``run`` on a thread of its own. A task with pauses runs it here instead, and so does one
         of a simulated ring, which has only one thread."""
+        if not self._rest and isinstance(self._store._session, BlockingAccess):
+            return in_background(lambda: self.run(call))
         future: Future[T] = Future()
-
-        def run() -> None:
-            try:
-                future.set_result(self.run(call))
-            except BaseException as error:
-                future.set_exception(error)
-
-        if self._rest or not isinstance(self._store._session, BlockingAccess):
-            future.set_result(self.run(call))
-        else:
-            # A daemon, or an interrupted program would not end before the last retry.
-            threading.Thread(target=run, name="dynamokv-restore", daemon=True).start()
+        future.set_result(self.run(call))
         return future
 
     def run(self, call: Callable[[], Call[T]], *, rests: bool = True) -> T:

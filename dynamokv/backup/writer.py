@@ -6,18 +6,21 @@ Rules:
       that a list never refers to bytes that a disk or a network has lost.
     - A list frame has keys of one partition only. So the next backup can copy the frames of an
       unchanged partition without decoding them.
-    - Memory holds one piece at most, whatever the size of the ring.
+    - A piece is stored while the next one is filled. Memory holds these two at most,
+      whatever the size of the ring.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
+from concurrent.futures import Future, wait
 from dataclasses import replace
 from itertools import groupby
 from typing import Any, Final
 
 from dynamokv.backup import frames, lists
+from dynamokv.backup.background import in_background
 from dynamokv.backup.catalog import MANIFEST, Manifest
 from dynamokv.backup.frames import Kind
 from dynamokv.backup.lists import Entry, Frame
@@ -61,7 +64,12 @@ class Writer:
         self._list = bytearray(frames.header(Kind.LIST))
         self._lists: list[list[Any]] = []
         self._sizes: dict[str, int] = {}
+        self._storing: list[Future[None]] = []
         self._partitions: dict[int, Partition] = defaultdict(Partition)
+
+    def close(self) -> None:
+        """Wait until no file is being written any more, also after an error."""
+        wait(self._storing)
 
     def keep(self, entry: Entry) -> None:
         """Add a key whose record is in an earlier backup."""
@@ -90,7 +98,6 @@ class Writer:
         ring: tuple[bytes, str],
         times_ms: tuple[int, int],
         fingerprints: Sequence[bytes],
-        sizes: dict[str, int],
     ) -> Manifest:
         """Write what is left, and the manifest.
 
@@ -98,14 +105,14 @@ class Writer:
             ring: its id and its name.
             times_ms: when the backup began, and when it ended.
             fingerprints: one for each partition.
-            sizes: of all files of earlier backups.
 
         Raises:
             BackupDamaged: an earlier file that this backup needs is gone.
         """
         self._end_frame()
         self._end_piece()
-        known = sizes | self._sizes
+        self._await_piece()
+        known = self._target.names() | self._sizes
         partitions = [
             replace(self._partitions[number], fingerprint=fingerprint)
             for number, fingerprint in enumerate(fingerprints)
@@ -169,15 +176,24 @@ class Writer:
         self._list += part
 
     def _end_piece(self) -> None:
-        """Write the data file and its list."""
-        if len(self._data) > frames.HEADER_BYTES:
-            self._write(self._name("data"), bytes(self._data))
+        """Begin to write the data file and its list, once the piece before is stored."""
+        self._await_piece()
+        files = {self._name("data"): self._data, self._name("list"): self._list}
         if len(self._list) > frames.HEADER_BYTES:
-            name = self._name("list")
-            self._write(name, bytes(self._list))
-            self._lists.append([name, len(self._list)])
+            self._lists.append([self._name("list"), len(self._list)])
+        self._storing.append(in_background(lambda: self._store(files)))
         self._data = bytearray(frames.header(Kind.DATA))
         self._list = bytearray(frames.header(Kind.LIST))
+
+    def _await_piece(self) -> None:
+        if self._storing:
+            self._storing[0].result()
+            self._storing.clear()
+
+    def _store(self, files: dict[str, bytearray]) -> None:
+        for name in list(files):
+            if len(files[name]) > frames.HEADER_BYTES:
+                self._write(name, bytes(files.pop(name)))
 
     def _name(self, kind: str) -> str:
         return f"{self._backup}/{len(self._lists) + 1:06d}.{kind}"
