@@ -54,17 +54,12 @@ def test_after_a_failure_the_exchange_finds_the_rows(harm):
     assert ring.seen["new", CompareKeys]
 
 
-def test_a_page_that_the_disk_stores_too_late_is_ignored():
-    def slow_disk(ring):
-        latency = ring.new.machine.commit_latency
-        ring.on(FetchChanges, lambda *_: latency.set(3 * 10**9, 3 * 10**9), times=1)
-        ring.on(e.Write, lambda process, write: faster(latency, write))
+def test_a_page_that_is_stored_after_it_was_given_up_changes_nothing():
+    def late_page(process, _effect):
+        assert process.core.streams.catch_up.on_stored(e.ChangesStored(0, b"")) == []
 
-    def faster(latency, write):
-        if type(write.then) is e.ChangesStored:
-            latency.set(10**5, 10**5)
-
-    written_meanwhile(then=slow_disk)
+    ring = written_meanwhile(then=lambda ring: ring.on(FetchChanges, late_page))
+    assert not ring.seen["new", CompareKeys]
 
 
 def test_too_many_keys_are_not_noted(monkeypatch):
