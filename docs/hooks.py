@@ -30,6 +30,9 @@ LINK = re.compile(r"\[([^\]]*)\]\(([^)\s#:]+)(?:#[^)\s]*)?\)")
 SEARCH_WEIGHTS = {"Python API": 0.5, "Internals": 0.1, "Changelog": 0.1}
 """By the title of a page or a section. Other pages weigh 1, so a search shows the manual first."""
 
+NOT_SEARCHED = {f"docs/reference/{name}.md" for name in ("buckets", "client", "stores")}
+"""These pages repeat the methods of members, and would fill the results with copies."""
+
 Entry: TypeAlias = "dict[str, str | list[Entry]]"
 """As in MkDocs' ``nav``: a title, with the path of a page or with further entries."""
 
@@ -119,3 +122,5 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> None:
     for item in (page, *page.ancestors):
         if item.title in SEARCH_WEIGHTS:
             page.meta["search"] = {"boost": SEARCH_WEIGHTS[item.title]}
+    if page.file.src_uri in NOT_SEARCHED:
+        page.meta["search"] = {"exclude": True}
