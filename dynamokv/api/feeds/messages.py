@@ -6,7 +6,7 @@ import copy
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import Generic, Self, TypeAlias
+from typing import Generic, Self, TypeAlias, overload
 
 from dynamokv.api.calls import Key, nothing
 from dynamokv.api.feeds.inbox import CLOSED, Inbox
@@ -131,6 +131,12 @@ class Subscription(BaseSubscription[V]):
         named, inbox = self._named(channels), self._running()
         self._wait(inbox, partial(inbox.add, named))
 
+    @overload
+    def get(self, timeout: None = None) -> Message[V]: ...
+
+    @overload
+    def get(self, timeout: Duration | None) -> Message[V] | None: ...
+
     def get(self, timeout: Duration | None = None) -> Message[V] | None:
         """Wait for the next message, and return it.
 
@@ -169,14 +175,12 @@ class Subscription(BaseSubscription[V]):
 
     def __next__(self) -> Message[V]:
         try:
-            message = self.get()
+            return self.get()
         except ClosedError:
             # At the end of the interpreter, a daemon thread would print the error.
             if self._closed or (self._inbox and self._inbox.scheduler.exiting):
                 raise StopIteration from None
             raise
-        assert message is not None, "only a timeout gives none"
-        return message
 
     def __enter__(self) -> Self:
         return self
@@ -197,6 +201,12 @@ class AsyncSubscription(BaseSubscription[V]):
         inbox = self._running()
         await self._wait(inbox, partial(inbox.add, self._unstarted | named))
         self._unstarted = {}
+
+    @overload
+    async def get(self, timeout: None = None) -> Message[V]: ...
+
+    @overload
+    async def get(self, timeout: Duration | None) -> Message[V] | None: ...
 
     async def get(self, timeout: Duration | None = None) -> Message[V] | None:
         """Wait for the next message, and return it, or None if none has come within ``timeout``
@@ -226,13 +236,11 @@ class AsyncSubscription(BaseSubscription[V]):
 
     async def __anext__(self) -> Message[V]:
         try:
-            message = await self.get()
+            return await self.get()
         except ClosedError:
             if self._closed:
                 raise StopAsyncIteration from None
             raise
-        assert message is not None, "only a timeout gives none"
-        return message
 
     async def __aenter__(self) -> Self:
         await self.add()

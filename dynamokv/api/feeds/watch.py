@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import sys
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Generic, Protocol, Self, TypeVar, overload
 
 from dynamokv.api.calls import Key, Scope, nothing
 from dynamokv.api.feeds.watcher import Mark, State, Watcher
@@ -87,6 +87,12 @@ class Watch(BaseWatch[E]):
     entry, and then an entry for each later state. States may be skipped if the key changes faster
     than they are taken. After an error, the watch continues with the next call."""
 
+    @overload
+    def get(self, timeout: None = None) -> E: ...
+
+    @overload
+    def get(self, timeout: Duration | None) -> E | None: ...
+
     def get(self, timeout: Duration | None = None) -> E | None:
         """Wait for the next state of the key, and return its entry.
 
@@ -119,14 +125,12 @@ class Watch(BaseWatch[E]):
 
     def __next__(self) -> E:
         try:
-            entry = self.get()
+            return self.get()
         except ClosedError:
             # At the end of the interpreter, a daemon thread would print the error.
             if self._closed or (self._watcher and self._watcher.scheduler.exiting):
                 raise StopIteration from None
             raise
-        assert entry is not None, "only a timeout gives none"
-        return entry
 
     def __enter__(self) -> Self:
         return self
@@ -139,6 +143,12 @@ class AsyncWatch(BaseWatch[E]):
     """The states of a key, as returned by ``kv.watch(key)`` in the asyncio API. Use ``async for``
     to get the present entry, and then an entry for each later state. Otherwise it is like
     ``Watch``. A call that is cancelled loses no state."""
+
+    @overload
+    async def get(self, timeout: None = None) -> E: ...
+
+    @overload
+    async def get(self, timeout: Duration | None) -> E | None: ...
 
     async def get(self, timeout: Duration | None = None) -> E | None:
         """Wait for the next state of the key, and return its entry, or None if the key has not
@@ -160,13 +170,11 @@ class AsyncWatch(BaseWatch[E]):
 
     async def __anext__(self) -> E:
         try:
-            entry = await self.get()
+            return await self.get()
         except ClosedError:
             if self._closed:
                 raise StopAsyncIteration from None
             raise
-        assert entry is not None, "only a timeout gives none"
-        return entry
 
     async def __aenter__(self) -> Self:
         return self
