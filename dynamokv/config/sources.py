@@ -25,13 +25,12 @@ ENV_CONFIG_FILE: Final = "DYNAMOKV_CONFIG"
 ENV_OF_TOOLS: Final = frozenset({ENV_CONFIG_FILE, "DYNAMOKV_LOG_LEVEL"})
 """Variables with the prefix that are not settings, and must not be refused as misspelt."""
 
-_SERVICE: Final = re.compile(
-    r"(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_\w+)?)"
-)
+_SERVICE: Final = r"(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_\w+)?)"
 """Variables that Kubernetes sets in each pod for a Service called "dynamokv" or "dynamokv-...", and
-Docker for a link of that name. No misspelt option looks like this."""
+Docker for a link of that name. No misspelt option looks like this. Few processes have any, so
+the pattern is not compiled at import."""
 
-_SERVICE_URL: Final = re.compile(r"(tcp|udp|sctp)://")
+_SERVICE_URL: Final = ("tcp://", "udp://", "sctp://")
 
 _ENCODINGS: Final = (
     (codecs.BOM_UTF8, "utf-8-sig"),
@@ -165,10 +164,10 @@ def _is_of_platform(variable: str, environment: Mapping[str, str]) -> bool:
     """Whether Kubernetes or Docker has set the variable for a service with the name of this
     library."""
     name, value = variable.removeprefix(ENV_PREFIX), environment[variable]
-    if _SERVICE.fullmatch(name):
+    if re.fullmatch(_SERVICE, name):
         return True
     if re.fullmatch(r"(\w+_)?PORT", name):
-        return _SERVICE_URL.match(value) is not None
+        return value.startswith(_SERVICE_URL)
     if re.fullmatch(r"(\w+_)?NAME", name):
         return value.startswith("/")
     link, copied, _ = variable.partition("ENV_")
