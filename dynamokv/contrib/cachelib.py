@@ -16,10 +16,14 @@ from datetime import timedelta
 from hashlib import sha256
 from typing import Any, Final
 
-from cachelib import BaseCache
-from cachelib.serializers import BaseSerializer, RedisSerializer
-
 import dynamokv
+
+try:
+    from cachelib import BaseCache
+    from cachelib.serializers import BaseSerializer, RedisSerializer
+except ImportError as error:
+    text = f"{error}: pip install 'dynamokv[cachelib]'"
+    raise type(error)(text, name=error.name) from error
 
 BUCKET: Final = "cachelib"
 

@@ -24,15 +24,19 @@ from copy import copy
 from typing import Any, Final, TypeVar
 from uuid import uuid4
 
-from celery import states
-from celery.app.task import Context
-from celery.backends.base import KeyValueStoreBackend
-from celery.signals import worker_ready
-from celery.utils.time import get_exponential_backoff_interval
-from kombu.exceptions import EncodeError
-from kombu.utils.encoding import bytes_to_str
-
 import dynamokv
+
+try:
+    from celery import states
+    from celery.app.task import Context
+    from celery.backends.base import KeyValueStoreBackend
+    from celery.signals import worker_ready
+    from celery.utils.time import get_exponential_backoff_interval
+    from kombu.exceptions import EncodeError
+    from kombu.utils.encoding import bytes_to_str
+except ImportError as error:
+    text = f"{error}: pip install 'dynamokv[celery]'"
+    raise type(error)(text, name=error.name) from error
 
 T = TypeVar("T")
 

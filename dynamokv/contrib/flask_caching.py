@@ -8,11 +8,15 @@ from __future__ import annotations
 
 from typing import Any, Self
 
-from flask import Flask
-from flask_caching.backends.base import BaseCache
-
 import dynamokv
 from dynamokv.contrib import cachelib
+
+try:
+    from flask import Flask
+    from flask_caching.backends.base import BaseCache
+except ImportError as error:
+    text = f"{error}: pip install 'dynamokv[cachelib]' flask-caching"
+    raise type(error)(text, name=error.name) from error
 
 
 class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):

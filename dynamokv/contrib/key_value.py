@@ -20,15 +20,19 @@ from functools import partial
 from typing import Any, Final
 from urllib.parse import quote
 
-from key_value.aio.stores.base import (
-    BaseContextManagerStore,
-    BaseDestroyCollectionStore,
-    BaseDestroyStore,
-    BaseEnumerateKeysStore,
-    ManagedEntry,
-)
-
 import dynamokv
+
+try:
+    from key_value.aio.stores.base import (
+        BaseContextManagerStore,
+        BaseDestroyCollectionStore,
+        BaseDestroyStore,
+        BaseEnumerateKeysStore,
+        ManagedEntry,
+    )
+except ImportError as error:
+    text = f"{error}: pip install 'dynamokv[key-value]'"
+    raise type(error)(text, name=error.name) from error
 
 __all__ = ["DynamoKVStore"]
 

@@ -23,10 +23,14 @@ import time
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from limits import aio, storage
-from limits.errors import ConfigurationError
-
 import dynamokv
+
+try:
+    from limits import aio, storage
+    from limits.errors import ConfigurationError
+except ImportError as error:
+    text = f"{error}: pip install 'dynamokv[limits]'"
+    raise type(error)(text, name=error.name) from error
 
 __all__ = ["AsyncDynamoKVStorage", "DynamoKVStorage"]
 

@@ -1,13 +1,22 @@
 """The adapters for other libraries use the public API alone, and cost nothing until imported."""
 
 import ast
+import runpy
+import sys
 
 import pytest
 
 import dynamokv
 from tests.documents import ROOT, run_python
 
-ADAPTERS = ["cachelib", "celery", "key_value", "limits"]
+ADAPTERS = {
+    "cachelib": "cachelib",
+    "celery": "celery",
+    "flask_caching": "cachelib",
+    "key_value": "key-value",
+    "limits": "limits",
+}
+"""The extra of each adapter. An adapter has the name of its library."""
 
 
 def trespasses(text):
@@ -20,6 +29,8 @@ def trespasses(text):
                         yield ast.unparse(alias)
             case ast.ImportFrom(module="dynamokv", names=names):
                 yield from (it.name for it in names if it.name not in dynamokv.__all__)
+            case ast.ImportFrom(module="dynamokv.contrib", names=names):
+                yield from (it.name for it in names if it.name not in ADAPTERS)
             case ast.ImportFrom(module=str(module)) if module.startswith("dynamokv."):
                 yield module
             case ast.Attribute(value=ast.Name(id="dynamokv"), attr=name):
@@ -42,6 +53,7 @@ def test_an_adapter_uses_the_public_api_alone(name):
         "import dynamokv.api.url",
         "import dynamokv as d",
         "from dynamokv import limits",
+        "from dynamokv.contrib import flask_store",
         "from dynamokv.errors import UsageError",
         "dynamokv.api.url",
         "self._kv._session",
@@ -55,4 +67,13 @@ def test_dynamokv_loads_none_of_the_libraries(tmp_path):
     script = "import sys; from dynamokv import *; print(*sys.modules)"
     loaded = set(run_python("-c", script, cwd=tmp_path).stdout.split())
     assert "dynamokv.api.public" in loaded
-    assert not loaded & {*ADAPTERS, "pydantic"}
+    assert not loaded & {*ADAPTERS, "pydantic", "redis"}
+
+
+@pytest.mark.parametrize(("name", "extra"), ADAPTERS.items())
+def test_without_its_library_an_adapter_names_the_extra(name, extra, monkeypatch):
+    for module in {name, *sys.modules}:
+        if module.partition(".")[0] == name:
+            monkeypatch.setitem(sys.modules, module, None)
+    with pytest.raises(ModuleNotFoundError, match=rf"{name}.*pip install 'dynamokv\[{extra}\]'"):
+        runpy.run_path(str(ROOT / "dynamokv" / "contrib" / f"{name}.py"))
