@@ -20,10 +20,10 @@ EVERYWHERE: Final = frozenset({"0.0.0.0", "::", "*"})
 
 LOCALHOST: Final = "localhost"
 _LOOPBACK: Final = "127.0.0.1"
-_NUMBERS: Final = re.compile(r"(\d+|0x[0-9a-f]+)(\.(\d+|0x[0-9a-f]+))*")
+_NUMBERS: Final = r"(\d+|0x[0-9a-f]+)(\.(\d+|0x[0-9a-f]+))*"
 """Resolvers read these as IPv4 addresses: ``0`` and ``0x0`` are 0.0.0.0."""
 
-_NAME: Final = re.compile(r"\*|[\w-]+(\.[\w-]+)*")
+_NAME: Final = r"\*|[\w-]+(\.[\w-]+)*"
 
 
 def spelled(text: str, *, port_zero: bool = False, keep_localhost: bool = False) -> str:
@@ -53,7 +53,7 @@ def _spelled_host(host: str, text: str) -> str:
         number = ip_address(host[1:-1] if bracketed else host)
     except ValueError:
         name = host.removesuffix(".").lower()
-        if not _NAME.fullmatch(name) or _NUMBERS.fullmatch(name):
+        if not re.fullmatch(_NAME, name) or re.fullmatch(_NUMBERS, name):
             raise ValueError(
                 f"must be 'host:port', with a name, an IPv4 address, or an IPv6 address in "
                 f"brackets, not {text!r}"

@@ -20,7 +20,7 @@ PUBLIC_PREFIX: Final = "dynamokv-public-"
 
 NOT_OURS: Final = "is not what 'python -m dynamokv keygen' prints"
 
-_SHOWN: Final = re.compile(rf"{SECRET_PREFIX}\w+", re.IGNORECASE)
+_SHOWN: Final = rf"(?i){SECRET_PREFIX}\w+"
 
 KEY_BYTES: Final = 32
 CHECKSUM_BYTES: Final = 3
@@ -79,7 +79,7 @@ class Secret:
 
 def masked(text: str) -> str:
     """A text for people, without the secrets that a setting may have by mistake."""
-    return _SHOWN.sub(f"{SECRET_PREFIX}...", text)
+    return re.sub(_SHOWN, f"{SECRET_PREFIX}...", text)
 
 
 def encoded(key: bytes, prefix: str) -> str:
