@@ -222,8 +222,8 @@ class NodeConfig(ByFields):
     ``cache_hit_rate`` is low."""
 
     memory_bytes_max: int | None = None
-    """Bytes of memory for the data of a member without ``data_dir``. Above the limit, writes raise
-    ``Overloaded``; reads and deletes go on. Default: no limit."""
+    """Bytes of memory for the data of a member without ``data_dir``. Above the limit, writes are
+    refused; reads and deletes go on. Default: no limit."""
 
     engine: Callable[[Path], StorageEngine] | None = None
     """Factory of a custom storage engine, called with the data directory. Default: the built-in LSM
@@ -486,6 +486,10 @@ _NODE_PARSERS: Final[dict[str, Parser]] = {
     "memory_bytes_max": optional(within(number_of_bytes, limits.MiB, 1 << 40)),
     "engine": optional(engine),
 }
+BOUND_WITH_DIRECTORY: Final = (
+    "memory_bytes_max is for a member without data_dir: remove one of them; with data_dir, "
+    "cache_bytes and memtable_bytes bound the memory"
+)
 _ALL_FIELDS: Final = {f.name for cls in (NodeConfig, ClientConfig) for f in fields(cls)}
 """One file or environment may configure both a member and a client of an application. Each ignores
 all but the fields that it knows."""
@@ -524,18 +528,9 @@ def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
         )
     if config.engine is not None and config.data_dir is None:
         yield ["engine"], "engine needs data_dir: your engine is called with this directory"
-    if config.memory_bytes_max is not None and config.data_dir is not None:
-        yield (
-            ["memory_bytes_max", "data_dir"],
-            "memory_bytes_max is for a member without data_dir: remove one of them; with data_dir, "
-            "cache_bytes and memtable_bytes bound the memory",
-        )
-    elif config.memory_bytes_max is not None and config.shared:
-        yield (
-            ["memory_bytes_max", "shared"],
-            "memory_bytes_max is not for a shared member, which keeps its data in /dev/shm: remove "
-            "it, and set the size of /dev/shm instead (docker run --shm-size)",
-        )
+    # A shared member in memory gets a directory in /dev/shm, so ``SharedDirectory`` checks it.
+    if config.memory_bytes_max is not None and config.data_dir is not None and not config.shared:
+        yield ["memory_bytes_max", "data_dir"], BOUND_WITH_DIRECTORY
     if config.advertise is None and is_only_for_binding(host):
         yield (
             ["address"],

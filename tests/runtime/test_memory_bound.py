@@ -8,6 +8,7 @@ import pytest
 
 import dynamokv
 from dynamokv.limits import KiB, MiB
+from tests.chaos.ring import free_addresses
 from tests.waiting import until
 
 VALUE = os.urandom(50 * KiB)
@@ -71,7 +72,19 @@ def test_a_join_into_too_small_a_bound_fails_and_a_full_ring_can_grow():
                 dynamokv.join(seeds=[first.address], memory_bytes_max="1MiB")
 
 
-@pytest.mark.parametrize("other", [{"data_dir": "data"}, {"shared": True}])
-def test_the_bound_is_refused_where_it_would_have_no_effect(other):
-    with pytest.raises(dynamokv.ConfigError, match="memory_bytes_max is"):
-        dynamokv.NodeConfig(memory_bytes_max=MiB, **other)
+def test_a_shared_member_keeps_its_files_within_the_bound():
+    [address] = free_addresses(1)
+    with dynamokv.join(address, shared=True, memory_bytes_max="2MiB", request_timeout=60) as kv:
+        with pytest.raises(dynamokv.Indeterminate, match="memory_bytes_max=2,097,152"):
+            [kv.put(f"key-{number}", os.urandom(50 * KiB)) for number in range(40)]
+        assert 0.6 < kv.metrics()["storage_used_fraction"] < 1
+        keys = list(kv.keys())
+        assert len(keys) * 50 * KiB > MiB
+        until(lambda: not kv.batch_delete(keys).errors, "it takes deletions")
+        until(lambda: accepts(kv), "there is room again")
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_the_bound_is_refused_with_a_data_directory(tmp_path, shared):
+    with pytest.raises(dynamokv.ConfigError, match="memory_bytes_max is for a member without"):
+        dynamokv.join(memory_bytes_max=MiB, data_dir=tmp_path, shared=shared)

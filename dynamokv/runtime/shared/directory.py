@@ -29,7 +29,7 @@ from typing import Final
 from xxhash import xxh3_64_hexdigest
 
 from dynamokv.classes import NamedTuple
-from dynamokv.config import NodeConfig
+from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig
 from dynamokv.errors import ConfigError, DiskFull, StorageError
 from dynamokv.runtime.shared.settings import is_fixed
 from dynamokv.storage.files import FULL, open_private, owner_of, whose
@@ -72,7 +72,8 @@ class SharedDirectory:
         attaches: this process never runs the member.
 
     Raises:
-        ConfigError: the settings name neither a directory nor a fixed address.
+        ConfigError: the settings name neither a directory nor a fixed address, or they bound the
+            memory of a member with a directory.
         StorageError: the files cannot be made, or belong to another user.
     """
 
@@ -80,6 +81,8 @@ class SharedDirectory:
         self.in_memory = config.data_dir is None
         self.attaches = config.shared == "attach"
         if config.data_dir is not None:
+            if config.memory_bytes_max is not None:
+                raise ConfigError(BOUND_WITH_DIRECTORY)
             folder = Path(os.path.realpath(config.data_dir))
         elif is_fixed(config.address):
             ours = folder_of_user(IN_MEMORY, create=not self.attaches)

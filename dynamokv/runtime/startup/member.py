@@ -42,17 +42,16 @@ HINT_SHARE: Final = 1 / 8
 
 def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine:
     """Open the store of a member. It may read a lot, so call it off the event loop."""
-    if config.memory_bytes_max is not None:
-        return BoundedMemoryEngine(config.memory_bytes_max, _is_bookkeeping)
+    bound = config.memory_bytes_max
     if config.data_dir is None:
-        return MemoryEngine()
+        return MemoryEngine() if bound is None else BoundedMemoryEngine(bound, _is_bookkeeping)
     if config.engine is not None:
         return config.engine(Path(config.data_dir))
     options = LSMOptions(memtable_bytes=config.memtable_bytes, cache_bytes=config.cache_bytes)
     if in_memory:
         from dynamokv.storage.lsm.small_space import SmallSpaceEngine  # few members need it
 
-        return SmallSpaceEngine(Path(config.data_dir), options, _is_bookkeeping)
+        return SmallSpaceEngine(Path(config.data_dir), options, _is_bookkeeping, bound)
     return LSMEngine(Path(config.data_dir), options)
 
 

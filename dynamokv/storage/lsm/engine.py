@@ -245,6 +245,14 @@ class LSMEngine:
         """Return the key ranges that cannot be read because their SSTable blocks are damaged."""
         return [(lost.start, lost.end) for lost in self.store.view.lost]
 
+    @property
+    def storage_bytes(self) -> int:
+        """The size of the store's tables, logs and manifest."""
+        view = self.store.view
+        tables = sum(meta.size_bytes for meta in view.tree.tables())
+        logs = sum(part.size_bytes for memtable in view.memtables() for part in memtable.logs)
+        return tables + logs + self.log.size_bytes + self.store.manifest.writer.size_bytes
+
     def stats(self) -> Mapping[str, Stat]:
         """Counters since opening, and sizes in bytes. ``rows`` is an estimate: a key counts once
         for each SSTable that holds it."""
@@ -420,7 +428,7 @@ def statistics(engine: LSMEngine) -> Mapping[str, Stat]:
     }
     return {
         "rows": _rows(engine),
-        "storage_bytes": table_bytes + log_bytes + store.manifest.writer.size_bytes,
+        "storage_bytes": engine.storage_bytes,
         "table_bytes": table_bytes,
         "log_bytes": log_bytes,
         "memtable_bytes": sum(memtable.size_bytes for memtable in memtables),
