@@ -142,11 +142,16 @@ def _check_fields(found: Any) -> None:
             f"an entry must be an object with 'key' and 'value', not {type(found).__name__}"
         )
     if missing := [name for name in ("key", "value") if name not in found]:
-        raise ValueError(f"the entry has no {missing[0]!r} field")
+        raise ValueError(
+            f"the entry has no {missing[0]!r} field; each record must have the form "
+            '{"key": ..., "value": ...}'
+        )
     if unknown := [name for name in found if name not in FIELDS]:
         raise ValueError(
             f"unknown field {reprlib.repr(unknown[0])}: an entry may have {', '.join(FIELDS)}"
         )
+    if type(found["key"]) in (int, float):
+        raise ValueError("a key must be str or bytes, not a number: put it in quotes")
     if any(type(found.get(name)) is list for name in ("bucket", "key")):
         raise ValueError("a key or a bucket's name must be str or bytes, not list")
 
