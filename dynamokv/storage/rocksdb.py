@@ -21,6 +21,8 @@ Workarounds for rocksdict:
 - Errors are classified by their text, because they have no distinct types.
 - Scans use ``iter()``, not ``items()``. At a damaged block, ``items()`` ends as if there were no
   more rows, while ``iter()`` has a status to check.
+- A scan keeps the object of its upper bound. rocksdict 0.3.29 gives RocksDB a pointer into it, and
+  keeps no reference, so the scan would end wherever the freed memory says.
 - Snapshots serve single keys only. Iterators of a snapshot in rocksdict 0.3.29 read the present
   state.
 """
@@ -160,7 +162,7 @@ class RocksDBEngine:
         try:
             while True:
                 held = self._held
-                pieces = Pieces(iterator(self._db, start, end), self._directory)
+                pieces = Pieces(self._db, start, end, self._directory)
                 before = held.rows(start, end) if held is not None else []
                 if self._held is held:
                     break
@@ -443,15 +445,6 @@ def stalled(error: Exception) -> bool:
     return str(error).startswith(_STALLED)
 
 
-def iterator(store: rocksdict.Rdict, start: bytes, end: bytes) -> rocksdict.RdictIter:
-    """An iterator over start <= key < end, as of this call."""
-    bounds = rocksdict.ReadOptions()
-    bounds.set_iterate_upper_bound(end)
-    rows = store.iter(bounds)
-    rows.seek(start)
-    return rows
-
-
 def checkpoint(store: rocksdict.Rdict, directory: Path) -> None:
     """Hard links to all SSTables, and a copy of the write-ahead log."""
     files = RealFiles()
@@ -520,11 +513,16 @@ class Held:
 
 
 class Pieces:
-    """Reads a RocksDB iterator in pieces. The iterator is released at its end, or by ``close``: an
-    open one would keep the directory locked."""
+    """Reads the rows with start <= key < end in pieces, as of its creation. The iterator is
+    released at its end, or by ``close``: an open one would keep the directory locked."""
 
-    def __init__(self, rows: rocksdict.RdictIter, directory: Path) -> None:
+    def __init__(self, store: rocksdict.Rdict, start: bytes, end: bytes, directory: Path) -> None:
+        bounds = rocksdict.ReadOptions()
+        bounds.set_iterate_upper_bound(end)
+        rows = store.iter(bounds)
+        rows.seek(start)
         self._rows: rocksdict.RdictIter | None = rows
+        self._end = end  # the iterator points into this object
         self._directory = directory
 
     def take(self) -> list[tuple[bytes, bytes]]:

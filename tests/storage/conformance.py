@@ -127,6 +127,15 @@ class EngineConformance:
         assert list(engine.scan(b"b", b"b")) == []
         assert list(engine.scan(b"c", b"a")) == []
 
+    def test_a_scan_outlives_the_objects_of_its_bounds(self, engine: StorageEngine) -> None:
+        rows = [(bytes([group, number]), b"1") for group in range(4) for number in range(20)]
+        engine.apply(rows, sync=False)
+        scans = [engine.scan(bytes([group, 0]), bytes([group + 1, 0])) for group in range(4)]
+        # These take the memory of the bounds, if the engine has not kept them.
+        others = [bytes([0, number]) for number in range(200)]
+        assert [row for scan in scans for row in scan] == rows
+        del others
+
     def test_a_scan_shows_the_moment_of_its_call(self, engine: StorageEngine) -> None:
         engine.apply([(b"a", b"1"), (b"b", b"1"), (b"c", b"1")], sync=False)
         before = engine.scan(b"", END)
