@@ -296,8 +296,8 @@ class Store:
         for meta in tree.tables():
             known = view.tables.get(meta.number)
             if known is None or known.meta is not meta:
-                known = self.open_table(meta)
-                known.warm()
+                earlier, known = known, self.open_table(meta)
+                known.warm(earlier)
             tables[meta.number] = known
         return tables
 

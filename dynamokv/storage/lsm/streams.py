@@ -117,7 +117,8 @@ class Streams:
         if any(store.view.active.between(*keys) for keys in ranges):
             self._write_stall.flush_early()
         view = store.view
-        if view.level0_tables >= 2 * store.options.merge_tables and pick(view.tree, store.options):
+        # Well before level 0 would slow down the writes of requests.
+        if view.level0_tables >= store.options.slow_tables // 2 and pick(view.tree, store.options):
             return False
         if any(view.memory_rows(*keys) for keys in ranges):
             return False

@@ -151,7 +151,7 @@ def test_small_tables_are_merged_so_that_they_take_few_descriptors():
 
 
 def test_a_table_waits_for_the_flush_of_markers_and_for_compactions():
-    engine = opened(SimulatedDisk(tracing=False))
+    engine = opened(SimulatedDisk(tracing=False), replace(SMALL, slow_tables=8))
     engine.write_stall.work_off = lambda: False
     engine.apply([(key(0, 0), None)], sync=False)
     prepared = [prepare(engine, partition, rows_of(partition)) for partition in range(6)]

@@ -123,8 +123,12 @@ class Table:
             self.filter_false += 1
         return found
 
-    def warm(self) -> None:
-        """Load index and filter, so that the first reader need not wait for them."""
+    def warm(self, earlier: Table | None = None) -> None:
+        """Load index and filter, so that the first reader need not wait for them. Those of an
+        ``earlier`` opening of the same file are used again."""
+        if earlier is not None:
+            self._index, self.words = earlier._index, earlier.words
+            self.memory_bytes, self.filter_rebuilt = earlier.memory_bytes, earlier.filter_rebuilt
         if self.words is None:
             self._read_filter()
 
