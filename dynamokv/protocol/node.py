@@ -109,7 +109,7 @@ class Node:
         life.gossip.greet = collector.gossip.greet
         self.gate = RequestGate(state, lambda: life.replaced)
         self.feeds = FeedServer(state, new_id, self._why_no_feeds)
-        self.stream_source = StreamSource(state)
+        self.stream_source = StreamSource(state, life.copies)
         self.streams = streams = StreamReceiver(state, new_id, self.feeds.features, life.copies)
         streams.on_ended, streams.may_write = anti_entropy.on_stream_ended, lambda: life.identified
         anti_entropy.is_held_back = streams.holds_back

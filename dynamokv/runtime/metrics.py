@@ -33,7 +33,7 @@ WATCHED = (
     "hints_delivered", "hints_dropped", "hints_refused",
     "trees_compared", "exchanges", "exchanges_given_up", "tree_mismatches",
     "repaired_by_exchange_fetched", "repaired_by_exchange_pushed",
-    "streamed_rows", "streams_retried", "streams_given_up",
+    "copied_bytes", "streamed_rows", "streams_retried", "streams_given_up",
     "rounds", "rounds_given_up", "collected", "below_horizon", "rebuilt_rows",
     "promises_recalled",
     "puts_made_again",

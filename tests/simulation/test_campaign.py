@@ -73,6 +73,7 @@ def test_each_family_does_harm(name: str) -> None:
         seconds=6.0 if name == "failing reads" else 3.0,
         operations_per_second=20.0,
         store=LSMOptions(memtable_bytes=4096, cache_bytes=0, table_bytes=4096),
+        stream_block_bytes=64 if name == "damaged streams" else 0,
         families=families,
     )
     outcome = play(plan)

@@ -70,6 +70,7 @@ class PartitionCopies:
     Attributes:
         moving: by partition, the copies of the present moves.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
+        sends_until: until then, this node counts as the source of a stream.
         began: when they began, in the same seconds.
         rows_before, bytes_before: what had been fetched by then.
     """
@@ -79,6 +80,7 @@ class PartitionCopies:
         self.leftovers = Leftovers(state)
         self.moving: dict[int, PartitionCopy] = {}
         self.due = math.inf
+        self.sends_until = 0.0
         self.began = state.clock.monotonic()
         self.rows_before = self.bytes_before = 0
         self._stored: dict[int, int] = {}
@@ -148,10 +150,12 @@ class PartitionCopies:
         return effects + self._report_done(done, now) if done else effects
 
     def _delete_leftovers(self, now: float) -> list[Effect]:
-        """Delete some. Missing trees are more urgent than leftovers that no copy waits for."""
+        """Delete some. Missing trees and the streams of this node are more urgent than leftovers
+        that no copy waits for."""
         trees, leftovers = self.state.trees, self.leftovers
         began = {p: copy.began for p, copy in self.moving.items() if p in leftovers.partitions}
-        yields = trees.unknown and trees.build is not None and not began
+        is_building = trees.unknown and trees.build is not None
+        yields = (is_building or now < self.sends_until) and not began
         if yields or not self.state.load.background_rate.turn(now, "leftovers"):
             return []
         return leftovers.delete_some(began)

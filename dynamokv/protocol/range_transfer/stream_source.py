@@ -13,11 +13,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol.effects import BlockRead, Effect, ReadBlock, Send, refuse
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.wire.blocks import (
     AskStreams,
     BlockFetched,
@@ -29,12 +31,16 @@ from dynamokv.wire.blocks import (
 from dynamokv.wire.keys import partition_range
 from dynamokv.wire.messages import RefusedReason
 
+PAUSE_SECONDS: Final = 1.0
+"""Time after a block in which more are expected."""
+
 
 class StreamSource:
     """Answers the members that copy partitions of this one."""
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: NodeState, copies: PartitionCopies) -> None:
         self.state = state
+        self._copies = copies
         self._reading: set[bytes] = set()
 
     def offer(self, state: NodeState, peer: bytes, message: AskStreams) -> list[Effect]:
@@ -55,6 +61,7 @@ class StreamSource:
             text = "this member cannot send that block now"
             return refuse(peer, message.id, RefusedReason.NOT_READY, text)
         self._reading.add(peer)
+        self._copies.sends_until = state.clock.monotonic() + PAUSE_SECONDS
         tree = state.trees.tree(message.partition)
         if tree is not None and tree.written is None:
             tree.written = set()

@@ -40,10 +40,10 @@ from dynamokv.types import NodeId
 from dynamokv.wire.blocks import Block, BlockFetched, BlockSummary, FetchBlock
 from dynamokv.wire.keys import partition_of, partition_range
 
-TABLE_BLOCKS: Final = 8
+TABLE_BLOCKS: Final = 16
 """A table has the size of this many full blocks. Two tables' worth are in memory at a time."""
 
-TABLE_BLOCKS_MAX: Final = 16
+TABLE_BLOCKS_MAX: Final = 32
 """Small blocks in one table. One step adds all their Merkle trees."""
 
 TABLE_WAIT_SECONDS: Final = 2.0

@@ -10,7 +10,7 @@ from tests.protocol.single_node import put_request
 from tests.simulation.campaign.trees import differing_owners, wrong_trees
 
 NAMES = [name_of(b"", b"key %d" % number) for number in range(60)]
-SETTINGS = {"partitions": 4, "stream_rows_min": 4, "stream_block_bytes": 400}
+SETTINGS = {"partitions": 4, "stream_rows_min": 4, "stream_block_bytes": 200}
 
 
 class Streaming:

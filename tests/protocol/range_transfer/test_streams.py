@@ -64,7 +64,7 @@ def test_writes_during_the_stream_arrive_by_the_comparison():
 @pytest.mark.parametrize("end", ["kill", "power_cut", "stop"])
 @pytest.mark.parametrize("at", [e.BuildTable, e.InstallTable])
 def test_a_restarted_receiver_continues_behind_its_last_row(end, at):
-    ring = Streaming(stream_block_bytes=100)
+    ring = Streaming(stream_block_bytes=50)
     ring.join()
     ring.until(at, 2)
     getattr(ring.cluster, end)(ring.new)
@@ -83,7 +83,7 @@ def test_a_shutdown_keeps_no_tree_that_a_table_may_still_change():
 
 
 def test_another_owner_continues_the_stream_of_one_that_is_killed():
-    ring = Streaming(stream_block_bytes=100)
+    ring = Streaming(stream_block_bytes=50)
     asked = []
     ring.on(FetchBlock, lambda _, send: asked.append(send.peer))
     ring.join()
@@ -96,7 +96,7 @@ def test_another_owner_continues_the_stream_of_one_that_is_killed():
 
 
 def test_a_stream_waits_while_all_owners_are_away():
-    ring = Streaming(stream_block_bytes=100)
+    ring = Streaming(stream_block_bytes=50)
     ring.join()
     ring.until(FetchBlock, 3)
     machines = [ring.cluster.kill(owner) for owner in ring.owners]
@@ -316,7 +316,7 @@ def test_a_streamed_write_of_the_own_actor_is_amnesia():
 
 @pytest.mark.parametrize("event", ["build", "old build", "new seed", "unknown"])
 def test_the_tree_is_right_whatever_happens_to_it_during_an_installation(event):
-    ring = Streaming(stream_block_bytes=100)
+    ring = Streaming(stream_block_bytes=50)
     ring.join()
     key, _ = first_row(ring)
     trees, partition = ring.new.state.trees, partition_of(key)
@@ -340,7 +340,7 @@ def test_a_partition_that_cannot_be_read_after_a_restart_is_left_to_the_exchange
     def unreadable(*_):
         raise CorruptionError("damaged")
 
-    ring = Streaming(stream_block_bytes=100)
+    ring = Streaming(stream_block_bytes=50)
     ring.join()
     ring.until(e.BuildTable, 2)
     ring.cluster.kill(ring.new)

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable
-from dataclasses import fields, is_dataclass
+from dataclasses import fields, is_dataclass, replace
 from enum import Enum
 from functools import cache
 from struct import Struct
@@ -113,6 +113,27 @@ def greeting() -> bytes:
     return cbor2.dumps(list(VERSION))
 
 
+def send_task(channel: socket.socket, task: jobs.Task) -> None:
+    """Send a task. The blocks of an ingestion follow as messages of their own: encoding megabytes
+    at once would hold the GIL for tens of milliseconds. Raises as ``send_message`` does."""
+    blocks = task.job.blocks if isinstance(task.job, jobs.Ingest) else ()
+    send_message(channel, encode_task(_with_data(task, lambda: b"")))
+    for block in blocks:
+        send_message(channel, block.data)
+
+
+def receive_task(channel: socket.socket) -> jobs.Task:
+    """The task of ``send_task``. Raises as ``receive_message`` and ``decode_task`` do."""
+    return _with_data(decode_task(receive_message(channel)), lambda: receive_message(channel))
+
+
+def _with_data(task: jobs.Task, data: Callable[[], bytes]) -> jobs.Task:
+    if not isinstance(task.job, jobs.Ingest):
+        return task
+    blocks = tuple(replace(block, data=data()) for block in task.job.blocks)
+    return replace(task, job=replace(task.job, blocks=blocks))
+
+
 def encode_task(task: jobs.Task) -> bytes:
     """Encode a task for ``decode_task``."""
     return cbor2.dumps(_encode(jobs.Task, task))
@@ -169,6 +190,8 @@ def _reader(kind: Any) -> _Read:
     """The function that checks and converts a decoded value of this type."""
     if kind in _PLAIN:
         return lambda value: _plain(kind, value)
+    if kind == _BLOBS:
+        return lambda value: tuple([_plain(bytes, item) for item in _list(value)])
     if get_origin(kind) in (Union, UnionType):
         return lambda value: _choice(get_args(kind), value)
     if get_origin(kind) is tuple:

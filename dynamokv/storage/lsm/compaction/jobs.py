@@ -101,9 +101,9 @@ INGESTED: Final = 0
 
 
 def format_for(job: Job, options: LSMOptions) -> Format:
-    """The format of a job's output. Flushed and ingested tables are not compressed: they are
-    compacted soon, and writers may be waiting for the flush."""
-    compression = Compression.NONE if isinstance(job, Flush | Ingest) else options.compression
+    """The format of a job's output. Flushed tables are not compressed: they are compacted soon, and
+    writers may be waiting for the flush."""
+    compression = Compression.NONE if isinstance(job, Flush) else options.compression
     return Format(options.block_bytes, compression, options.bloom_bits)
 
 

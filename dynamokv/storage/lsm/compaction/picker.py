@@ -82,8 +82,8 @@ def _leave_level_0(tree: Tree, options: LSMOptions, busy: frozenset[int]) -> Mer
         for table in leaving
         if len(overlapping(tree.levels[0], table.first_key, table.last_key)) == 1
         and _moves_freely(tree, 0, table)
-        # Ingested tables are small and not compressed, and each open table takes a descriptor.
-        and table.last_sequence != INGESTED
+        # A stream may bring thousands of small tables, and each open one takes a descriptor.
+        and (table.last_sequence != INGESTED or table.size_bytes >= options.table_bytes // 4)
     ]
     if alone:
         return _move(1, alone)

@@ -57,8 +57,8 @@ REASONS_MAX: Final = 3
 """Damaged pieces of one table that an error text names."""
 
 LARGE_ROWS: Final = 8
-"""Fewest rows in a block of a flushed table. For larger rows, the block grows to up to twice its
-size. At rows of 1 KiB that makes a flush a fifth faster; a read pays a microsecond."""
+"""Fewest rows in a block of a flushed or ingested table. For larger rows, the block grows to up
+to twice its size. At rows of 1 KiB that makes a flush a fifth faster; a read pays a microsecond."""
 
 ROWS_AT_ONCE: Final = 4096
 """Rows of a memtable that are handed to the table builder at once."""
@@ -168,7 +168,9 @@ class _JobRun:
     ) -> None:
         if rows:
             keys = sorted(rows)
-            self._task = replace(self._task, format=_with_blocks_for(rows, self._task.format))
+            self._task = replace(
+                self._task, format=_with_blocks_for(rows.items(), self._task.format)
+            )
             new = self._begin((), (first_sequence, last_sequence))
             # In slices: a list of pairs for all rows would add a fifth to the memory of a flush.
             for start in range(0, len(keys), ROWS_AT_ONCE):
@@ -216,13 +218,16 @@ class _JobRun:
                 yield from table.rows(b"", None)
 
     def _ingest(self, job: Ingest) -> None:
-        new = self._begin((), (INGESTED, INGESTED))
         for block in job.blocks:
             try:
                 rows, summary = stream_jobs.check(job, block)
             except ValueError as error:
                 raise CorruptionError(str(error)) from error
-            new.add(rows)
+            if rows and self._output is None:
+                self._task = replace(self._task, format=_with_blocks_for(rows, self._task.format))
+                self._begin((), (INGESTED, INGESTED))
+            if self._output is not None:
+                self._output.add(rows)
             self._summaries.append(summary)
 
     def _scrub(self, meta: TableMeta) -> None:
@@ -279,8 +284,8 @@ class _JobRun:
             self._output.abandon()
 
 
-def _with_blocks_for(rows: dict[bytes, bytes | None], format: Format) -> Format:
-    sample = list(islice(rows.items(), SAMPLED_ROWS))
+def _with_blocks_for(rows: Iterable[Row], format: Format) -> Format:
+    sample = list(islice(rows, SAMPLED_ROWS))
     row_bytes = sum(len(key) + len(value or b"") for key, value in sample) // len(sample)
     size = min(max(format.block_bytes, LARGE_ROWS * row_bytes), 2 * format.block_bytes)
     return replace(format, block_bytes=size)

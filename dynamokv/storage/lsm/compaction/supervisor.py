@@ -32,10 +32,9 @@ from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.compaction.channel import (
     Garbage,
     decode_outcome,
-    encode_task,
     greeting,
     receive_message,
-    send_message,
+    send_task,
 )
 from dynamokv.storage.lsm.compaction.jobs import Failed, Job, Outcome, Task
 from dynamokv.storage.lsm.compaction.metered_files import Stopped, Throttle
@@ -249,7 +248,7 @@ class _Child:
     def perform(self, task: Task) -> Outcome:
         """Send a task and await its outcome."""
         try:
-            send_message(self._channel, encode_task(task))
+            send_task(self._channel, task)
         except OSError as error:
             raise _ChildLost(str(error)) from error
         try:

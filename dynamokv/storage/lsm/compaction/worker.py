@@ -31,10 +31,9 @@ from typing import Final, NoReturn
 from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.compaction.channel import (
     Garbage,
-    decode_task,
     encode_outcome,
     greeting,
-    receive_message,
+    receive_task,
     send_message,
 )
 from dynamokv.storage.lsm.compaction.jobs import Task
@@ -67,7 +66,7 @@ def main(arguments: Sequence[str]) -> NoReturn:
             outcome = run(task, files, directory, random_salt, throttle, indexes)
             send_message(channel, encode_outcome(outcome))
             del task, outcome  # they may hold megabytes of a stream
-            gc.collect()
+            gc.collect(0)
     except OSError:
         # The parent has exited, so there is no receiver for the outcome.
         os._exit(0)
@@ -85,7 +84,7 @@ def _listen(channel: socket.socket, parent: int, tasks: queue.SimpleQueue[Task])
     try:
         while os.getppid() == parent:
             if readable.poll(PARENT_CHECK_MS):
-                tasks.put(decode_task(receive_message(channel)))
+                tasks.put(receive_task(channel))
         os._exit(0)
     except EOFError:
         os._exit(0)

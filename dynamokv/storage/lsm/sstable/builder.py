@@ -40,6 +40,10 @@ from dynamokv.storage.lsm.sstable.format import (
 )
 from dynamokv.storage.lsm.tree import TableMeta
 
+TRIES: Final = 16
+"""After this many blocks in a row that did not compress, only one in this many is tried. A vain
+attempt is two fifths of the time that such a block takes in a compaction."""
+
 WRITE_BYTES: Final = 1 * MiB
 """Bytes per write, and per read when the file is verified."""
 
@@ -71,6 +75,7 @@ class TableBuilder:
         self._salt = salt
         self._seed = salt_seed(salt)
         self._inputs = tuple(inputs)
+        self._uncompressed = 0
         self._sequences = (first_sequence, last_sequence)
         # Rows that are not in a block yet, and the total size of all rows up to each of them.
         self._keys: list[bytes] = []
@@ -216,7 +221,10 @@ class TableBuilder:
         self._raw_bytes += len(raw)
         self._hashes.append(hashes)
         self._last_keys.append(keys[-1])
-        self._offsets.append(self._append_piece(PieceKind.BLOCK, raw, self._format.compression))
+        is_tried = self._uncompressed < TRIES or not self._uncompressed % TRIES
+        compression = self._format.compression if is_tried else Compression.NONE
+        self._offsets.append(offset := self._append_piece(PieceKind.BLOCK, raw, compression))
+        self._uncompressed = self._uncompressed + 1 if self._offset - offset > len(raw) else 0
         self._cut = self._ends[end - 1]
 
     def _filter(self) -> array[int]:
