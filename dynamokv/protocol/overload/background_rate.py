@@ -76,6 +76,10 @@ GROWTH: Final = 1 / 8
 GROWTH_MAX: Final = 4.0
 """The most that one decision multiplies the rate by, and the rate that was used."""
 
+STREAMING_FLOOR: Final = 1 / 2
+"""The floor of a node that receives streams, as a share of the default base rate. Processes of low
+priority do most of their work. At the patient floor, noise in the latency would stall a join."""
+
 SHARE_MAX: Final = 256.0
 """Without a limit, the rate ends at this multiple of the base rate: 4 GiB/s, which no member
 reaches. It keeps the rate a number that metrics can show."""
@@ -103,7 +107,7 @@ class BackgroundRate:
 
     Attributes:
         share: the rate now, as a multiple of the base rate.
-        pace: decides the floor.
+        pace: decides the floor, with ``is_streaming``: partitions come to this node as streams.
         hindered: number of decisions that lowered the rate.
         hinders_peer: since the last decision, an owner has asked this node to copy more slowly.
     """
@@ -111,6 +115,7 @@ class BackgroundRate:
     def __init__(self, limit: int | None) -> None:
         self.share = self._share_max = SHARE_MAX if limit is None else 1.0
         self.pace = Pace.USUAL
+        self.is_streaming = False
         self.hindered = 0
         self.hinders_peer = False
         self._base_rate = limit or limits.BACKGROUND_BYTES_PER_SECOND
@@ -137,6 +142,9 @@ class BackgroundRate:
     @property
     def floor(self) -> float:
         """The share that is left under any load."""
+        if self.is_streaming and self.pace is Pace.PATIENT:
+            default = limits.BACKGROUND_BYTES_PER_SECOND / self._base_rate
+            return max(limits.BACKGROUND_FLOOR / 4, STREAMING_FLOOR * min(1.0, default))
         if self.pace is Pace.PATIENT:
             return limits.BACKGROUND_FLOOR / 4  # Several members copy at once, so floors add up.
         if self.pace is Pace.URGENT:

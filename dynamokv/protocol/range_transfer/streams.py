@@ -191,6 +191,9 @@ class StreamReceiver:
     # --- time -------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> list[Effect]:
+        self.state.load.background_rate.is_streaming = bool(
+            self.by_partition or self.catch_up.behind
+        )
         return self._go_on(now) if now >= self.due else []
 
     def _go_on(self, now: float) -> list[Effect]:

@@ -49,7 +49,7 @@ CHILD_BYTES_MIN: Final = 1 * MiB
 """Smaller jobs run in a thread of this process. They take some ten milliseconds, while starting a
 child process takes a quarter of a second."""
 
-NICENESS: Final = (5, 15, 5)
+NICENESS: Final = (5, 15, 10)
 """Priority of the processes for flushes, which writers may wait for, compactions, and streams."""
 
 DROP_BATCH_ROWS: Final = 1000

@@ -420,7 +420,7 @@ def test_writes_go_on_while_a_second_member_copies_its_share() -> None:
     coordinate them. With no third owner to ask, their writes failed until the copy had ended."""
     ring = ChangingRing(1)
     (first,), early = ring.members, 0
-    newcomer = ring.start("n2")
+    newcomer = ring.start("n2", background_bytes_per_second=100_000)
     for turn in range(3000):
         if newcomer.ready:
             break

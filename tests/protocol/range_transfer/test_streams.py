@@ -6,6 +6,7 @@ from dynamokv.causality.hlc import time_at
 from dynamokv.errors import CorruptionError
 from dynamokv.merkle.messages import CompareKeys
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.overload.background_rate import STREAMING_FLOOR
 from dynamokv.protocol.range_transfer.streams import FAILURES_MAX
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.memory import MemoryDisk
@@ -377,3 +378,13 @@ def test_an_owner_reads_one_block_at_a_time_and_only_for_members(monkeypatch):
     [failed] = source.core.step(e.BlockRead(peer, 7, None, "damaged"))
     assert failed.message == m.Refused(7, m.RefusedReason.STORAGE, "damaged")
     assert answer(peer) is e.ReadBlock
+
+
+def test_a_stream_keeps_a_higher_floor_than_other_copies():
+    ring = Streaming()
+    rate = ring.join().state.load.background_rate
+    ring.until(e.BuildTable)
+    assert rate.floor == STREAMING_FLOOR
+    ring.settle()
+    ring.cluster.run(1.0)
+    assert rate.floor < STREAMING_FLOOR

@@ -190,3 +190,13 @@ def test_pages_and_hints_take_turns() -> None:
     cluster.run(52.0)
     assert n3.ready
     assert rows(n3) == COUNT
+
+
+def test_leftovers_wait_while_the_member_sends_a_stream() -> None:
+    copying = Copying(moving_ring().aborted([PARTITION]), store=leftovers(1, PARTITION + 1))
+    copying.copies.sends_until = copying.state.clock.monotonic() + 0.5
+    rows = set(copying.store.rows)
+    copying.settle(0.4)
+    assert rows <= set(copying.store.rows)
+    copying.settle(1.0)
+    assert PARTITION + 1 not in copying.copies.leftovers.partitions

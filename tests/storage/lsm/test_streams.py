@@ -177,3 +177,19 @@ def test_real_workers_export_and_build_and_report_damage(tmp_path, monkeypatch):
         engine.close()
     with pytest.raises(StorageError, match="closed"):
         prepare(engine, 2, rows_of(2))
+
+
+def test_a_large_table_moves_down_without_being_rewritten():
+    engine = opened(SimulatedDisk(tracing=False), replace(SMALL, level_bytes=10**6))
+    for partition in range(4):
+        ingest(engine, partition, rows_of(partition))
+    assert (engine.stats()["level_1_tables"], engine.stats()["merges"]) == (4, 0)
+
+
+def test_compression_resumes_after_rows_that_do_not_compress():
+    engine, noise = opened(SimulatedDisk(tracing=False), LSMOptions()), Random(0).randbytes
+    values = [noise(5000) for _ in range(100)] + [bytes(5000)] * 300
+    rows = {key(1, at): record(Version(Dot(b"an actor", 1), it)) for at, it in enumerate(values)}
+    block = encode_block(rows.items(), *partition_range(1), 1 << 30)
+    [table] = engine.streams.build(Ingest((block,), 0, b"my actor")).built.tables
+    assert table.size_bytes < 150 * 5000
