@@ -201,7 +201,9 @@ class Sessions(abc.ABC, Generic[T]):
         if failed := self.objection(session):
             return self.end(session, failed)
         confirmed, *lists = self.contents(session, now)
-        held_ms, age_ms = int((now - session.since) * 1000), max(0, ceil((now - confirmed) * 1000))
+        # A poll of this member to itself arrives within a step, and so after ``now`` was read.
+        held_ms = max(0, int((now - session.since) * 1000))
+        age_ms = max(0, ceil((now - confirmed) * 1000))
         session.waiting, session.since = None, now
         self.due = min(self.due, session.due)
         return [answer(origin, News(origin.id, held_ms, age_ms, *lists))]  # type: ignore[arg-type]

@@ -311,3 +311,15 @@ def test_a_subscriber_whose_first_reports_are_dated_before_it_starts_with_the_ne
         node.receive(owner, m.News(id, 0, 2, [handle], [V1], [], []))
     assert not node.news
     assert node.quiet(node.a, node.b).records == [V1]
+
+
+@pytest.mark.parametrize("feed", [Feed.KEYS, Feed.CHANNELS])
+def test_a_subscription_begins_at_once_although_time_passes_within_a_step(feed, monkeypatch):
+    """The member's poll to itself arrived after the step had read the clock. The answer was then
+    dated before the subscription, which never began."""
+    node = SingleNode(1)
+    deliver = node.node.feeds._deliver
+    monkeypatch.setattr(node.node.feeds, "_deliver", lambda it: node.wait(0.005) or deliver(it))
+    poll = m.Poll(0, 0, 2500, feed, 7, 1, 500, [1], [name_of(b"", b"key")], [])
+    [reply] = of(e.Reply, node.step(e.Request(1, poll)))
+    assert reply.message.handles == [1]
