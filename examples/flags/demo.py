@@ -46,6 +46,13 @@ async def ask(http: httpx2.AsyncClient, port: int, path: str) -> httpx2.Response
             await asyncio.sleep(0.1)
 
 
+async def wait_until_joined(http: httpx2.AsyncClient, port: int) -> None:
+    """An instance opens its port after 3 seconds, also if its member is still joining."""
+    async with asyncio.timeout(120):
+        while (await ask(http, port, "search/ada")).is_server_error:  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+
+
 async def run(folder: str) -> None:
     """Start the instances, and use them."""
     ports = free_ports(6)
@@ -53,6 +60,8 @@ async def run(folder: str) -> None:
     instances = [start(number, web, ring, folder) for number in range(3)]
     try:
         async with httpx2.AsyncClient(timeout=30) as http:
+            for port in web:
+                await wait_until_joined(http, port)
             for port in web:
                 assert (await ask(http, port, "search/ada")).json() == {"search": "old"}
             print("three instances serve, and show the old search")

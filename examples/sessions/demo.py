@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -66,11 +67,10 @@ async def answers(port: int) -> None:
     """Wait until a host serves."""
     async with httpx2.AsyncClient() as http:
         while True:
-            try:
-                await http.get(f"http://127.0.0.1:{port}/")
-                return
-            except httpx2.HTTPError:
-                await asyncio.sleep(0.1)
+            with suppress(httpx2.HTTPError):
+                if not (await http.get(f"http://127.0.0.1:{port}/")).is_server_error:
+                    return
+            await asyncio.sleep(0.1)
 
 
 async def run(folder: str, restarts: int) -> None:
