@@ -107,8 +107,8 @@ def check_header(data: bytes, kind: Kind) -> None:
 
 
 def check(data: bytes, length: int) -> None:
-    """Raise ``ValueError`` unless these are undamaged frames of so many bytes. Nothing is
-    decoded."""
+    """Raise ``ValueError`` unless these frames are undamaged and have the expected total size.
+    Nothing is decoded."""
     if len(data) != length:
         raise ValueError(_TRUNCATED)
     for one in split(data):

@@ -15,7 +15,7 @@ FIRST = partition_range(0)[0]
 
 
 class Members:
-    """Answers scans of partitions with so many rows each; ``fails`` gives a request's error."""
+    """Answers scans of partitions of the given sizes; ``fails`` gives a request's error."""
 
     def __init__(self, sizes, page=200, fails=lambda _: 0):
         self.rows = [row_key(p, b"%06d" % n) for p, size in enumerate(sizes) for n in range(size)]

@@ -329,5 +329,5 @@ def _goes_on(scan: Scan, message: Any) -> bool:
 
 
 def _cost_of(steps: int) -> int:
-    """What so many rows and partitions of a merged page cost of the background rate."""
+    """The bytes charged to the background rate for ``steps`` rows and partitions of a page."""
     return PAGE_BYTES * steps // (2 * limits.SCAN_PAGE_ITEMS)

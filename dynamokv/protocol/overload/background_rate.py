@@ -74,7 +74,8 @@ GROWTH: Final = 1 / 8
 """The rate grows by this part of itself for each decision since it was last lowered."""
 
 GROWTH_MAX: Final = 4.0
-"""The most that one decision multiplies the rate by, and the rate that was used."""
+"""The largest growth factor of one decision. A member that serves requests also grows to at most
+this multiple of the rate that it has used."""
 
 STREAMING_FLOOR: Final = 1 / 2
 """The floor of a node that receives streams, as a share of the default base rate. Processes of low

@@ -32,7 +32,7 @@ class Features(Protocol):
 
 
 class Offers:
-    """The offers that one node has got, and the questions that are open."""
+    """Which owners can stream which partitions, and the unanswered ``AskStreams`` requests."""
 
     def __init__(self, state: NodeState, new_id: Callable[[], int], features: Features) -> None:
         self._state = state

@@ -60,7 +60,7 @@ class Pressed:
         return moved
 
     def copy(self, count: int, can: float, latency=lambda _: None, lag: float = 0.0) -> list[float]:
-        """The MiB/s before each of so many decisions, of a task that ``can`` move so many.
+        """The rate in MiB/s before each decision, for a task that moves at most ``can`` MiB/s.
         ``latency``: that of the requests, by the MiB/s."""
         rates = []
         for _ in range(count):

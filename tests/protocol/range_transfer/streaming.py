@@ -16,7 +16,7 @@ SETTINGS = {"partitions": 4, "stream_rows_min": 4, "stream_block_bytes": 200}
 class Streaming:
     """Attributes:
     seen: how often each member sent or performed each kind of thing, by its name and the kind.
-    rules: called with each process and effect. A list that one returns replaces the effect.
+    rules: called with each process and effect. If a rule returns a list, it replaces the effect.
     """
 
     def __init__(self, **settings):
