@@ -230,7 +230,7 @@ class LSMEngine:
         if self._closed:
             raise _was_closed(self.directory)
         view.check_lost(start, end)
-        return scan_view(view, start, end, self.options.block_bytes, self._damaged)
+        return scan_view(view, start, end, self._damaged)
 
     def remains(self, key: bytes) -> bytes | None:
         """Return the newest readable value of a quarantined key, which may be out of date."""
@@ -329,7 +329,7 @@ class LSMEngine:
                 # What the tables still hold in this range is older than the lost rows.
                 a, b = lost.start, lost.end
                 written = {key for key, _ in view.memory_rows(a, b)}
-                rows = scan_view(view, a, b, self.options.block_bytes, self._damaged)
+                rows = scan_view(view, a, b, self._damaged)
                 self._delete([key for key, _ in rows if key not in written])
         # The new rows must be durable before the manifest forgets that the old ones were lost.
         self.log.sync()

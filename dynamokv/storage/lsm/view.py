@@ -143,7 +143,6 @@ def scan_view(
     view: View,
     start: bytes,
     end: bytes,
-    block_bytes: int,
     damaged: Callable[[TableDamaged], None],
 ) -> Iterator[tuple[bytes, bytes]]:
     """Rows with start <= key < end. This call reads the memtables. The iterator reads the SSTables,
@@ -158,7 +157,7 @@ def scan_view(
     memory = view.memory_rows(start, end)
     if memory:
         runs.insert(0, (memory[at : at + MEMORY_ROWS] for at in range(0, len(memory), MEMORY_ROWS)))
-    return _rows(runs, block_bytes, damaged)
+    return _rows(runs, damaged)
 
 
 def _run(tables: Sequence[Table], start: bytes, end: bytes) -> Iterator[list[Row]]:
@@ -167,9 +166,9 @@ def _run(tables: Sequence[Table], start: bytes, end: bytes) -> Iterator[list[Row
 
 
 def _rows(
-    runs: list[Iterator[list[Row]]], block_bytes: int, damaged: Callable[[TableDamaged], None]
+    runs: list[Iterator[list[Row]]], damaged: Callable[[TableDamaged], None]
 ) -> Iterator[tuple[bytes, bytes]]:
-    slices = runs[0] if len(runs) == 1 else merge(runs, block_bytes, SLICE_BYTES) if runs else ()
+    slices = runs[0] if len(runs) == 1 else merge(runs, SLICE_BYTES) if runs else ()
     try:
         for rows in slices:
             for key, value in rows:

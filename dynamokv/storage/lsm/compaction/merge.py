@@ -23,17 +23,17 @@ ROW_MEMORY_BYTES: Final = 128
 """Memory of a row in Python, besides its key and value."""
 
 _key_of = itemgetter(0)
+_value_of = itemgetter(1)
 
 
 def merge(
-    runs: Sequence[Iterator[list[Row]]], block_bytes: int, slice_bytes: int = SLICE_BYTES
+    runs: Sequence[Iterator[list[Row]]], slice_bytes: int = SLICE_BYTES
 ) -> Iterator[list[Row]]:
     """Rows of all runs in key order, only the newest for each key. Deletion markers are included.
 
-    ``runs``: newest first. Each yields non-empty lists of rows in key order. ``block_bytes``: bound
-    on the bytes of such a list, without its last value.
+    ``runs``: newest first. Each yields non-empty lists of rows in key order.
     """
-    buffers = [_BufferedRun(run, block_bytes, slice_bytes // len(runs)) for run in runs]
+    buffers = [_BufferedRun(run, slice_bytes // len(runs)) for run in runs]
     while True:
         for buffer in buffers:
             buffer.fill()
@@ -65,9 +65,8 @@ def in_order(rows: dict[bytes, bytes | None]) -> list[Row]:
 
 
 class _BufferedRun:
-    def __init__(self, blocks: Iterator[list[Row]], block_bytes: int, quota: int) -> None:
+    def __init__(self, blocks: Iterator[list[Row]], quota: int) -> None:
         self._unread = blocks
-        self._block_bytes = block_bytes
         self._quota = quota
         self._blocks: deque[list[Row]] = deque()
         self._size_bytes = 0
@@ -86,21 +85,21 @@ class _BufferedRun:
                 self._has_more = False
             else:
                 self._blocks.append(block)
-                self._size_bytes += self._memory_bytes(block)
+                self._size_bytes += _memory_bytes(block)
 
     def take(self, last: bytes) -> list[Row]:
         """Remove and return the rows up to this key, inclusive."""
         blocks = self._blocks
         rows: list[Row] = []
         while blocks and blocks[0][-1][0] <= last:
-            self._size_bytes -= self._memory_bytes(blocks[0])
             rows += blocks.popleft()
         if blocks and (end := bisect_right(blocks[0], last, key=_key_of)):
-            self._size_bytes -= end * ROW_MEMORY_BYTES
             rows += blocks[0][:end]
             del blocks[0][:end]
+        self._size_bytes = self._size_bytes - _memory_bytes(rows) if blocks else 0
         return rows
 
-    def _memory_bytes(self, block: list[Row]) -> int:
-        # A block is closed by the row that fills it, so only its last value can be large.
-        return len(block) * ROW_MEMORY_BYTES + self._block_bytes + len(block[-1][1] or b"")
+
+def _memory_bytes(rows: list[Row]) -> int:
+    """An estimate that leaves the keys out, because they are small."""
+    return len(rows) * ROW_MEMORY_BYTES + sum(map(len, filter(None, map(_value_of, rows))))

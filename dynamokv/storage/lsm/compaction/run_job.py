@@ -158,8 +158,7 @@ class _JobRun:
             case Salvage(table):
                 self._salvage(table)
             case Export() as job:
-                block_bytes = self._task.format.block_bytes
-                self._blocks.append(stream_jobs.export(job, self._open, block_bytes, indexes))
+                self._blocks.append(stream_jobs.export(job, self._open, indexes))
             case Ingest() as job:
                 self._ingest(job)
 
@@ -209,7 +208,7 @@ class _JobRun:
         newest = max(table.last_sequence for table in tables)
         new = self._begin(tables, (oldest, newest), job.table_bytes)
         runs = [self._rows(run) for run in job.runs]
-        for rows in merge(runs, self._task.format.block_bytes):
+        for rows in merge(runs):
             new.add(rows if job.keep_deletions else [x for x in rows if x[1] is not None])
 
     def _rows(self, run: Iterable[TableMeta]) -> Iterator[list[Row]]:

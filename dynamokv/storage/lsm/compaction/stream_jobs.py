@@ -33,9 +33,7 @@ Indexes: TypeAlias = dict[bytes, Index]
 come from the same tables, and decoding their indexes takes longer than reading a block."""
 
 
-def export(
-    job: Export, open_table: Callable[[TableMeta], Table], block_bytes: int, indexes: Indexes
-) -> Block:
+def export(job: Export, open_table: Callable[[TableMeta], Table], indexes: Indexes) -> Block:
     """The block of an ``Export``. Raises as a ``Table`` does."""
 
     def rows_of(run: Sequence[TableMeta]) -> Iterator[list[Row]]:
@@ -49,7 +47,7 @@ def export(
     deleted = dict.fromkeys(job.deleted)
     newest: list[Row] = sorted({**dict(zip(job.keys, job.values, strict=True)), **deleted}.items())
     runs = [iter([newest] if newest else []), *map(rows_of, job.runs)]
-    rows = chain.from_iterable(merge(runs, block_bytes, SLICE_BYTES))
+    rows = chain.from_iterable(merge(runs, SLICE_BYTES))
     return encode_block(rows, job.start, job.end, job.size_bytes)
 
 

@@ -14,7 +14,7 @@ bytes, and four in a larger one, which contains a very large row.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from enum import Enum
 from functools import cache
 from itertools import accumulate
@@ -109,19 +109,24 @@ def find(block: bytes, key: bytes, tag: int) -> Found:
 
 def decode_block(block: bytes) -> list[Row]:
     """All rows, in order. The block is not validated: its checksum was."""
-    count, deleted_count = _head_of(block)
-    offsets = _columns(block, count).unpack_from(block, _HEAD_BYTES + count)
-    keys = offsets[::2]
-    values = offsets[1::2]
-    rows: list[Row] = [
-        (block[start:end], block[value_start:value_end])
-        for start, end, value_start, value_end in zip(
-            keys[:-1], keys[1:], values[:-1], values[1:], strict=True
-        )
-    ]
-    if deleted_count:
-        for row in _deleted(block, count, deleted_count):
-            rows[row] = (rows[row][0], None)
+    return decode_blocks((block,))
+
+
+def decode_blocks(blocks: Iterable[bytes]) -> list[Row]:
+    """``decode_block`` of consecutive blocks, as one list."""
+    rows: list[Row] = []
+    for block in blocks:
+        count, deleted_count = _head_of(block)
+        columns = (_narrow if len(block) <= _NARROW_MAX else _wide)(2 * count + 2)
+        offsets = iter(columns.unpack_from(block, _HEAD_BYTES + count))
+        start, value_start = next(offsets), next(offsets)
+        for end in offsets:
+            value_end = next(offsets)
+            rows.append((block[start:end], block[value_start:value_end]))
+            start, value_start = end, value_end
+        if deleted_count:
+            for row in _deleted(block, count, deleted_count):
+                rows[row - count] = (rows[row - count][0], None)
     return rows
 
 

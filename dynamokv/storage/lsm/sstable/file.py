@@ -8,10 +8,13 @@ through unchanged.
 from __future__ import annotations
 
 from array import array
+from bisect import bisect_right
+from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
 from dynamokv.errors import CorruptionError
+from dynamokv.limits import KiB
 from dynamokv.ports import FileSystem, ReadFile
 from dynamokv.storage.lsm.faults import UNREADABLE
 from dynamokv.storage.lsm.framing import (
@@ -35,6 +38,11 @@ from dynamokv.storage.lsm.sstable.format import (
     decode_properties,
 )
 from dynamokv.storage.lsm.tree import Range, TableMeta
+
+READ_BLOCKS: Final = 8
+READ_BYTES: Final = 64 * KiB
+"""Limits of one read of a scan. A block has only a few large rows, so the work for each block would
+cost more than that for its rows."""
 
 _BLOCK: Final = int(PieceKind.BLOCK)
 
@@ -129,6 +137,30 @@ class TableFile:
         except CorruptionError as error:
             reason = f"block at {offset}: {error}"
             raise self.damaged(reason, self.block_keys(index, block)) from error
+
+    def read_blocks(self, index: Index, first: int, stop: int) -> list[bytes]:
+        """The block ``first``, and some of those that follow it before ``stop``, by one read.
+
+        Only damage of the first block is raised. A later damaged block ends the list, because the
+        caller may never need it.
+        """
+        offsets = index.offsets[first : min(stop, first + READ_BLOCKS) + 1]
+        start, blocks, room = offsets[0], list[bytes](), READ_BYTES
+        offsets = offsets[: bisect_right(offsets, start + READ_BYTES)]
+        if len(offsets) > 2:
+            try:
+                data = self._read_at(start, offsets[-1] - start)
+                for offset, end in pairwise(offsets):
+                    piece = data[offset - start : end - start]
+                    blocks.append(block := decode_piece(piece, self._seed, offset, _BLOCK))
+                    if (room := room - len(block)) <= 0:
+                        break
+            except OSError as error:
+                if error.errno not in UNREADABLE:
+                    raise
+            except CorruptionError:
+                pass
+        return blocks or [self.read_block(index, first)]
 
     def block_keys(self, index: Index, block: int) -> Range:
         """The range of keys that a block can hold."""

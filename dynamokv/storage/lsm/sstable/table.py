@@ -22,7 +22,7 @@ from typing import Final
 from dynamokv.ports import FileSystem, Row
 from dynamokv.storage.lsm.cache import BlockCache, block_id
 from dynamokv.storage.lsm.sstable import bloom_filter
-from dynamokv.storage.lsm.sstable.block import MISSING, Found, decode_block, find
+from dynamokv.storage.lsm.sstable.block import MISSING, Found, decode_block, decode_blocks, find
 from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
 from dynamokv.storage.lsm.sstable.format import Index
 from dynamokv.storage.lsm.sstable.salvage import salvage
@@ -133,18 +133,25 @@ class Table:
             self._read_filter()
 
     def rows(self, start: bytes, end: bytes | None) -> Iterator[list[Row]]:
-        """Rows with start <= key < end, with deletion markers, as one non-empty list per block.
+        """Rows with start <= key < end, with deletion markers, in non-empty lists of a few blocks.
         ``end=None`` reads to the last key."""
         index = self._index or self._read_index()
         dropped = self.meta.dropped
         last_keys = index.last_keys
-        for block in range(bisect_left(last_keys, start), len(last_keys)):
+        block, stop = bisect_left(last_keys, start), len(last_keys)
+        if end is not None:
+            stop = min(stop, bisect_left(last_keys, end) + 1)
+        while block < stop:
             low, high = self._file.block_keys(index, block)
             if end is not None and low >= end:
                 return
             if dropped and any(a <= low and high <= b for a, b in dropped):
+                block += 1
                 continue
-            rows = decode_block(self._file.read_block(index, block))
+            blocks = self._file.read_blocks(index, block, stop)
+            rows = decode_blocks(blocks)
+            block += len(blocks)
+            high = last_keys[block - 1] + b"\0"
             if low < start:
                 del rows[: bisect_left(rows, start, key=_key_of)]
             if end is not None and high > end:

@@ -3,7 +3,6 @@ from __future__ import annotations
 import errno
 import random
 from collections.abc import Iterator
-from contextlib import closing
 from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
@@ -28,7 +27,6 @@ from dynamokv.storage.lsm.compaction.run_job import write_memtable
 from dynamokv.storage.lsm.file_names import Kind, file_name
 from dynamokv.storage.lsm.framing import HEADER_BYTES
 from dynamokv.storage.lsm.sstable.block import ROW_BYTES
-from dynamokv.storage.lsm.sstable.table import Table
 from dynamokv.storage.lsm.tree import TableMeta
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import Fault, Operation
@@ -42,6 +40,7 @@ from tests.storage.lsm.compaction.job_files import (
     write_log,
     write_table,
 )
+from tests.storage.lsm.sstable.tables import block_rows
 from tests.storage.lsm.stores import salts
 
 HERE = Path("/store")
@@ -152,8 +151,8 @@ def test_large_rows_of_a_memtable_get_larger_blocks(
     row_bytes = 2 + value_bytes
     rows: list[Row] = [(b"%02d" % number, b"v" * value_bytes) for number in range(64)]
     meta = write_table(disk, HERE, 1, rows)
-    with closing(Table(disk, HERE / file_name(Kind.TABLE, 1), meta)) as table:
-        sizes = [len(block) * (row_bytes + ROW_BYTES) for block in table.rows(b"", None)]
+    blocks = block_rows(HERE / file_name(Kind.TABLE, 1), meta, disk)
+    sizes = [len(block) * (row_bytes + ROW_BYTES) for block in blocks]
     for size in sizes[:-1]:
         assert max(block_bytes, row_bytes) <= size < block_bytes + 2 * row_bytes + 2 * ROW_BYTES
 
@@ -165,9 +164,9 @@ def in_blocks(rows: dict[bytes, bytes | None], size: int) -> Iterator[list[Row]]
 
 @given(st.lists(some_rows, min_size=1, max_size=5), st.integers(1, 4), st.integers(0, 3000))
 def test_a_merge_of_runs_is_the_newest_row_of_each_key(
-    runs: list[dict[bytes, bytes | None]], block_rows: int, slice_bytes: int
+    runs: list[dict[bytes, bytes | None]], rows_a_block: int, slice_bytes: int
 ) -> None:
-    parts = list(merge([in_blocks(run, block_rows) for run in runs], 64, slice_bytes))
+    parts = list(merge([in_blocks(run, rows_a_block) for run in runs], slice_bytes))
     expected: dict[bytes, bytes | None] = {}
     for run_rows in reversed(runs):
         expected.update(run_rows)
@@ -185,7 +184,7 @@ def test_a_merge_holds_a_slice_of_its_runs() -> None:
             most = max(most, held)
             yield [(b"%06d-%d" % (at * (run + 1), run), b"x" * 1000)]
 
-    for part in merge([blocks(at) for at in range(4)], 64, 100_000):
+    for part in merge([blocks(at) for at in range(4)], 100_000):
         held -= len(part)
     assert held == 0
     assert most < 120

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
@@ -136,6 +137,13 @@ class _ChangedFile:
 def footer_of(path: Path) -> Footer:
     data = path.read_bytes()
     return decode_footer(data[-FOOTER_BYTES:], len(data) - FOOTER_BYTES)
+
+
+def block_rows(path: Path, meta: TableMeta, files=None) -> list[list[Row]]:
+    """The rows of each block of a good table."""
+    with closing(TableFile(files or RealFiles(), path, meta)) as file:
+        index = file.read_index()
+        return [decode_block(file.read_block(index, at)) for at in range(len(index.last_keys))]
 
 
 def block_places(path: Path, meta: TableMeta) -> list[tuple[int, int, list[bytes]]]:

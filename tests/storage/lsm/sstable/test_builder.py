@@ -21,6 +21,7 @@ from tests.storage.lsm.sstable.tables import (
     ROWS,
     ReadChanges,
     all_rows,
+    block_rows,
     broken,
     build,
     builder,
@@ -77,8 +78,7 @@ def test_blocks_are_about_as_large_as_they_should_be(tmp_path: Path) -> None:
     for size in (64, 4096, 32 * 1024):
         path = tmp_path / str(size)
         meta = build(path, numbered(2000), Format(size, Compression.NONE, 10))
-        lists = list(open_table(path, meta).rows(b"", None))
-        for rows in lists[:-1]:
+        for rows in block_rows(path, meta)[:-1]:
             taken = [len(key) + len(value or b"") + 5 for key, value in rows]
             assert sum(taken) >= size
             assert sum(taken[:-1]) < size
@@ -88,7 +88,7 @@ def test_a_large_row_has_its_block_for_itself(tmp_path: Path) -> None:
     rows: list[Row] = [(b"a", b"1"), (b"b", b"2"), (b"c", bytes(70_000)), (b"d", b"3")]
     path = tmp_path / "table"
     meta = build(path, rows, Format(4096, Compression.NONE, 10))
-    assert list(open_table(path, meta).rows(b"", None)) == [rows[:2], rows[2:3], rows[3:]]
+    assert block_rows(path, meta) == [rows[:2], rows[2:3], rows[3:]]
 
 
 def test_compression_is_used_where_it_pays(tmp_path: Path) -> None:

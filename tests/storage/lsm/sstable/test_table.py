@@ -13,6 +13,7 @@ from dynamokv.ports import Row
 from dynamokv.storage.lsm.cache import BlockCache, Cache, block_id
 from dynamokv.storage.lsm.compaction.jobs import Format
 from dynamokv.storage.lsm.options import Compression
+from dynamokv.storage.lsm.sstable import file
 from dynamokv.storage.lsm.sstable.block import MISSING
 from dynamokv.storage.lsm.sstable.bloom_filter import key_hash
 from dynamokv.storage.lsm.sstable.table import Table
@@ -90,12 +91,29 @@ def test_a_single_row(tmp_path: Path, row: Row) -> None:
         check(open_table(tmp_path / "table", meta), [row])
 
 
-def test_lists_follow_blocks_and_are_never_empty(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "value",
+    [bytes(30), bytes(20_000), random.Random(0).randbytes(20_000)],
+    ids=["small", "compressed", "large"],
+)
+def test_a_scan_reads_several_blocks_at_once_but_few_bytes(tmp_path, value):
+    rows, files = [(b"%03d" % at, value) for at in range(100)], ReadChanges(lambda _, data: data)
+    meta = build(tmp_path / "table", rows, Format(64, Compression.ZSTD, 12))
+    table = open_table(tmp_path / "table", meta, files=files)
+    lists = list(table.rows(b"", None))
+    assert [row for part in lists for row in part] == rows
+    assert len(table.last_keys()) / file.READ_BLOCKS <= len(lists) < len(table.last_keys()) / 2
+    assert (max(map(len, lists)) - 1) * len(value) < file.READ_BYTES >= files.largest
+
+
+@pytest.mark.parametrize("blocks", [1, 2, 8])
+def test_lists_follow_blocks_and_are_never_empty(tmp_path, monkeypatch, blocks):
+    monkeypatch.setattr(file, "READ_BLOCKS", blocks)
     meta = build(tmp_path / "table", ROWS)
     table = open_table(tmp_path / "table", meta)
     lists = list(table.rows(b"", None))
-    assert len(lists) == len(table.last_keys()) > 3
-    assert [rows[-1][0] for rows in lists] == list(table.last_keys())
+    assert len(table.last_keys()) > 3
+    assert {rows[-1][0] for rows in lists} <= set(table.last_keys())
     for start in [key for key, _ in ROWS] + ABSENT:
         for end in [key for key, _ in ROWS] + ABSENT:
             assert all(table.rows(start, end))

@@ -377,3 +377,22 @@ def test_a_file_of_another_kind_is_damage(path: Path, meta: TableMeta) -> None:
     path.write_bytes(header + path.read_bytes()[HEADER_BYTES:])
     with pytest.raises(TableDamaged, match="file type 1"):
         open_table(path, meta)
+
+
+@pytest.mark.parametrize("is_unreadable", [False, True])
+def test_a_scan_shows_all_rows_before_a_damaged_block(path, meta, is_unreadable):
+    places = block_places(path, meta)
+    at, _, keys = places[2]
+
+    def damage(offset, data):
+        if not offset <= at < offset + len(data):
+            return data
+        if is_unreadable:
+            raise broken()
+        return data[: at - offset] + bytes(8) + data[at - offset + 8 :]
+
+    found = []
+    with pytest.raises(TableDamaged) as caught:
+        found.extend(open_table(path, meta, files=ReadChanges(damage)).rows(b"", None))
+    assert [row for rows in found for row in rows] == [row for row in ROWS if row[0] < keys[0]]
+    assert caught.value.end == keys[-1] + b"\0"
