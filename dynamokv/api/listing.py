@@ -12,6 +12,8 @@ from __future__ import annotations
 
 import sys
 import warnings
+from functools import partial
+from itertools import compress
 from typing import Any, Final
 
 from dynamokv.api import batches
@@ -20,6 +22,7 @@ from dynamokv.api.read_ahead import ReadAhead
 from dynamokv.api.sessions.session import Access
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
+from dynamokv.wire import record as records
 
 COUNTED: Final = 4096
 """Keys from which the number of all keys is estimated. Its standard error is then 1.6 %."""
@@ -64,8 +67,8 @@ class Pages:
         if after is not None:
             self._pattern = None  # the listing may have found its keys earlier
 
-    def rows(self, session: Access) -> Call[list[tuple[bytes, bytes]]]:
-        """The next page of row keys, with their records, which are without values."""
+    def names(self, session: Access, skipped: int = 0) -> Call[list[bytes]]:
+        """The storage names of the next page, without their first ``skipped`` bytes."""
         state, scope = session.running().state, self._scope
         self.partitions = len(state.owners)
         if self._ahead is None:
@@ -75,29 +78,27 @@ class Pages:
             self._ahead = ReadAhead([(self.start, self.partitions)], self._request)
         _, page = yield from self._ahead.next_page()
         self.start, self.over = page.following, self._ahead.over
-        pairs = zip(page.keys, page.records, strict=True)
-        return [row for row in pairs if is_shown(scope, row[1])]
+        keys, first = page.keys, row_keys.ROW_PREFIX_BYTES + skipped
+        if not records.are_lasting(page.records):
+            keys = list(compress(keys, map(partial(is_shown, scope), page.records)))
+        return [key[first:] for key in keys]
 
     def skip_to(self, position: bytes) -> None:
         """Say that the rows before a later position in the present partition are not needed."""
         assert self._ahead is not None
         self._ahead.skip_to(position)
 
-    def names(self, session: Access) -> Call[list[bytes]]:
-        """The storage names of the next page."""
-        rows = yield from self.rows(session)
-        return [key[row_keys.ROW_PREFIX_BYTES :] for key, _ in rows]
-
     def keys(self, session: Access) -> Call[list[Key]]:
-        names = yield from self.names(session)
-        if names:
+        keys: list[Any] = yield from self.names(session, len(self._scope.prefix))
+        if keys:
             self._pattern = None
         elif self.over and self._pattern:
             # Not an error: an application may have keys with this character, and none just now.
             warnings.warn(not_a_pattern(self._pattern), stacklevel=_depth_in_library())
-        skipped = len(self._scope.prefix)
-        keys: list[Any] = [name[skipped:] for name in names]
-        return list(map(shown, keys)) if self._text else keys
+        try:
+            return list(map(bytes.decode, keys)) if self._text else keys
+        except UnicodeDecodeError:
+            return list(map(shown, keys))
 
     def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
         """The next page of keys, with their values."""

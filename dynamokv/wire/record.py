@@ -22,6 +22,7 @@ Rules:
 
 from __future__ import annotations
 
+from itertools import repeat
 from struct import Struct
 
 from xxhash import xxh3_64_intdigest
@@ -246,6 +247,13 @@ def lasting_value(record: bytes) -> bytes | None:
     if record[2:5] == _SINGLE and record[_FLAGS_AND_EXPIRY[record[5]]] == _LASTING:
         return record[_VALUES[record[5]]]
     return None
+
+
+def are_lasting(heads: list[bytes]) -> bool:
+    """Whether each of these records without values has one version, which does not expire."""
+    return all(map(bytes.startswith, heads, repeat(_SINGLE_START))) and all(
+        map(bytes.endswith, heads, repeat(_LASTING + _NO_LENGTH))
+    )
 
 
 def live_values(record: bytes, wall_ms: int) -> list[bytes]:

@@ -186,6 +186,15 @@ def test_one_version_is_read_alike_whatever_number_of_members_wrote_before(
     assert records.digest(record) == xxh3_64_intdigest(records.head_of(record))
     bare = KeyState((version._replace(value=b""),), context)
     assert records.without_values(record) == records.encode(bare)
+    assert records.are_lasting([records.encode(bare)]) is lasts
+
+
+def test_one_record_with_siblings_or_none_keeps_a_page_from_lasting() -> None:
+    usual = raw_record([(A, 1)], [(A, 1, 0, 0, 0)], b"")
+    siblings = raw_record([(A, 1), (B, 2)], [(A, 1, 1, 0, 0), (B, 2, 0, 0, 0)], b"")
+    assert records.are_lasting([usual, usual])
+    assert not records.are_lasting([usual, siblings])
+    assert not records.are_lasting([usual, records.ABSENT])
 
 
 def test_an_older_sibling_does_not_stand_in_for_what_was_deleted_or_has_expired() -> None:
