@@ -28,7 +28,6 @@ for a tree for each partition.
 
 from __future__ import annotations
 
-from operator import add
 from struct import Struct
 from typing import Final, Protocol
 
@@ -49,6 +48,9 @@ _MODULUS: Final = 1 << 8 * SUM_BYTES
 _U64_MAX: Final = (1 << 64) - 1
 _ZEROS: Final = bytes(BRANCH_BYTES)
 _SUM: Final = Struct(">QQ")  # halves: slices of 16 bytes and their integers cost twice as much
+_HALVES: Final = Struct(f">{2 * FAN_OUT}Q")
+_EVEN_LEAVES: Final = int.from_bytes((b"\xff" * SUM_BYTES + bytes(SUM_BYTES)) * (FAN_OUT // 2))
+_EVERY_SECOND_LEAF: Final = (_EVEN_LEAVES, _EVEN_LEAVES >> 8 * SUM_BYTES)
 _HEAD: Final = Struct(">B3xI")
 _CHECKSUM_BYTES: Final = 8
 
@@ -113,8 +115,7 @@ class Tree:
             if theirs is None or ours is None:
                 self._leaves[branch] = ours or (theirs and theirs.copy())
             else:
-                sums = map(add, _sums(ours), _sums(theirs))
-                ours[:] = b"".join([(total % _MODULUS).to_bytes(SUM_BYTES) for total in sums])
+                ours[:] = _added(ours, theirs)
             self._branches[branch] = (self._branches[branch] + other._branches[branch]) % _MODULUS
 
     def root(self) -> bytes:
@@ -181,12 +182,21 @@ def decode(data: bytes, seed: int) -> Tree:
             leaves = body[at : at + BRANCH_BYTES]
             at += BRANCH_BYTES
             tree._leaves[branch] = bytearray(leaves)
-            tree._branches[branch] = sum(_sums(leaves)) % _MODULUS
+            tree._branches[branch] = _sum_of(leaves)
     return tree
 
 
-def _sums(leaves: bytes | bytearray) -> list[int]:
-    return [(high << 64) + low for high, low in _SUM.iter_unpack(leaves)]
+def _sum_of(leaves: bytes) -> int:
+    halves: tuple[int, ...] = _HALVES.unpack(leaves)
+    return ((sum(halves[::2]) << 64) + sum(halves[1::2])) % _MODULUS
+
+
+def _added(ours: bytearray, theirs: bytearray) -> bytes:
+    """The leaves of two branches, added in pairs. One addition takes every second leaf, so each
+    carry falls into a gap."""
+    one, other = int.from_bytes(ours), int.from_bytes(theirs)
+    total = sum(((one & mask) + (other & mask)) & mask for mask in _EVERY_SECOND_LEAF)
+    return total.to_bytes(BRANCH_BYTES)
 
 
 def differing(ours: bytes, theirs: bytes) -> list[int]:

@@ -234,12 +234,13 @@ def test_hashes_and_bytes_are_fixed_for_ever() -> None:
     assert lone.encode() == sealed(bytes(expected))
 
 
-def test_adding_a_tree_equals_adding_its_records() -> None:
+@pytest.mark.parametrize("count", [40, 4000])
+def test_adding_a_tree_equals_adding_its_records(count: int) -> None:
     whole, one, other = Tree(7), Tree(7), Tree(7)
-    for number in range(40):
+    for number in range(count):
         for tree in (whole, one if number % 2 else other):
             tree.replace(b"%d" % number, 0, number + 1)
     one.add(other)
-    for number in range(40, 400):
+    for number in range(count, count + 400):
         other.replace(b"%d" % number, 0, 1)
     assert (one, one.root()) == (whole, whole.root())
