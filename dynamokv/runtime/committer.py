@@ -4,7 +4,8 @@ Rules:
     - Only one thread at a time uses the engine. The commit thread runs fsyncs and writes to a
       congested engine, so that neither blocks the event loop. While that thread is idle, the loop
       applies batches that need no fsync itself, which saves a thread switch.
-    - Each job of a stream has a thread of its own, which waits for the store's worker process.
+    - Jobs of streams run on a second thread, which waits for the store's worker process. The first
+      job starts it, and it stays: to start a thread blocks the loop until that thread has run.
     - All other code runs on the loop.
     - The result of a job returns through a pipe that the loop watches. ``call_soon_threadsafe``
       would do, but takes both threads twice the time.
@@ -81,6 +82,9 @@ class Committer(CommitQueue):
         self._thread = OwnThread("dynamokv-commit", _work, self._jobs, self._answers, engine)
         start_thread(self._thread)
         weakref.finalize(self, self._jobs.put, None).atexit = False
+        self._stream_jobs: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        self._has_stream_thread = False
+        weakref.finalize(self, self._stream_jobs.put, None).atexit = False
         loop.add_reader(self._answers.readable, self._answered)
 
     async def wait_idle(self) -> None:
@@ -93,6 +97,7 @@ class Committer(CommitQueue):
         """End the thread, which closes the engine. Blocks as long as the disk does. Writes that are
         still queued are dropped; they were never acknowledged."""
         self._closed = True
+        self._stream_jobs.put(None)
         self._jobs.put(None)
         self._thread.join()
         try:
@@ -129,9 +134,13 @@ class Committer(CommitQueue):
                 self.loop.call_soon_threadsafe(finish, error)
 
         try:
-            start_thread(OwnThread("dynamokv-stream", run))
+            if not self._has_stream_thread:
+                start_thread(OwnThread("dynamokv-stream", _run_each, self._stream_jobs))
         except ResourceExhausted as error:
             self.loop.call_soon(finish, str(error))
+        else:
+            self._has_stream_thread = True
+            self._stream_jobs.put(run)
 
     def _answered(self) -> None:
         """A job has finished. Called on the loop."""
@@ -144,6 +153,12 @@ class Committer(CommitQueue):
     def _committed(self, batch: list[Write], error: str) -> None:
         super()._committed(batch, error)
         self._settled.set()
+
+
+def _run_each(jobs: queue.SimpleQueue[Callable[[], None] | None]) -> None:
+    while (run := jobs.get()) is not None:
+        run()
+        del run  # it refers to the committer, and to a block
 
 
 def _work(
