@@ -66,11 +66,13 @@ test: $(READY_DEV) $(READY_SECOND) ## run the tests; the pure packages must be c
 	@test -n '$(COVERED)' || { echo 'make: no tests of the pure packages found' >&2; exit 1; }
 	$(PY) -m coverage erase
 	@# The tests of the pure packages only compute. They take the time in which the others wait for
-	@# their processes, so each of them may last long.
+	@# their processes, so each of them may last long. If they pass, one line says so: the failures
+	@# of the others stay at the end of the output.
 	nice -n 15 $(PY) -m coverage run -m pytest $(PARALLEL) $(CORES) --timeout=900 $(COVERED) \
 	    > $(VENV)/covered.log 2>&1 & covered=$$!; trap 'kill $$covered' INT TERM; \
 	$(PY) -m pytest $(PARALLEL) $$(($(CORES) + 1)) tests $(addprefix --ignore=,$(COVERED)); \
-	status=$$?; wait $$covered || status=$$?; cat $(VENV)/covered.log; exit $$status
+	status=$$?; wait $$covered && tail -n 1 $(VENV)/covered.log \
+	    || { cat $(VENV)/covered.log; exit 1; }; exit $$status
 	$(PY) -m coverage combine -q
 	$(PY) -m coverage report
 
