@@ -6,7 +6,8 @@ from typing import Final
 
 from dynamokv.protocol.coordinator.agreed_pages import Comparison
 from dynamokv.protocol.coordinator.scan import Scans
-from tests.simulation.mutants.patch import Edit, Mutant
+from tests.protocol.coordinator import test_agreed_pages
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 LISTINGS: Final = (
     Mutant(
@@ -23,6 +24,7 @@ LISTINGS: Final = (
         "an owner lists alone although the roots differ",
         "the other owners of the quorum have writes that it has missed",
         (Edit(Comparison.on_answer, "{*self._asked[peer]}", "set()"),),
+        trial=shown_by(test_agreed_pages.test_a_page_ends_before_a_partition_that_differs),
     ),
     Mutant(
         "a page counts a copy that this node has no more",
