@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -18,6 +17,7 @@ from tests.documents import (
     program,
     python_blocks,
 )
+from tests.support.ports import free_ports
 from tests.support.small_rings import small_environment
 
 ROOT: Final = Path(__file__).resolve().parents[1]
@@ -51,17 +51,6 @@ def test_the_examples_are_the_code_of_the_page(sign: str, example: str) -> None:
     for wanted in block_with(sign).code.splitlines():
         if wanted and not wanted.startswith(("asyncio.run", "from tempfile import")):
             assert wanted in lines, f"not in {example}, or not in this order: {wanted}"
-
-
-def free_ports(count: int) -> list[int]:
-    sockets = [socket.socket() for _ in range(count)]
-    try:
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        return [one.getsockname()[1] for one in sockets]
-    finally:
-        for one in sockets:
-            one.close()
 
 
 @pytest.fixture

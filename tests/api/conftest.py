@@ -10,7 +10,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.blocking import BlockingStore
-from tests.chaos.ring import free_addresses
+from tests.support.ports import free_addresses
 
 _numbers = itertools.count()
 

@@ -6,7 +6,7 @@ import pytest
 
 import dynamokv
 from dynamokv import NodeConfig
-from tests.chaos.ring import free_addresses
+from tests.support.ports import free_addresses
 
 
 def test_the_directory_is_the_only_setting_that_it_needs(tmp_path):

@@ -16,7 +16,7 @@ from dynamokv.protocol.effects import Send
 from dynamokv.ring.record import MemberState
 from dynamokv.runtime.loop import Runtime
 from dynamokv.wire.messages import ChangeRequest
-from tests.chaos.ring import free_addresses
+from tests.support.ports import free_addresses
 from tests.waiting import pass_time, until, until_async
 
 

@@ -21,7 +21,7 @@ import dynamokv
 from dynamokv import ConfigError, NodeConfig
 from dynamokv.runtime.shared.directory import SOCKET, SharedDirectory
 from tests.api.shared_workers import Worker, runner, sharing
-from tests.chaos.ring import free_addresses
+from tests.support.ports import free_addresses
 from tests.support.small_rings import small_environment
 from tests.waiting import until
 

@@ -12,10 +12,9 @@ import multiprocessing
 import os
 import queue
 import signal
-import socket
 import threading
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from multiprocessing.connection import Connection
 from pathlib import Path
 from types import TracebackType
@@ -23,6 +22,7 @@ from typing import Any, Final
 
 from tests import waiting
 from tests.chaos.member import main
+from tests.support.ports import free_addresses
 
 MAIN = main
 """What each process does."""
@@ -41,15 +41,6 @@ class Raised(Exception):
         self.kind = kind
         self.text = text
         self.seconds = seconds
-
-
-def free_addresses(count: int) -> list[str]:
-    """Loopback addresses without a listener; the first would found a ring of them."""
-    with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        return sorted(f"127.0.0.1:{one.getsockname()[1]}" for one in sockets)
 
 
 class Member:

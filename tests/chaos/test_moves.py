@@ -10,7 +10,8 @@ import pytest
 
 import dynamokv
 from tests import waiting
-from tests.chaos.ring import Member, Raised, Ring, another, free_addresses
+from tests.chaos.ring import Member, Raised, Ring, another
+from tests.support.ports import free_addresses
 
 
 def addresses(member: Member) -> dict[str, str]:

@@ -19,6 +19,7 @@ import dynamokv
 from tests import waiting
 from tests.chaos import named_member, ring
 from tests.chaos.ring import Member, Raised, assert_no_internal_errors
+from tests.support.ports import free_ports
 
 SERVICE = "service.test"
 
@@ -31,9 +32,7 @@ class Orchestrator:
         self.hosts = folder / "hosts.json"
         self.members: list[Member] = []
         self.names: dict[str, list[str]] = {}
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            self.port = free.getsockname()[1]
+        [self.port] = free_ports(1)
         self.publish()
 
     @property

@@ -14,8 +14,8 @@ import pytest
 
 import dynamokv
 from dynamokv.cli import main
-from tests.chaos.ring import free_addresses
 from tests.cli.commands import RunningMember, start, start_member
+from tests.support.ports import free_addresses
 from tests.waiting import until
 
 

@@ -23,8 +23,8 @@ import dynamokv
 from dynamokv.cli import main
 from dynamokv.cli.members import ChangeProgress, showing_changes
 from dynamokv.cli.status import change_text
-from tests.chaos.ring import free_addresses
 from tests.cli.commands import RunningMember, Terminal, start_member
+from tests.support.ports import free_addresses
 from tests.waiting import until
 
 A, B = "127.0.0.1:1", "127.0.0.1:2"

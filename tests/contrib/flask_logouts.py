@@ -22,8 +22,8 @@ import httpx2
 import dynamokv
 from dynamokv.contrib.flask import Sessions
 from tests import waiting
-from tests.chaos.ring import free_addresses
 from tests.documents import ROOT
+from tests.support.ports import free_addresses
 from tests.support.small_rings import small_environment
 
 START_SECONDS = 60

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import os
-import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -17,6 +16,7 @@ from fastapi.testclient import TestClient
 
 import dynamokv
 from dynamokv.contrib import asgi, wsgi
+from tests.support.ports import free_addresses
 from tests.waiting import POLL_SECONDS, SECONDS, pass_time, until, until_async
 
 QUICK = {"startup_wait": 0.01, "durability": "os"}
@@ -25,8 +25,7 @@ QUICK = {"startup_wait": 0.01, "durability": "os"}
 @pytest.fixture
 def seed() -> str:
     """An address at which no member runs yet."""
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return f"127.0.0.1:{probe.getsockname()[1]}"
+    return free_addresses(1)[0]
 
 
 @asynccontextmanager

@@ -15,8 +15,8 @@ import dynamokv
 from dynamokv.contrib import broadcast, channels
 from dynamokv.contrib.django import DynamoCache
 from tests import waiting
-from tests.chaos.ring import free_addresses
 from tests.documents import run_python
+from tests.support.ports import free_addresses
 
 END = {"type": "end"}
 MISSED = {"type": "missed"}

@@ -11,6 +11,7 @@ import pytest
 import dynamokv
 from tests import waiting
 from tests.documents import clean_environment, run_python
+from tests.support.ports import free_addresses
 
 SETTINGS = """
 SECRET_KEY, USE_TZ, ROOT_URLCONF, ALLOWED_HOSTS = "of no use", True, "urls", ["*"]
@@ -42,7 +43,7 @@ class Project:
     """A project in a folder, whose member has a fixed address."""
 
     def __init__(self, folder):
-        self.folder, self.address = folder, free_address()
+        self.folder, self.address = folder, free_addresses(1)[0]
         self.member = {"data_dir": str(folder / "ring"), "address": self.address, "partitions": 8}
         (folder / "urls.py").write_text(URLS)
         self.configure()
@@ -71,11 +72,6 @@ class Project:
             return probe.connect_ex(("127.0.0.1", int(self.address.split(":")[1]))) == 0
 
 
-def free_address():
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return f"127.0.0.1:{probe.getsockname()[1]}"
-
-
 @pytest.fixture
 def project(tmp_path):
     return Project(tmp_path)
@@ -89,7 +85,7 @@ def server(kind):
 
 @pytest.mark.parametrize("kind", ["wsgi", "asgi"])
 def test_a_server_boots_alone_and_its_member_runs_without_any_request(project, kind):
-    seeds = [project.address, free_address()]
+    seeds = [project.address, free_addresses(1)[0]]
     project.configure(seeds=seeds)
     with project.start("-c", server(kind)) as process:
         assert process.stdout.readline() == "booted\n"

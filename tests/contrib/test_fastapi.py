@@ -11,8 +11,8 @@ import dynamokv
 from dynamokv.contrib.asgi import lifespan, using
 from dynamokv.testing import Ring
 from tests import waiting
-from tests.chaos.ring import free_addresses
 from tests.documents import ROOT, python_blocks
+from tests.support.ports import free_addresses
 
 pytest.importorskip("fastapi")
 

@@ -19,7 +19,7 @@ from http.client import HTTPConnection, HTTPException
 import pytest
 
 from tests import waiting
-from tests.chaos.ring import free_addresses
+from tests.support.ports import free_addresses
 from tests.support.small_rings import small_environment
 
 USERS = [f"user-{number}" for number in range(6)]

@@ -12,8 +12,8 @@ socketio = pytest.importorskip("socketio")
 import dynamokv  # noqa: E402
 from dynamokv.contrib.socketio import AsyncDynamoManager, DynamoManager  # noqa: E402
 from tests import waiting  # noqa: E402
-from tests.chaos.ring import free_addresses  # noqa: E402
 from tests.documents import run_python  # noqa: E402
+from tests.support.ports import free_addresses  # noqa: E402
 
 
 class Server(socketio.AsyncServer):

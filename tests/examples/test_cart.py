@@ -14,8 +14,8 @@ from typing import Any, Final
 import pytest
 
 from dynamokv.testing import Ring
-from tests.chaos.ring import free_addresses
 from tests.documents import run_python
+from tests.support.ports import free_addresses
 from tests.support.small_rings import PARTITIONS, small_environment
 from tests.waiting import until
 

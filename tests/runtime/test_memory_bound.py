@@ -8,7 +8,7 @@ import pytest
 
 import dynamokv
 from dynamokv.limits import KiB, MiB
-from tests.chaos.ring import free_addresses
+from tests.support.ports import free_addresses
 from tests.waiting import until
 
 VALUE = os.urandom(50 * KiB)

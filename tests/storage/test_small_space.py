@@ -13,7 +13,7 @@ from dynamokv.errors import DiskFull
 from dynamokv.limits import MiB
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.small_space import SmallSpaceEngine
-from tests.chaos.ring import free_addresses
+from tests.support.ports import free_addresses
 from tests.waiting import until
 
 SPACE_BYTES = 4 * MiB

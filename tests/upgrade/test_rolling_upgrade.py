@@ -1,6 +1,5 @@
 """A ring is upgraded one member at a time, while old and new members and clients use it."""
 
-import socket
 from collections import Counter
 from contextlib import ExitStack
 from itertools import count
@@ -9,6 +8,7 @@ import pytest
 
 import dynamokv
 from dynamokv.protocol.atomic.survey import Surveys
+from tests.support.ports import free_addresses
 from tests.waiting import SECONDS, until
 
 pytestmark = pytest.mark.program
@@ -62,14 +62,6 @@ def without_claim(monkeypatch):
 
     monkeypatch.setattr(Surveys, "is_new", watched)
     return keys
-
-
-def free_addresses(number):
-    with ExitStack() as stack:
-        sockets = [
-            stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(number)
-        ]
-        return [f"127.0.0.1:{each.getsockname()[1]}" for each in sockets]
 
 
 def wait_until_all_are_up(members):

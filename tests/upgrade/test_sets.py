@@ -3,7 +3,7 @@
 import pytest
 
 import dynamokv
-from tests.upgrade.test_rolling_upgrade import free_addresses
+from tests.support.ports import free_addresses
 from tests.waiting import SECONDS
 
 pytestmark = pytest.mark.program

@@ -5,7 +5,8 @@ from contextlib import ExitStack, suppress
 import pytest
 
 import dynamokv
-from tests.upgrade.test_rolling_upgrade import Workload, free_addresses, wait_until_all_are_up
+from tests.support.ports import free_addresses
+from tests.upgrade.test_rolling_upgrade import Workload, wait_until_all_are_up
 from tests.waiting import SECONDS, until
 
 pytestmark = pytest.mark.program

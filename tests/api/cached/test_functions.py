@@ -17,7 +17,7 @@ import pytest
 import dynamokv
 from dynamokv.api.cached import breaker, lookup
 from dynamokv.api.sessions.session import Session
-from tests.chaos.ring import free_addresses
+from tests.support.ports import free_addresses
 from tests.waiting import SECONDS, until, until_async
 
 FOREVER = 3600

@@ -20,7 +20,7 @@ from dynamokv import ClosedError, ForkedError, InvalidKey, JoinTimeout, UsageErr
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.wire.keys import LEASE_BUCKET
 from tests import waiting
-from tests.chaos.ring import free_addresses
+from tests.support.ports import free_addresses
 
 forks = pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 

@@ -10,7 +10,7 @@ import dynamokv
 from dynamokv.api.sessions import any_loop
 from dynamokv.api.sessions.session import Session
 from dynamokv.testing import Ring
-from tests.chaos.ring import free_addresses
+from tests.support.ports import free_addresses
 from tests.waiting import SECONDS, until, until_async
 
 

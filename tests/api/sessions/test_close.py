@@ -26,7 +26,7 @@ from dynamokv.limits import CLOSE_SECONDS_MAX
 from dynamokv.ports import Row
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import MemoryEngine
-from tests.chaos.ring import free_addresses
+from tests.support.ports import free_addresses
 from tests.transport.ends import native_threads, open_descriptors
 from tests.waiting import until, until_async
 

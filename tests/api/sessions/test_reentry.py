@@ -18,7 +18,7 @@ from dynamokv.api.values import CBOR
 from dynamokv.config import NodeConfig
 from dynamokv.errors import ClosedError, UsageError
 from dynamokv.limits import KiB
-from tests.chaos.ring import free_addresses
+from tests.support.ports import free_addresses
 from tests.waiting import until
 
 CALLS: dict[str, Callable[[Any], object]] = {

@@ -13,7 +13,7 @@ import dynamokv
 from dynamokv import AtomicBucket, UsageError, ValueTooLarge
 from dynamokv.testing import Ring
 from tests import waiting
-from tests.test_readme import free_ports
+from tests.support.ports import free_ports
 
 Store = dynamokv.Node | dynamokv.Client
 

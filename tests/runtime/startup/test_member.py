@@ -18,7 +18,7 @@ from dynamokv.runtime.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
-from tests.chaos.ring import free_addresses
+from tests.support.ports import free_addresses
 from tests.waiting import until_async
 
 
