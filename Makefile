@@ -129,7 +129,7 @@ bench: $(READY_BENCH) ## measure, also beside other stores where they are instal
 
 programs: $(READY_DEV) ## the tests that run whole programs: benchmarks, examples, an upgrade, a short nemesis
 	$(PY) -m pytest $(PARALLEL) $(CORES) -m program \
-	    $(addprefix tests/,benchmarks cli contrib examples nemesis upgrade)
+	    $(addprefix tests/,benchmarks chaos cli contrib examples nemesis upgrade)
 
 # SUITES names some of tests/conformance/suites/; QUICK=1 is what continuous integration runs.
 conformance: $(READY_DEV) ## other libraries' own tests, against our adapters on a real ring
