@@ -5,7 +5,9 @@ the idle ring, and a replica copies the Redis. Each rate counts the bytes of the
 copied: three quarters of the keys for the member, and all of them for the replica.
 
 Then a client offers the four members a quarter of their peak throughput, half puts and half gets.
-The fourth member leaves, and another one joins under the same load.
+The fourth member leaves, and another one joins under the same load. For comparison, the four
+members also get that load beside an unrelated process that computes at the lowest priority. If that
+alone raises their latency, the machine has no processor time to spare for a join.
 
 The exit status is 1 if a newcomer's own store lacks a value of its partitions.
 """
@@ -16,6 +18,7 @@ import asyncio
 import contextlib
 import hashlib
 import itertools
+import os
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -39,6 +42,7 @@ MEMORY_SECONDS: Final = 0.5
 
 POLL_SECONDS: Final = 0.01
 REDIS_BATCH: Final = 1000
+LOWEST_PRIORITY: Final = 19
 
 IDLE: Final = "a fourth member joins an idle ring"
 LOADED: Final = "a fourth member joins under a quarter of the peak throughput"
@@ -56,6 +60,7 @@ FIGURES: Final = {
     "joining.steady.p99": Figure(LOADED, "p99 of four members without a change", "ms"),
     "joining.loaded.p99": Figure(LOADED, "p99 during the join", "ms"),
     "joining.loaded.p99.over_steady": Figure(LOADED, "p99 during the join / without", "x"),
+    "joining.crowded.p99": Figure(LOADED, "p99 without a change, beside a busy process", "ms"),
     "joining.loaded.failed": Figure(LOADED, "failed calls", "calls"),
     "joining.loaded.missing": Figure(LOADED, "values that the newcomer lacks", "rows"),
 }
@@ -126,6 +131,11 @@ async def _join_loaded(ring: Cluster, counts: Counts, idle: float, results: Resu
     await background.wait_until_done(ring)
     offered = counts.share * await client.run(Load.saturate, counts.finding)
     steady = await client.run(Load.offer, offered, counts.steady)
+    neighbour = await ring.spawn(contextlib.nullcontext, LOWEST_PRIORITY)
+    crowded, _ = await asyncio.gather(
+        client.run(Load.offer, offered, counts.steady), neighbour.run(_compute, counts.steady)
+    )
+    await neighbour.stop()
 
     progress("the fourth member leaves")
     await (await ring.client_here()).leave(ring.addresses["d"])
@@ -147,6 +157,7 @@ async def _join_loaded(ring: Cluster, counts: Counts, idle: float, results: Resu
     results.add("joining.steady.p99", usual)
     results.add("joining.loaded.p99", p99)
     results.add("joining.loaded.p99.over_steady", p99 / usual)
+    results.add("joining.crowded.p99", crowded.percentile_ms(0.99))
     results.add("joining.loaded.failed", during.errors.total())
     results.add("joining.loaded.missing", missing)
     results.notes += during.error_lines()
@@ -186,6 +197,13 @@ async def _start(store: stores.Store) -> float:
     began = time.perf_counter()
     await store.handle.start()
     return time.perf_counter() - began
+
+
+def _compute(niceness: int, seconds: float) -> None:
+    os.nice(niceness)
+    until = time.monotonic() + seconds
+    while time.monotonic() < until:
+        pass
 
 
 async def check_store(store: stores.Store, keys: int) -> tuple[int, int]:

@@ -15,4 +15,5 @@ def test_a_member_that_joins_under_load_has_every_row():
     medians = {row.name: row.median for row in results.rows()}
     assert medians["joining.loaded.missing"] == 0
     assert medians["joining.loaded.over_idle"] > 0
+    assert medians["joining.crowded.p99"] > 0
     assert medians["joining.loaded.p99.over_steady"] > 0
