@@ -10,11 +10,12 @@ from typing import Any, Final
 from benchmarks.harness import stores
 from benchmarks.harness.cluster import Cluster
 from dynamokv.storage.lsm.options import LSMOptions
+from dynamokv.storage.lsm.tree import LEVELS
 
 JOBS: Final = {"flushes": "flushes", "merges": "compactions"}
 """The counters of finished jobs, with their labels."""
 
-WAIT_SECONDS: Final = 120.0
+WAIT_SECONDS: Final = 1200.0
 POLL_SECONDS: Final = 0.1
 
 
@@ -28,14 +29,23 @@ async def counted(ring: Cluster) -> AsyncIterator[dict[str, int]]:
 
 
 async def wait_until_done(ring: Cluster) -> None:
-    """Wait until no memtable waits for its flush, and no level 0 for its compaction."""
-    full = LSMOptions().merge_tables
+    """Wait until no memtable waits for its flush, and no level for its compaction."""
     async with asyncio.timeout(WAIT_SECONDS):
-        while True:
-            members = await _counters(ring)
-            if all(one["memtables"] == 1 and one["level_0_tables"] < full for one in members):
-                return
+        while not all(map(_is_done, await _counters(ring))):  # noqa: ASYNC110
             await asyncio.sleep(POLL_SECONDS)
+
+
+def _is_done(counters: dict[str, Any]) -> bool:
+    options = LSMOptions()
+    fit = (
+        counters[f"level_{level}_bytes"] < options.level_bytes * options.level_ratio ** (level - 1)
+        for level in range(1, LEVELS - 1)
+    )
+    return (
+        counters["memtables"] == 1
+        and counters["level_0_tables"] < options.merge_tables
+        and all(fit)
+    )
 
 
 async def _counters(ring: Cluster) -> list[dict[str, Any]]:

@@ -1,12 +1,15 @@
 """Listing, backup and restore of an idle ring of three, beside one Redis with the same keys.
 
-The values have 1 KB and do not compress. The ring is loaded by `batch_put`, listed, backed up
-twice, and restored into a second ring. Redis runs `SCAN` with a count of 1,000, and `SAVE`.
+The values have 1 KB and do not compress. The ring is loaded by `batch_put`. When its compactions
+have ended, it is listed, backed up twice, and joined by a fourth member. The backup is restored
+into a second ring. Redis runs `SCAN` with a count of 1,000, and `SAVE`.
+
+Each speed counts all keys of the ring, so runs with different `--keys` can be compared. The client
+of the join is the new member, which copies three quarters of the keys.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -18,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 from xxhash import xxh3_64_intdigest
 
 import dynamokv
-from benchmarks.harness import calls, machine, servers
+from benchmarks.harness import background, calls, machine, servers, stores
 from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
@@ -37,6 +40,7 @@ STEPS: Final = {
     "listing": "listing",
     "backup": "backup",
     "again": "backup after no change",
+    "join": "a fourth member joins",
     "restore": "restore",
 }
 FIGURES: Final = {
@@ -70,15 +74,12 @@ TARGETS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
-    """Compaction gets `settle` seconds after loading."""
-
     keys: int = 300_000
-    settle: float = 3.0
     members: int = 3
 
 
 FULL: Final = Counts()
-QUICK: Final = Counts(keys=300, settle=0.0, members=1)
+QUICK: Final = Counts(keys=300, members=1)
 
 
 async def measure(counts: Counts, results: Results) -> None:
@@ -87,11 +88,14 @@ async def measure(counts: Counts, results: Results) -> None:
         run, place = _Run(counts.keys, results), ring.folder / "backups"
         client = await ring.spawn(connected, ring.seeds)
         await run.step("load", ring, client, load, counts.keys)
-        await asyncio.sleep(counts.settle)
+        await background.wait_until_done(ring)
         await run.step("listing", ring, client, list_keys, counts.keys)
         await run.step("backup", ring, client, back_up, place, counts.keys, counts.keys)
         await run.step("again", ring, client, back_up, place, counts.keys, 0)
         await client.stop()
+        newcomer = await ring.spawn(contextlib.nullcontext, ring.settings("newcomer"))
+        await run.step("join", ring, newcomer, join, counts.keys)
+        await newcomer.kill()
         for name in list(ring.members):
             await ring.stop(name, kill=True, wipe=True)
         if missing := peers.how_to_install(peers.PEERS["redis"]):
@@ -201,6 +205,11 @@ def list_keys(kv: dynamokv.Client, count: int) -> Check:
 def back_up(kv: dynamokv.Client, place: Path, count: int, new: int) -> Check:
     made = backup.create(kv, place)
     return lambda: (made.keys, made.read) == (count, new)
+
+
+def join(settings: dict[str, Any], count: int) -> Check:
+    node = dynamokv.Node(config=stores.node_config(settings))
+    return lambda: node.metrics()["counters"]["filled_rows"] > 0.7 * count
 
 
 def restore(kv: dynamokv.Client, place: Path, count: int) -> Check:
