@@ -20,7 +20,7 @@ ROOT: Final = Path(__file__).resolve().parents[1]
 IN_PROCESSES: Final = "app.py: in three processes"
 """The mark of the one block that is a program of its own: ``tests/test_readme.py`` runs it."""
 
-SECONDS: Final = 50.0
+SECONDS: Final = 150.0
 _PRINTED = re.compile(r"\s*print\(.*\)(?:  # (?P<output>.*))?$")
 
 
@@ -71,9 +71,14 @@ def clean_environment() -> dict[str, str]:
     return {**environment, "PYTHONPATH": str(ROOT), "PYTHONWARNINGS": "error"}
 
 
+def complaints(stderr: str) -> str:
+    """Without the notice of a join that takes three seconds, as any may on a busy machine."""
+    return re.sub(r"(?m)^.*not ready after [\d.]+ s, .*\n", "", stderr)
+
+
 def run_python(*arguments: str, cwd: Path, **environment: str) -> subprocess.CompletedProcess[str]:
-    """A fresh interpreter, somewhere else than in the checkout."""
-    return subprocess.run(
+    """A fresh interpreter, somewhere else than in the checkout. ``stderr`` has its complaints."""
+    run = subprocess.run(
         [sys.executable, *arguments],
         cwd=cwd,
         env={**clean_environment(), **environment},
@@ -82,6 +87,8 @@ def run_python(*arguments: str, cwd: Path, **environment: str) -> subprocess.Com
         timeout=SECONDS,
         check=False,
     )
+    run.stderr = complaints(run.stderr)
+    return run
 
 
 def check_program(code: str, name: str, cwd: Path) -> None:

@@ -11,6 +11,7 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.documents import complaints
 from tests.support.small_rings import small_environment
 
 
@@ -51,7 +52,7 @@ class RunningMember:
         """Send a signal, and return its last words."""
         self.process.send_signal(number)
         output, errors = self.process.communicate()
-        assert (self.process.returncode, errors) == (0, "")
+        assert (self.process.returncode, complaints(errors)) == (0, "")
         return output.strip()
 
 

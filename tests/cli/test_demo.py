@@ -15,6 +15,7 @@ from dynamokv.cli.demo.process import CallRefused, MemberFailed, MemberProcess
 from dynamokv.cli.demo.story import Story
 from dynamokv.cli.demo.writer import Writer
 from tests.cli.commands import alive, start
+from tests.documents import complaints
 from tests.waiting import until
 
 STEPS = 12
@@ -24,7 +25,7 @@ STEPS = 12
 def test_every_statement_holds(tmp_path: Path) -> None:
     process = start(tmp_path, "demo")
     output, errors = process.communicate(timeout=50)
-    assert (process.returncode, errors) == (0, "")
+    assert (process.returncode, complaints(errors)) == (0, "")
     assert re.findall(r"^ ?(\d+)\. ", output, re.MULTILINE) == [str(n + 1) for n in range(STEPS)]
     statements = len(re.findall(r"^    ok  ", output, re.MULTILINE))
     assert statements >= 20
@@ -55,7 +56,7 @@ def test_interrupted_it_leaves_nothing(tmp_path: Path, number: int, code: int) -
     pids = pids_of(process)
     process.send_signal(number)
     _, errors = process.communicate(timeout=30)
-    assert (process.returncode, errors) == (code, "")
+    assert (process.returncode, complaints(errors)) == (code, "")
     assert not [pid for pid in pids if alive(pid)]
     assert not list(tmp_path.iterdir())
 

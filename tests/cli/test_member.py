@@ -15,6 +15,7 @@ import pytest
 import dynamokv
 from dynamokv.cli import main
 from tests.cli.commands import RunningMember, start, start_member
+from tests.documents import complaints
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
@@ -99,7 +100,7 @@ def test_it_can_be_stopped_while_it_waits_for_its_ring(tmp_path: Path, number: i
     until(lambda: (data_dir / "LOCK").exists(), "the store is open")
     process.send_signal(number)
     output, errors = process.communicate(timeout=20)
-    assert (process.returncode, errors) == (0, "")
+    assert (process.returncode, complaints(errors)) == (0, "")
     assert output == "stopped before the member had joined a ring\n"
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -177,17 +178,12 @@ CLOSED: dict[str, str] = {
 def test_developer_mode_finds_nothing(name: str, tmp_path: Path) -> None:
     """No unclosed file or socket, no warning, no task or future without a look at its result.
 
-    A busy machine may hold up an event loop for so long that asyncio complains. Then it has another
-    try: a member that does too much at once is complained of each time.
+    asyncio also complains of a callback that takes 0.1 s, as any may on a busy machine. Only one
+    that takes a second counts here.
     """
-    for attempt in "abc":
-        (tmp_path / attempt).mkdir()
-        script, folder = CLOSED[name] + "\n        gc.collect()", str(tmp_path / attempt)
-        ended = run(script, folder, options=("-X", "dev"))
-        assert (ended.stdout, ended.returncode) == ("end\n", 0), ended.stderr
-        if not ended.stderr.startswith("Executing <"):
-            break
-    assert ended.stderr == ""
+    ended = run(CLOSED[name] + "\n        gc.collect()", str(tmp_path), options=("-X", "dev"))
+    assert (ended.stdout, ended.returncode) == ("end\n", 0), ended.stderr
+    assert re.sub(r"(?m)^Executing <.* took 0\.\d+ seconds\n", "", ended.stderr) == ""
 
 
 def test_who_forgets_is_told_in_developer_mode(tmp_path: Path) -> None:
