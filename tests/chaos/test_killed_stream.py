@@ -26,7 +26,7 @@ def test_a_stream_resumes_after_a_kill_of_either_side(tmp_path):
 
     def wait_for_a_table():
         seen.update(tmp_path.glob("b/table-*"))
-        until(lambda: set(tmp_path.glob("b/table-*")) - seen, "the receiver has one more table")
+        until(lambda: set(tmp_path.glob("b/table-*")) - seen, "one more table", 3 * SECONDS)
 
     with ExitStack() as stack:
         first = start_member(tmp_path, source, "--data-dir", "a").process
