@@ -194,7 +194,9 @@ def test_a_member_that_joins_an_idle_ring_has_every_row(tmp_path):
     assert main(["joining", "--quick", "--idle-only", f"--output={output}"]) == 0
     medians = {row["name"]: row["median"] for row in json.loads(output.read_text("utf-8"))["rows"]}
     names = expected(workload("joining"))
-    assert medians.keys() == {name for name in names if not re.search("loaded|steady", name)}
+    assert medians.keys() == {
+        name for name in names if not re.search("loaded|steady|crowded", name)
+    }
     assert zeros(medians) == {"joining.idle.missing"}
 
 
