@@ -29,6 +29,9 @@ BLOCK_SECONDS = 0.02
 LAST_READS_AT_ONCE = 32
 LINE_BYTES_MAX = 1 << 26
 """One command lists all keys of the run."""
+STREAM_BLOCK_BYTES = 16 << 10
+"""A partition has several such blocks after a minute. Each block costs a round trip, which takes up
+to 0.1 s on the busy machine, so smaller ones would make a late join outlast the run's patience."""
 
 log = logging.getLogger("nemesis")
 
@@ -168,7 +171,7 @@ async def main():
 def stream_all_partitions():
     """The workloads have few keys. They are to move as large partitions do: in several blocks, and
     through worker processes."""
-    member, small = boot.member, {"stream_rows_min": 1, "stream_block_bytes": 1024}
+    member, small = boot.member, {"stream_rows_min": 1, "stream_block_bytes": STREAM_BLOCK_BYTES}
     boot.member = lambda known, given, **more: member(known, given._replace(**small), **more)
     engine.CHILD_BYTES_MIN = 0
 
