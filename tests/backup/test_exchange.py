@@ -197,6 +197,11 @@ def test_the_format_is_known(kv: Any) -> None:
         exported(kv, "csv")
 
 
+def test_an_expiry_after_the_year_9999_stops_no_export(kv: Any) -> None:
+    load(kv, '{"key": "a", "value": 1, "expires": "9999-12-31T23:59:59-05:00"}')
+    assert json.loads(exported(kv))["expires"] == "9999-12-31T23:59:59.999+00:00"
+
+
 def test_a_ttl_counts_from_the_import(kv: Any) -> None:
     ttls = {"a": 60, "b": 90.5, "c": None, "d": -1}
     array = [{"key": key, "value": 1, "ttl": ttl} for key, ttl in ttls.items()]

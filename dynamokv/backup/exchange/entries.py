@@ -45,6 +45,8 @@ PARTS_MAX: Final = 2 * limits.VALUE_BYTES_MAX
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
+_LAST_MS: Final = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // _MILLISECOND
+"""The end of the year 9999. A later expiry has no ``datetime``, and is exported as this one."""
 
 
 class Foreign(NamedTuple):
@@ -98,7 +100,8 @@ def _expiry(expires_ms: int) -> dict[str, Any]:
     """The field for the expiry time, if there is one."""
     if not expires_ms:
         return {}
-    return {"expires": (_EPOCH + expires_ms * _MILLISECOND).isoformat(timespec="milliseconds")}
+    moment = _EPOCH + min(expires_ms, _LAST_MS) * _MILLISECOND
+    return {"expires": moment.isoformat(timespec="milliseconds")}
 
 
 def _decoded(scope: Scope, data: bytes) -> Any:
