@@ -284,6 +284,11 @@ def test_a_value_of_too_many_parts_is_refused_before_it_is_copied(kv: Any, monke
         load(kv, json.dumps({"key": "a", "value": {"a": [[0] * 5] * 2}}))
 
 
+def test_a_bucket_of_null_names_no_bucket(kv: Any) -> None:
+    load(kv, '{"key": "a", "value": 1, "bucket": null}', bucket="chosen")
+    assert (dict(kv.bucket("chosen")), dict(kv)) == ({"a": 1}, {})
+
+
 def test_an_import_has_a_bucket_for_entries_without_one(kv: Any) -> None:
     data = '{"key": "a", "value": 1}\n{"key": "b", "value": 2, "bucket": "own", "atomic": false}'
     load(kv, data, bucket="counts", atomic=True)
