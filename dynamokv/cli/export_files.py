@@ -5,16 +5,19 @@ Rules:
     - A replaced file keeps its permissions, and a symbolic link keeps pointing to it.
     - The file is written under a hidden name, private in any case, and is synced and renamed when
       it is complete. So a failed export overwrites nothing, and a killed one looks like none.
+    - A name such as ``/dev/stdout`` is a file that the shell has opened, perhaps to append to it.
+      It is written as it is, and never replaced.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import stat
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -26,6 +29,8 @@ STANDARD: Final = "-"
 NAME_CHARACTERS: Final = 50
 """Of the file's name in the temporary name, which must fit into 255 bytes."""
 
+_DESCRIPTOR: Final = re.compile(r"/dev/stdout|/(?:dev|proc/self)/fd/(\d{1,9})")
+
 
 @contextmanager
 def written(name: str) -> Iterator[BinaryIO]:
@@ -33,15 +38,22 @@ def written(name: str) -> Iterator[BinaryIO]:
     if name == STANDARD:
         yield sys.stdout.buffer
         return
-    path = Path(name)
     try:
-        is_special = path.exists() and not path.is_file()
-        with path.open("wb") if is_special else _replaced(Path(os.path.realpath(path))) as file:
+        with _opened(name) as file:
             yield file
     except DynamoKVError:
         raise  # some errors of the ring are timeouts, and so an OSError as well
     except OSError as error:
         raise BackupError(f"{name} cannot be written: {error.strerror}") from error
+
+
+def _opened(name: str) -> AbstractContextManager[BinaryIO]:
+    if found := _DESCRIPTOR.fullmatch(name):
+        return os.fdopen(int(found[1] or 1), "wb", closefd=False)
+    path = Path(name)
+    if path.exists() and not path.is_file():
+        return path.open("wb")
+    return _replaced(Path(os.path.realpath(path)))
 
 
 @contextmanager

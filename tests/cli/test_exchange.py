@@ -66,6 +66,18 @@ def test_a_stopped_export_leaves_the_old_file_and_nothing_else(
     assert (list(tmp_path.iterdir()), file.read_text()) == ([file], "old")
 
 
+def test_a_file_that_the_shell_has_opened_is_not_replaced(kv, tmp_path: Path, capfd) -> None:
+    kv.put("a", 1)
+    file, entry = tmp_path / "all.jsonl", '{"key": "a", "value": 1}\n'
+    file.write_text("earlier\n")
+    with file.open("a") as opened:
+        assert main(["export", kv.address, f"/dev/fd/{opened.fileno()}"]) == 0
+        opened.write("later\n")
+    assert file.read_text() == f"earlier\n{entry}later\n"
+    assert main(["export", kv.address, "/dev/stdout"]) == 0
+    assert capfd.readouterr().out == entry
+
+
 def test_the_name_of_a_file_gives_its_format(kv, tmp_path: Path, monkeypatch) -> None:
     for name, data in {
         "a.CSV.gz": gzip.compress(b"key;value\r\ncsv;1\r\n"),
