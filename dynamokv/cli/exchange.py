@@ -57,6 +57,11 @@ def export_arguments(parser: argparse.ArgumentParser) -> None:
 def export(arguments: argparse.Namespace) -> int:
     if "://" in arguments.file:
         raise UsageError("an export cannot be written to a URL: give a file, or use a pipe")
+    if arguments.file.endswith("/"):
+        raise UsageError(f"{arguments.file} names a directory: add the name of the file to write")
+    format = _format_of(arguments, "jsonl")
+    if format not in backup.FORMATS:
+        raise UsageError("an export cannot be CSV: end the file's name with .jsonl or .cbor")
     with (
         exit_on_sigterm(),
         connection.connected(arguments, [arguments.ring]) as client,
@@ -67,7 +72,7 @@ def export(arguments: argparse.Namespace) -> int:
         count = backup.export_to(
             client,
             file,
-            format=_format_of(arguments, backup.FORMATS, "jsonl"),
+            format=format,
             bucket=arguments.bucket,
             share=arguments.share,
             progress=report,
@@ -130,7 +135,7 @@ def import_(arguments: argparse.Namespace) -> int:
         _read(arguments.file) as file,
         reporting(sys.stderr) as report,
     ):
-        format = _format_of(arguments, backup.IMPORT_FORMATS, "json")
+        format = _format_of(arguments, "json")
         done = backup.import_from(
             client, file, format=format, progress=report, **_options(arguments)
         )
@@ -181,9 +186,9 @@ def _add_format(parser: argparse.ArgumentParser, formats: Sequence[str], default
     )
 
 
-def _format_of(arguments: argparse.Namespace, formats: Sequence[str], default: str) -> str:
+def _format_of(arguments: argparse.Namespace, default: str) -> str:
     found = _FORMATS.get(Path(arguments.file.lower().removesuffix(".gz")).suffix, default)
-    return arguments.format or (found if found in formats else default)
+    return arguments.format or found
 
 
 @contextmanager

@@ -78,6 +78,17 @@ def test_a_file_that_the_shell_has_opened_is_not_replaced(kv, tmp_path: Path, ca
     assert capfd.readouterr().out == entry
 
 
+def test_an_export_is_what_its_name_says(kv, tmp_path: Path, capsys) -> None:
+    for name, named in {
+        "a.csv": "cannot be CSV",
+        "a.tsv.gz": "cannot be CSV",
+        "a/": "directory",
+    }.items():
+        assert main(["export", kv.address, f"{tmp_path}/{name}"]) == 2
+        assert named in capsys.readouterr().err
+    assert not list(tmp_path.iterdir())
+
+
 def test_the_name_of_a_file_gives_its_format(kv, tmp_path: Path, monkeypatch) -> None:
     for name, data in {
         "a.CSV.gz": gzip.compress(b"key;value\r\ncsv;1\r\n"),
