@@ -194,6 +194,8 @@ def _format_of(arguments: argparse.Namespace, default: str) -> str:
 @contextmanager
 def _read(name: str) -> Iterator[BinaryIO]:
     if name == STANDARD:
+        if sys.stdin is None:
+            raise UsageError("standard input is closed: give the file to import")
         yield sys.stdin.buffer
         return
     if "://" in name:

@@ -89,6 +89,12 @@ def test_an_export_is_what_its_name_says(kv, tmp_path: Path, capsys) -> None:
     assert not list(tmp_path.iterdir())
 
 
+def test_a_closed_standard_input_is_named(kv, capsys, monkeypatch) -> None:
+    monkeypatch.setattr("sys.stdin", None)
+    assert main(["import", kv.address]) == 2
+    assert "standard input is closed" in capsys.readouterr().err
+
+
 def test_the_name_of_a_file_gives_its_format(kv, tmp_path: Path, monkeypatch) -> None:
     for name, data in {
         "a.CSV.gz": gzip.compress(b"key;value\r\ncsv;1\r\n"),
