@@ -17,6 +17,7 @@ Rules:
 
 from __future__ import annotations
 
+import os
 import re
 import time
 from collections.abc import Callable, Iterator
@@ -41,6 +42,8 @@ QUICK_RETRIES: Final = 2
 _URL: Final = re.compile(
     r"s3://([A-Za-z0-9][A-Za-z0-9.-]+[A-Za-z0-9])(?:/([^?#]*))?", re.IGNORECASE
 )
+_ENDPOINT: Final = re.compile(r"https?://[^\s/]\S*", re.IGNORECASE)
+_ENDPOINT_VARIABLES: Final = ("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT")
 _STATUS: Final = re.compile(r"status code: (\d{3})")
 _CODE: Final = re.compile(r"<Code>([\w.]{1,64})</Code>")
 _KEY: Final = re.compile(r'Path "(.*?)"')
@@ -75,6 +78,13 @@ class ObjectStoreTarget:
                 "invalid object store URL: use s3://BUCKET/PATH, and put the credentials in "
                 "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
             )
+        for variable in _ENDPOINT_VARIABLES:
+            # obstore panics at the first request to such an endpoint.
+            if (endpoint := os.environ.get(variable)) and not _ENDPOINT.fullmatch(endpoint):
+                raise UsageError(
+                    f"{variable} must be a URL without blanks, such as https://HOST:PORT or "
+                    "http://HOST:PORT"
+                )
         try:
             import obstore
             from obstore.store import S3Store

@@ -294,6 +294,13 @@ def test_keys_that_are_no_paths_stop_no_listing(endpoint: str, tmp_path: Path, k
     assert own.items() <= target.names().items()
 
 
+def test_an_endpoint_that_is_no_url_is_named(endpoint: str, monkeypatch) -> None:
+    for wrong in (endpoint.removeprefix("http://"), f"{endpoint}\r"):
+        monkeypatch.setenv("AWS_ENDPOINT_URL", wrong)
+        with pytest.raises(UsageError, match="AWS_ENDPOINT_URL must be a URL"):
+            backup.find("s3://bucket/path")
+
+
 def test_a_key_that_no_listing_avoids_is_named(endpoint: str) -> None:
     put(f"{endpoint}/backups/odd//a")
     put(f"{endpoint}/backups/odd/notes//a")
