@@ -240,6 +240,27 @@ def test_the_rows_of_a_table_become_dicts(kv: Any) -> None:
     assert dict(kv) == {"7": {"name": "Ada", "Zip": "01234"}}
 
 
+@pytest.mark.parametrize(
+    ("data", "name"),
+    [
+        ('"first\nname";key\r\nAda;7\r\n', "first\nname"),
+        ('"name, key, or alias";key\r\nAda;7\r\n', "name, key, or alias"),
+        (";;\r\n;key;name\r\n;7;Ada\r\n", "name"),
+        ("\tkey\tname\r\n\t7\tAda\r\n", "name"),
+        ('"sep=;"\r\nkey;name\r\n7;Ada\r\n', "name"),
+    ],
+)
+def test_the_first_row_is_read_as_a_spreadsheet_saves_it(kv: Any, data: str, name: str) -> None:
+    load(kv, data, format="csv")
+    assert dict(kv) == {"7": {name: "Ada"}}
+
+
+def test_a_row_of_another_encoding_is_named(kv: Any) -> None:
+    with pytest.raises(UsageError, match=r"^line 3: the text is not valid UTF-8"):
+        load(kv, "key,value\na,Bob\nb,Zoë\n".encode("cp1252"), format="csv")
+    assert dict(kv) == {"a": "Bob"}
+
+
 def test_a_cell_may_be_as_large_as_a_value(kv: Any) -> None:
     value = ("x" * 999 + "\n") * 1000
     load(kv, f'key,value\na,"{value}"\n', format="csv")

@@ -10,8 +10,10 @@ Rules:
 from __future__ import annotations
 
 import csv
+import io
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any, Final
 
 from dynamokv.backup.exchange.entries import FIELDS, Foreign
@@ -22,7 +24,11 @@ DELIMITERS: Final = ",;\t|"
 LINES_MAX: Final = 1 << 20
 """Lines of an entry, with the blank rows before it: as many as a value or a spreadsheet has."""
 
-_EXCEL_HINT: Final = re.compile(r"sep=.\s*")
+HEADER_CHARACTERS: Final = 1 << 14
+"""How far a first row of several lines is searched for the column ``key``."""
+
+_EXCEL_HINT: Final = re.compile(r'"?sep=."?\s*')
+_BLANK_ROWS: Final = re.compile(rf"[\s{DELIMITERS}]*[\r\n]")
 _FLAGS: Final = {"true": True, "false": False}
 
 
@@ -32,11 +38,13 @@ def read_rows(content: Content) -> Entries:
     with located(lambda: f"line {start}"):
         if _EXCEL_HINT.fullmatch(line := text.peek_line()):
             text.take(len(line))
-        if not text.skip_space():
+        while text.peek_line() and (blank := _BLANK_ROWS.match(text.buffer, text.at)):
+            text.take(len(blank[0]))
+        if not text.peek_line().strip():
             return
         start = text.line
         try:
-            rows = csv.reader(_lines(text), delimiter=_delimiter(text.peek_line()), strict=True)
+            rows = csv.reader(_lines(text), delimiter=_delimiter(text), strict=True)
             columns = _columns(next(rows))
             start = text.line
             for row in rows:
@@ -60,10 +68,18 @@ def _lines(text: Text) -> Iterator[str]:
         yield text.take(len(line))
 
 
-def _delimiter(header: str) -> str:
+def _delimiter(text: Text) -> str:
+    """The delimiter of the row that begins here, whose quoted names may span several lines."""
+    with suppress(ValueError):  # damage is reported when the reader reaches its line
+        while len(text.buffer) - text.at < HEADER_CHARACTERS and text.read_more():
+            pass
+    size = max(HEADER_CHARACTERS, len(text.peek_line()))
+    head = text.buffer[text.at : text.at + size]
     for delimiter in DELIMITERS:
-        if "key" in (name.strip().strip('"').lower() for name in header.split(delimiter)):
-            return delimiter
+        with suppress(csv.Error):
+            names = next(csv.reader(io.StringIO(head, newline=""), delimiter=delimiter))
+            if "key" in (name.strip().lower() for name in names):
+                return delimiter
     raise ValueError("the first row must name the columns, and one of them 'key', as in: key,value")
 
 
