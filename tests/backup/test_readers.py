@@ -246,6 +246,10 @@ def test_a_failed_read_is_no_fault_of_an_entry(format: str, error: Any, raised: 
         (b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n", "append-only file.*--appendonly.*import redis://"),
         (b"file appendonly.aof.1.base.rdb seq 1 type b\n", "append-only file"),
         (b"PK\x03\x04\x14", "save the sheet as CSV"),
+        (b"\xd0\xcf\x11\xe0\xa1", "save the sheet as CSV"),
+        ("key,value".encode("utf-32"), "UTF-32.*save it as UTF-8"),
+        ("key,value".encode("utf-16-le"), "without a byte order mark"),
+        ("key,value".encode("utf-16-be"), "without a byte order mark"),
         (b"\x28\xb5\x2f\xfd\0", "decompress it first"),
     ],
 )

@@ -104,8 +104,10 @@ def _entry(columns: list[str], row: list[str]) -> dict[str, Any]:
     if len(row) != len(columns):
         raise ValueError(f"the row has {len(row)} cells, but the first row has {len(columns)}")
     if any(cell and not name for name, cell in zip(columns, row, strict=True)):
-        raise ValueError("the row has a cell in a column without a name")
+        raise ValueError("the row has a cell in a column without a name: name or remove the column")
     cells = {name: cell for name, cell in zip(columns, row, strict=True) if name}
+    if not cells["key"]:
+        raise ValueError("the row's cell in the column 'key' is empty")
     entry = {name: _field(name, cell) for name in FIELDS if (cell := cells.get(name))}
     others = {name: cell for name, cell in cells.items() if name not in FIELDS}
     return entry | {"value": Foreign(cells.get("value", others))}

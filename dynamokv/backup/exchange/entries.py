@@ -17,6 +17,7 @@ Rules:
 from __future__ import annotations
 
 import reprlib
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from itertools import chain
 from typing import Any, Final
@@ -190,9 +191,12 @@ def _expires_ms(expires: Any, ttl: Any, wall_ms: int) -> int:
         return wall_ms + milliseconds("the field 'ttl'", ttl)
     if expires is None:
         return 0
-    moment = datetime.fromisoformat(expires) if type(expires) is str else expires
+    moment = expires
+    with suppress(ValueError, TypeError):
+        moment = datetime.fromisoformat(expires)
     if type(moment) is not datetime or moment.tzinfo is None:
         raise ValueError(
-            f"the field 'expires' must be an ISO 8601 time with a time zone, not {expires!r}"
+            "the field 'expires' must be an ISO 8601 time with a time zone, such as "
+            f"2026-12-20T12:00:00Z, not {expires!r}"
         )
     return max(1, (moment - _EPOCH) // _MILLISECOND)

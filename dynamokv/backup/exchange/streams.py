@@ -56,6 +56,10 @@ _OTHER_FILES: Final = {
     ),
     rb"dynamokv[\x00-\x08]": "part of a backup: pass the backup's location to `dynamokv restore`",
     rb"PK\x03\x04": "a ZIP archive or a spreadsheet: unpack it, or save the sheet as CSV",
+    rb"\xd0\xcf\x11\xe0": "an Office document: save the sheet as CSV",
+    rb"\xff\xfe\0\0|\0\0\xfe\xff|(?:[\s!-~]\0){4}|(?:\0[\s!-~]){4}": (
+        "UTF-32, or UTF-16 without a byte order mark: save it as UTF-8"
+    ),
     rb"\x28\xb5\x2f\xfd|\xfd7zXZ|BZh\d1AY": "compressed, but not with gzip: decompress it first",
 }
 
