@@ -195,6 +195,12 @@ def test_a_large_first_object_is_known_by_its_first_member(first: str) -> None:
     assert read("json", json.dumps(found).encode()) == ([found] if first == "key" else pairs)
 
 
+def test_a_large_object_of_many_members_may_begin_with_the_name_of_a_field() -> None:
+    found = {"bucket": "a"} | {f"k{number}": "x" * 1000 for number in range(2000)}
+    pairs = [{"key": key, "value": Foreign(value)} for key, value in found.items()]
+    assert read("json", json.dumps(found).encode()) == pairs
+
+
 @pytest.mark.parametrize(
     ("item", "named"),
     [

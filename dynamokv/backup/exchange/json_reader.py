@@ -29,10 +29,11 @@ _ENTRY_MEMBERS_MAX: Final = 16
 """An object with more members is no entry, even if one of them is named ``key`` or ``value``."""
 
 _LOOKAHEAD_CHARACTERS: Final = 1 << 18
-"""A first object of more characters is judged by its first member, and not decoded twice."""
+"""A first object of more characters is judged by its first members, and not decoded twice."""
 
 _REST_OF_A_NUMBER: Final = re.compile(r"[.eE+-]*\Z")
 _NO_SPACE: Final = re.compile(r"\S")
+_NO_SEPARATOR: Final = re.compile(r"[^\s,:]")
 _STARTS_WITH_A_FIELD: Final = re.compile(rf'\{{\s*"(?:{"|".join(FIELDS)})"')
 
 
@@ -79,8 +80,21 @@ def _is_map(text: Text) -> bool:
             if not text.read_more():
                 return True
     except TooLarge:
-        return not _STARTS_WITH_A_FIELD.match(text.buffer, text.at)
+        return not _STARTS_WITH_A_FIELD.match(text.buffer, text.at) or _has_many_members(text)
     return False
+
+
+def _has_many_members(text: Text) -> bool:
+    """Whether the buffer has more members of the object that begins here than an entry has."""
+    end = text.at + 1
+    for _ in range(2 * (_ENTRY_MEMBERS_MAX + 1)):
+        if not (start := _NO_SEPARATOR.search(text.buffer, end)):
+            return False
+        try:
+            _, end = _DECODER.raw_decode(text.buffer, start.start())
+        except json.JSONDecodeError:
+            return False
+    return True
 
 
 def _map(text: Text) -> Entries:
