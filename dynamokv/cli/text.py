@@ -10,11 +10,14 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
+import sys
 import time
 from collections.abc import Sequence
 from typing import TextIO
 
 BAR_WIDTH = 24
+BAR_WIDTH_MIN = 6
 REDRAW_SECONDS = 0.2
 """Minimum interval between two redraws of a progress bar."""
 
@@ -85,7 +88,16 @@ class ProgressBar:
         now = time.monotonic()
         if now >= self._next_redraw:
             self._next_redraw = now + REDRAW_SECONDS
-            self._draw(f"[{'#' * int(BAR_WIDTH * done):.<{BAR_WIDTH}}] {printable(text)}")
+            text, room = printable(text), self._columns() - 1
+            width = max(BAR_WIDTH_MIN, min(BAR_WIDTH, room - len(f"[] {text}")))
+            self._draw(f"[{'#' * int(width * done):.<{width}}] {text}"[:room])
+
+    def _columns(self) -> int:
+        """The terminal's width. A longer line would wrap, and could not be drawn over."""
+        try:
+            return os.get_terminal_size(self._stream.fileno()).columns or sys.maxsize
+        except OSError:
+            return sys.maxsize
 
     def _draw(self, line: str) -> None:
         if self._is_terminal:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import io
+import os
 
 import pytest
 
 from dynamokv.cli.demo.story import NotAsStated, Story
-from dynamokv.cli.text import duration, milliseconds, size, table
+from dynamokv.cli.text import ProgressBar, duration, milliseconds, size, table
 from tests.cli.commands import Terminal
 
 
@@ -29,6 +30,19 @@ def test_numbers() -> None:
 
 def test_a_table_has_even_columns() -> None:
     assert table([("a", "long", "x"), ("bcd", "e", "")]) == ["a    long  x", "bcd  e"]
+
+
+@pytest.mark.parametrize(("columns", "end"), [(80, "10.0 s to go"), (40, "MiB copied")])
+def test_a_bar_fits_into_its_terminal(
+    monkeypatch: pytest.MonkeyPatch, columns: int, end: str
+) -> None:
+    terminal = Terminal()
+    monkeypatch.setattr(terminal, "fileno", lambda: 2)
+    monkeypatch.setattr(os, "get_terminal_size", lambda _: os.terminal_size((columns, 24)))
+    ProgressBar(terminal).show(0.5, "300,000 keys, 288.0 MiB copiedd, 30,000/s, 10.0 s to go")
+    line = terminal.getvalue().removeprefix("\r").removesuffix("\x1b[K")
+    assert len(line) < columns
+    assert line.endswith(end)
 
 
 def tell(story: Story) -> None:
