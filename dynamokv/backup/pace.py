@@ -5,10 +5,13 @@ Rules:
       sign of load. A caller that knows that no other requests suffer leaves the pause out.
     - A request that fails for lack of a quorum, or times out, is retried with exponential backoff.
       A backup that takes hours must survive the restart of a member.
+    - A request that keeps failing is logged with its reason, which an operator may be able to cure
+      while it is retried.
 """
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -20,6 +23,7 @@ from dynamokv.api.calls import Call
 from dynamokv.api.sessions.session import BlockingAccess
 from dynamokv.backup.background import in_background
 from dynamokv.errors import Overloaded, QuorumError, UsageError
+from dynamokv.logs import get_logger
 from dynamokv.runtime.thread import ThreadFuture
 
 T = TypeVar("T")
@@ -29,6 +33,8 @@ RETRY_SECONDS: Final = 120.0
 
 FIRST_PAUSE_SECONDS: Final = 0.1
 LAST_PAUSE_SECONDS: Final = 5.0
+
+_log = get_logger("dynamokv.backup")
 
 
 class Pace:
@@ -49,6 +55,7 @@ class Pace:
         self._store = store
         self._rest = 1 / share - 1
         self._sleep = sleep
+        self._quiet_until = -math.inf
 
     def wait(self, seconds: float) -> None:
         """Let time pass on the clocks of the ring. For a simulated ring, that is virtual time."""
@@ -76,9 +83,13 @@ class Pace:
             began = clock.monotonic()
             try:
                 result = self._store._run(call())
-            except (QuorumError, Overloaded):
-                if clock.monotonic() + pause > until:
+            except (QuorumError, Overloaded) as error:
+                now = clock.monotonic()
+                if now + pause > until:
                     raise
+                if pause == LAST_PAUSE_SECONDS and now > self._quiet_until:
+                    self._quiet_until = until
+                    _log.warning("retrying for up to %.0f s more: %s", until - now, error)
                 self._sleep(pause)
                 pause = min(2 * pause, LAST_PAUSE_SECONDS)
                 continue

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import logging
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -140,8 +141,17 @@ def reporting(
         copied = f", {size(progress.copied)} copied" if progress.copied else ""
         bar.show(progress.done, f"{progress.keys:,} keys{copied}{_pace(progress, clock() - began)}")
 
+    def make_room(_: logging.LogRecord) -> bool:
+        bar.erase()
+        return True
+
+    log = logging.getLogger("dynamokv.backup")
     with ProgressBar(stream) as bar:
-        yield report
+        log.addFilter(make_room)
+        try:
+            yield report
+        finally:
+            log.removeFilter(make_room)
 
 
 def _pace(progress: backup.Progress, seconds: float) -> str:

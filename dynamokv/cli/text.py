@@ -81,6 +81,10 @@ class ProgressBar:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.erase()
+
+    def erase(self) -> None:
+        """Clear the line for other text. The next ``show`` draws the bar again."""
         self._draw("")
 
     def show(self, done: float, text: str) -> None:

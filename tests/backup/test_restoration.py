@@ -186,6 +186,17 @@ def test_it_gives_up_after_two_minutes(ring: Ring, kv: Any) -> None:
     assert 110 < ring.seconds < 130
 
 
+def test_it_says_once_why_it_waits(ring: Ring, kv: Any, caplog: pytest.LogCaptureFixture) -> None:
+    def call() -> Any:
+        raise Overloaded("the memory is full")
+        yield
+
+    with pytest.raises(Overloaded):
+        Pace(kv, 1, ring.advance).run(call)
+    assert caplog.text.count("retrying") == 1
+    assert "retrying for up to 114 s more: the memory is full" in caplog.text
+
+
 def test_a_backup_is_chosen_by_name(kv: Any, place: Path, other: Ring) -> None:
     first = backup.verify(place)[0]
     kv.put("key-1", "later")

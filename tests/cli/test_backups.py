@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import logging
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -119,6 +120,14 @@ def test_the_meter_shows_the_rate_and_the_time_left(done: float, pace: str) -> N
     with reporting(terminal, iter([100.0, 120.0]).__next__) as meter:
         meter(Progress(done, 1000, 0))
     assert f"] 1,000 keys, {pace}\x1b" in terminal.getvalue()
+
+
+def test_the_meter_makes_room_for_a_warning() -> None:
+    terminal = Terminal()
+    with reporting(terminal, lambda: 0.0) as meter:
+        meter(Progress(0.5, 1000, 0))
+        logging.getLogger("dynamokv.backup").warning("retrying")
+        assert terminal.getvalue().endswith("keys\x1b[K\r\x1b[K")
 
 
 def test_the_meter_is_for_terminals_only() -> None:
