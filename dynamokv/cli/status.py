@@ -60,6 +60,12 @@ def show_status(arguments: argparse.Namespace) -> int:
         status = status_of(client, arguments.addresses, arguments.timeout)
         metrics = metrics_of_members(client, status)
     lines = _everything(status, metrics) if arguments.all else _essential(status)
+    for node_id, figures in metrics.items():
+        if (figures.get("storage_used_fraction") or 0) >= 1:
+            lines.append(
+                f"{node_id[:8]} is full, and refuses writes: delete keys, add members, or give it "
+                "more room (memory_bytes_max, or its disk)"
+            )
     for target, hints in status["hints"].items():
         keys, oldest = hints["keys"], duration(hints["oldest_seconds"])
         lines.append(f"{status['node_id'][:8]} keeps {keys} hints for {target[:8]}, {oldest} old")

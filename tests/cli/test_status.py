@@ -137,3 +137,11 @@ def test_it_starts_with_what_a_newcomer_asks(
     assert lines[4].split() == ["22222222", "a:1", "down"]
     assert lines[-1].startswith("a:1 is leaving")
     assert len(lines) == 7
+
+
+def test_a_full_member_is_named(capsys: pytest.CaptureFixture[str]) -> None:
+    with dynamokv.join(memory_bytes_max="1MiB", partitions=16) as kv:
+        for is_full in (False, True):
+            kv.put("key", bytes(1_048_500 if is_full else 1))
+            assert main(["status", kv.address]) == 0
+            assert (f"{kv.status()['node_id'][:8]} is full" in capsys.readouterr().out) == is_full
