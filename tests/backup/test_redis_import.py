@@ -67,6 +67,14 @@ def test_many_keys_take_few_round_trips(kv: Any, server: RedisServer, monkeypatc
     assert kv.batch_get(pairs) == pairs
 
 
+def test_the_progress_has_the_part_that_is_done(kv: Any, server: RedisServer, monkeypatch) -> None:
+    monkeypatch.setattr(redis_import, "SCAN_KEYS", 100)
+    server.client.mset({f"key-{number}": 1 for number in range(400)})
+    reports: list[backup.Progress] = []
+    backup.import_redis(kv, server.url, match="key-1?", progress=reports.append)
+    assert [it.done for it in reports[:4]] == [0.25, 0.5, 0.75, 1]
+
+
 def test_counters_go_on_in_an_atomic_bucket(kv: Any, server: RedisServer) -> None:
     server.client.set("n:hits", 41, ex=1000)
     server.client.mset({"n:debt": -3, "n:zip": "007", "n:huge": 1 << 63, "other": 1})

@@ -120,7 +120,8 @@ def import_redis(
     bucket_scope(scope, bucket, atomic)  # a wrong name is refused even if there are no keys
     writes = RingWrites(store, Pace(store, share), overwrite=overwrite)
     with _Server(url) as server:
-        for keys in server.pages(match):
+        size = server.size()
+        for number, keys in enumerate(server.pages(match), 1):
             for key, data, ttl in server.strings(keys):
                 try:
                     entry = {"key": key, "value": _value(data, atomic, text), "ttl": ttl}
@@ -134,7 +135,8 @@ def import_redis(
                 else:
                     writes.add(*row)
             count += len(keys)
-            progress(Progress(0.0, count, 0))
+            # A SCAN visits about as many keys as it is asked for, however few of them match.
+            progress(Progress(min(1.0, number * SCAN_KEYS / size) if size else 0.0, count, 0))
     writes.flush()
     unsupported = dict(sorted(server.unsupported.items()))
     for reason, number in unsupported.items():
@@ -179,6 +181,12 @@ class _Server:
 
     def __exit__(self, *_: object) -> None:
         self._pool.disconnect()
+
+    def size(self) -> int:
+        """The number of keys in the database; 0 if this user may not ask for it."""
+        with self._explained(), suppress(self._library.ResponseError):
+            return int(self._client.dbsize())
+        return 0
 
     def pages(self, match: Key) -> Iterator[list[bytes]]:
         """The keys that match, some at a time."""
