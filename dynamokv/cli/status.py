@@ -84,7 +84,7 @@ def _essential(status: dict[str, Any]) -> list[str]:
     ]
     if not status["healthy"]:
         lines.append(status.get("not_ready_because", "see --all"))
-    elif degraded := why_degraded(status["members"]):
+    elif degraded := why_degraded(status):
         lines.append(f"requests succeed, but {degraded}")
     rows = [("member", "address", "state")]
     rows += [_known(node_id, member) for node_id, member in status["members"].items()]

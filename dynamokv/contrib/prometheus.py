@@ -111,7 +111,7 @@ def families(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> Iterator[
     yield GaugeMetricFamily(
         f"{PREFIX}degraded",
         "1 while a member is down, slow or lost, or has a full disk.",
-        int(bool(why_degraded(status["members"]))),
+        int(bool(why_degraded(status))),
     )
     yield GaugeMetricFamily(
         f"{PREFIX}members_joining",

@@ -71,7 +71,7 @@ def answer(path: str, found: Mapping[str, Any]) -> Response:
             return Response(501, "text/plain; charset=utf-8", f"{error}\n".encode())
         return Response(200, *prometheus.exposition(found["status"], found["metrics"]))
     if path == "/status.json":
-        degraded = why_degraded(found["status"]["members"])  # earlier releases do not report it
+        degraded = why_degraded(found["status"])  # earlier releases do not report it
         verdict = {"degraded": bool(degraded), "degraded_because": degraded}
         return _json(200, {**found, "status": {**found["status"], **verdict}})
     page = files(__package__).joinpath(PAGE_FILE).read_bytes()

@@ -174,7 +174,8 @@ def status_of(
             "damaged rows are quarantined" if sound else "a background job has failed"
         )
     seen = members(state)
-    degraded = why_degraded(seen)
+    is_full = state.memory_full is not None
+    degraded = why_degraded({"members": seen, "memory_full": is_full})
     found = {
         "node_id": state.node_id.hex(),
         "address": state.settings.address,
@@ -187,7 +188,7 @@ def status_of(
         "degraded": bool(degraded),
         "degraded_because": degraded,
         "disk_error": disk_error,
-        "memory_full": state.memory_full is not None,
+        "memory_full": is_full,
         "durability": config.durability.value,
         "encrypted": config.has_keys,
         "epoch": state.epoch,
@@ -207,17 +208,21 @@ def status_of(
     return found, levels
 
 
-def why_degraded(members: Mapping[str, Mapping[str, Any]]) -> str:
-    """Which members do not hold their copies as they should; empty if all do."""
-    faults = ((member["address"], _fault(member)) for member in members.values())
+def why_degraded(status: Mapping[str, Any]) -> str:
+    """Which members do not hold their copies as they should; empty if all do. A member knows of
+    full memory only if it is its own."""
+    is_full = bool(status.get("memory_full"))
+    faults = ((it["address"], _fault(it, is_full=is_full)) for it in status["members"].values())
     return ", ".join(f"{address} {fault}" for address, fault in faults if fault)
 
 
-def _fault(member: Mapping[str, Any]) -> str:
+def _fault(member: Mapping[str, Any], *, is_full: bool) -> str:
     if member["membership"] == "lost":
         return "is lost"
     if member["state"] != "up":
         return f"is {member['state']}"
+    if is_full and member["self"]:
+        return "refuses puts, because its memory is full"
     return "has a full disk" if member.get("disk_full") else ""
 
 
@@ -225,4 +230,4 @@ def health(status: Mapping[str, Any]) -> str:
     """``well``, ``degraded`` (requests succeed, but a member is out of order) or ``not well``."""
     if not status["healthy"]:
         return "not well"
-    return "degraded" if why_degraded(status["members"]) else "well"
+    return "degraded" if why_degraded(status) else "well"

@@ -52,6 +52,8 @@ def test_a_full_ring_serves_reads_deletes_and_locks_and_then_writes_again():
             with store.lock("cleanup"):
                 assert store.status()["ready"]
         assert members[0].metrics()["storage_used_fraction"] >= 1
+        because = f"{members[0].address} refuses puts, because its memory is full"
+        assert because in members[0].status()["degraded_because"]
         for key in written[:3]:
             client.delete(key)
         until(lambda: accepts(client), "there is room again")
