@@ -44,14 +44,14 @@ NO_PAGE: Final = Page([], [], [], [], b"")
 def fallback_replicas(
     state: NodeState, row: bytes, unreachable: Container[NodeId]
 ) -> dict[NodeId, NodeId]:
-    """The members that store hints for a write of this row, each with the unreachable owner that it
-    replaces."""
+    """The other members that store hints for a write of this row, each with the unreachable owner
+    that it replaces. The coordinator is never one of them, even if it is no owner."""
     assert state.topology is not None
     partition, table = row_keys.partition_of(row), state.owners
     move = state.topology.moves[partition]
     taking = {*state.holders(partition), *(move.next_owners if move is not None else ())}
     # A member without credit (``overload``) cannot be asked.
-    able = {node for node in state.up if not state.why_not(node)} - taking
+    able = {node for node in state.up if not state.why_not(node)} - taking - {state.node_id}
     if not able:
         return {}
     following = chain.from_iterable(table[partition + 1 :] + table[:partition])
