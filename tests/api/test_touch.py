@@ -84,6 +84,17 @@ def test_an_owner_that_missed_it_learns_of_it() -> None:
         assert [kv.get("session", consistency="ONE") for kv in ring] == ["ada"] * 3
 
 
+def test_a_former_owner_does_not_take_its_old_writes_for_lost() -> None:
+    keys = [f"key-{number}" for number in range(40)]
+    with Ring(3) as ring:
+        first = ring[0]
+        first.batch_put(dict.fromkeys(keys, 1), ttl=600).raise_for_errors()
+        ring.add()
+        ring.advance(30)
+        assert all(first.touch(key, 900) for key in keys)
+        assert first.metrics()["counters"]["amnesia"] == 0
+
+
 @pytest.mark.parametrize("ttl", [0, -1, None, "60", True])
 def test_a_ttl_is_a_positive_number(kv: Face, ttl: Any) -> None:
     with pytest.raises(dynamokv.UsageError, match="ttl"):

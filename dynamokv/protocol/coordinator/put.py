@@ -178,6 +178,8 @@ class PutOp:
         # This node's own copy counts as that of any other owner: for the attempt that asked for it.
         rows: list[Row] = []
         for key, record in zip(self.keys, self.records, strict=True):
+            if not is_for(state, state.node_id, key):
+                continue  # Without a copy, this node would take its own earlier writes for lost.
             # It is not checked as a peer's is. This node's clock may have been set back since the
             # store took what the record covers.
             joined = state.join(key, record, records.context_of(record))
@@ -189,8 +191,6 @@ class PutOp:
         """A new attempt, for which no earlier answer counts."""
         self.id, self.stored = self._new_id(), False
         self.hinted.clear()
-        # This node may have left some of the partitions, and has deleted their rows.
-        rows = [row for row in rows if is_for(state, state.node_id, row[0])]
         effects = self._replicate(state, self.keys, state.owner_sets(self.keys), rows)
         return effects + self._settle(state)
 
