@@ -14,6 +14,8 @@ Rules:
       effects, so nothing is lost by that.
     - Pages are background work. They are not among the pending requests: a page that waits for the
       background rate would count as a slow request, and lower the rate.
+    - Pages with values queue for the background rate, and pages of keys have a share beside them.
+      Otherwise an application's listing would time out behind the large pages of a backup.
     - This node reads its own rows last. They show what it has deleted and collected, and that is
       left out of the other answers, as in a read (``get.py``).
 """
@@ -57,6 +59,9 @@ ATTEMPT_SECONDS: Final = 0.5
 
 AGAIN_SECONDS: Final = 0.05
 """Pause after an owner has refused."""
+
+PAUSE_SECONDS_MAX: Final = 0.25
+"""The longest time after which a page asks the background rate again."""
 
 
 class _Page:
@@ -149,13 +154,13 @@ class Scans:
         state, scan = self._state, page.scan
         self._void(page)
         if now >= page.deadline:
-            return self._fail(
-                page,
-                FailedCode.READ_FAILED,
-                "a page of the key listing was not complete before the timeout",
-            )
-        if not state.load.background_rate.take(now, PAGE_BYTES):
-            page.due = min(now + state.load.background_rate.pause(now), page.deadline)
+            text = "a page of the key listing was not complete before the timeout"
+            if not page.id:
+                text += ": it waited for other background work; raise background_bytes_per_second"
+            return self._fail(page, FailedCode.READ_FAILED, text)
+        if not self._has_turn(page, now):
+            pause = min(state.load.background_rate.pause(now), PAUSE_SECONDS_MAX)
+            page.due = min(now + pause, page.deadline)
             return []
         firsts = [partition_range(partition)[0] for partition in scan.partitions]
         page.id, page.version = self._new_id(), state.version
@@ -169,6 +174,16 @@ class Scans:
         page.timeout *= 2
         state.calls[page.id] = partial(self._on_answer, page)
         return self._questions(page, now) or self._finish(page)
+
+    def _has_turn(self, page: _Page, now: float) -> bool:
+        """Whether the background rate allows an attempt now. If so, the attempt is paid for."""
+        rate = self._state.load.background_rate
+        if page.content != Content.RECORDS:
+            return rate.take(now, PAGE_BYTES)
+        if not rate.turn(now, "pages with values"):
+            return False
+        rate.spend(now, PAGE_BYTES)
+        return True
 
     def _questions(self, page: _Page, now: float) -> list[Effect]:
         """What an attempt sends to the other owners that it waits for."""

@@ -24,7 +24,7 @@ Rules:
     - Tasks that must wait are served in the order in which they came. Otherwise the task that asks
       most often would take the whole rate.
     - A read repair is not retried, so it cannot queue. While other tasks queue, read repairs
-      together have a fixed share of the rate.
+      and listings of keys together have a fixed share of the rate.
     - A task may overdraw the bucket once. The next one waits until the debt is paid, so no page has
       to be cut to fit the remaining tokens.
     - There is no clock here: each call passes the time.
@@ -257,7 +257,7 @@ class BackgroundRate:
         self._spent += cost
 
     def take(self, now: float, size_bytes: int, rows: int = 0) -> bool:
-        """Take tokens for a read repair, if there are any."""
+        """Take tokens for work that does not queue, if there are any."""
         self._refill(now)
         others_wait = any(until > now for until in self._queue.values())
         if (self._repair_tokens if others_wait else self._tokens) <= 0:

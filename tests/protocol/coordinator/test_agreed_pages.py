@@ -156,3 +156,12 @@ def test_values_count_against_the_background_rate(monkeypatch):
     heads = sum(spent)
     read(lone, Content.RECORDS)
     assert sum(spent) == 2 * heads + len(keys) * len(OLD)
+
+
+def test_a_listing_does_not_wait_for_the_debt_of_a_backup():
+    lone, keys = filled(1, n=1, background_bytes_per_second=256 * limits.KiB)
+    lone.state.load.background_rate.spend(lone.state.clock.monotonic(), 4 * limits.MiB)
+    assert no_reply(ask(lone, ticket=2))
+    assert no_reply(read(lone, Content.RECORDS))
+    listed = reply(lone.after(ATTEMPT_SECONDS))
+    assert (type(listed), listed.keys) == (m.Scanned, keys)

@@ -275,7 +275,9 @@ def test_a_page_that_never_had_its_turn_fails() -> None:
     lone = SingleNode(1, n=1)
     lone.state.load.background_rate.spend(lone.state.clock.monotonic(), limits.MiB * 1000)
     assert ask(lone) == []
-    assert failed(lone.after(5)) is FailedCode.READ_FAILED
+    effects = lone.after(5)
+    assert failed(effects) is FailedCode.READ_FAILED
+    assert "background_bytes_per_second" in reply(effects).detail
 
 
 def test_there_is_a_limit_to_pages() -> None:
