@@ -11,11 +11,14 @@ Rules:
       shows the ring as it was during its own run, not partly as it was days before.
     - A data file of which only a small part is still needed is no longer referred to. Its remaining
       values are copied, so that pruning can free its space.
+    - A backup refers to a bounded number of others, because a restore keeps a frame of each in
+      memory. Beyond the bound, the values of the smaller half of them are copied.
     - What is damaged or gone counts as if it had never been copied.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -31,6 +34,9 @@ from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_name
 
 WORTH_KEEPING: Final = 1 / 4
 """The part of a data file that has to be needed for a new backup to refer to it."""
+
+REFERRED_MAX: Final = 64
+"""Earlier backups that a new one refers to: half of the frames that a restore caches."""
 
 _log = get_logger("dynamokv.backup")
 
@@ -67,6 +73,7 @@ class Earlier:
                 for name, size, needed in manifest.data
                 if catalog.sizes.get(name) != size or needed < size * WORTH_KEEPING
             }
+            self._usable -= _surplus_files(manifest)
             partitions = manifest.partitions
             if any(it.fingerprint for it in partitions) and wall_ms >= manifest.ended_ms:
                 self.unchanged = self._unchanged(partitions, confirmed(), wall_ms)
@@ -162,3 +169,14 @@ class Earlier:
                 yield from lists.entries_in(frames.item_in(frame))
         except ValueError as error:
             raise damaged(extent.file, error) from error
+
+
+def _surplus_files(manifest: Manifest) -> set[str]:
+    """If a backup needs data of too many backups, the files of those that it needs least of."""
+    needed = Counter[str]()
+    for name, _, size in manifest.data:
+        needed[name.partition("/")[0]] += size
+    if len(needed) <= REFERRED_MAX:
+        return set()
+    kept = dict(needed.most_common(REFERRED_MAX // 2))
+    return {name for name, _, _ in manifest.data if name.partition("/")[0] not in kept}

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from dynamokv import BackupDamaged, BackupError, DiskFull, UsageError, backup
-from dynamokv.backup import restoration, ring_writes, targets
+from dynamokv.backup import earlier, restoration, ring_writes, targets
 from dynamokv.backup.catalog import Catalog
 from dynamokv.backup.pace import Pace
 from dynamokv.backup.ring_rows import RingRows
@@ -142,6 +142,19 @@ def test_the_space_of_old_data_is_freed(filled: Any, tmp_path: Path) -> None:
         create(filled, tmp_path, keep=1)
     assert not first & set(files(tmp_path, ".data"))
     assert backup.verify(tmp_path)[1] == 300
+
+
+def test_a_backup_refers_to_fewer_others_than_a_restore_caches(kv, tmp_path, monkeypatch) -> None:
+    assert 2 * earlier.REFERRED_MAX <= restoration.FRAMES_CACHED
+    monkeypatch.setattr(earlier, "REFERRED_MAX", 4)
+    kv.batch_put(dict.fromkeys(KEYS, "from the first backup"))
+    create(kv, tmp_path)
+    for number in range(12):
+        kv.put(f"new-{number}", number)
+        assert create(kv, tmp_path, keep=1).read < 12, "the largest backup is not copied again"
+        assert len({path.parent for path in files(tmp_path, ".data")}) <= 4 + 1
+    assert backup.verify(tmp_path)[1] == len(KEYS) + 12
+    assert [create(kv, tmp_path).read for _ in range(2)][1] == 0
 
 
 @pytest.mark.parametrize("kind", ["data", "list", "manifest"])
