@@ -120,7 +120,8 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
     """
     _check_fields(found)
     found = defaults | found
-    bucket = value_of(defaults["bucket"] if found["bucket"] is None else found["bucket"])
+    named = found.get("bucket")
+    bucket = value_of(defaults.get("bucket", "") if named is None else named)
     atomic, is_set = _flag(found, "atomic"), _flag(found, "set")
     if is_set and (atomic or not bucket):
         raise ValueError("a set must have a 'bucket', and cannot be atomic")
