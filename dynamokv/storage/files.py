@@ -25,6 +25,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from dynamokv import forks
 from dynamokv.errors import DataDirLocked, DiskFull, StorageError
 from dynamokv.resources import NO_DESCRIPTOR
 
@@ -305,7 +306,7 @@ class DirectoryLock:
 
     def __init__(self, directory: Path, *, labelled: bool = True) -> None:
         path = directory / LOCK_NAME
-        self._owner = os.getpid()
+        self._origin = forks.origin()
         locked_directories.add(os.path.realpath(directory))
         try:
             self._descriptor = open_private(path, os.O_RDWR)
@@ -367,7 +368,7 @@ class DirectoryLock:
     def release(self) -> None:
         """Release the lock. A forked child only closes its copy, so it cannot release the lock of
         its parent. The parent unlocks explicitly, which covers all inherited copies."""
-        if os.getpid() == self._owner:
+        if not self._origin.is_inherited:
             fcntl.flock(self._descriptor, fcntl.LOCK_UN)
         os.close(self._descriptor)
 

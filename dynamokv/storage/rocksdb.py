@@ -41,6 +41,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from dynamokv.errors import ConfigError, CorruptionError, DataDirLocked, DiskFull, StorageError
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.limits import KiB, MiB
 from dynamokv.logs import get_logger
 from dynamokv.ports import Row
@@ -457,6 +458,7 @@ def checkpoint(store: rocksdict.Rdict, directory: Path) -> None:
 
 def our_error(doing: str, error: Exception) -> StorageError:
     """The matching error of this project, with ``doing`` in front of its text."""
+    raise_interrupt(error)
     if isinstance(error, StorageError):
         return error
     if isinstance(error, rocksdict.DbClosedError):

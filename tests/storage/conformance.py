@@ -195,6 +195,7 @@ class EngineConformance:
                 self.check_row_count(engine, len(oracle))
         assert all_rows(engine) == oracle
 
+    @pytest.mark.slow
     def test_reads_from_other_threads_never_fail_nor_go_back(self, engine: StorageEngine) -> None:
         done = threading.Event()
         failures: list[BaseException] = []
@@ -256,6 +257,7 @@ class DurableConformance(EngineConformance):
             assert all_rows(engine) == rows
             engine.close()
 
+    @pytest.mark.slow
     def test_a_dropped_range_stays_gone(self, open_engine: OpenEngine, store: Path) -> None:
         engine = open_engine(store)
         engine.apply([(b"%05d" % n, b"x") for n in range(30_000)], sync=True)

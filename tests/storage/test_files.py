@@ -233,6 +233,7 @@ sys.stdin.read()
 """
 
 
+@pytest.mark.slow
 def test_a_store_held_by_another_process_is_refused(tmp_path: Path) -> None:
     with subprocess.Popen(
         [sys.executable, "-c", HOLDER, str(tmp_path)],

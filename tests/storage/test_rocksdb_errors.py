@@ -203,6 +203,7 @@ def test_a_write_that_fails(tmp_path: Path) -> None:
     engine.close()
 
 
+@pytest.mark.slow
 def test_a_full_disk(tmp_path: Path) -> None:
     """On a small file system of its own, where this machine lets a test make one."""
     alone = ["unshare", "--user", "--map-root-user", "--mount"]

@@ -16,6 +16,8 @@ from dynamokv.storage.lsm.small_space import SmallSpaceEngine
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 SPACE_BYTES = 4 * MiB
 VALUE_BYTES = 20_000
 

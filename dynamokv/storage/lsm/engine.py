@@ -82,6 +82,8 @@ class LSMEngine:
     Attributes:
         forgot: acknowledged writes may be missing. Recovery found damage or truncated a log, now or
             at an earlier start, and ``taken_in`` has not been called since.
+        damaged: ``forgot`` is true because of a damaged log or manifest, so the keys of the lost
+            writes are unknown. A torn tail is no damage, and a damaged table has its quarantine.
         set_aside: damaged files that recovery renamed, now or at an earlier start.
 
     Raises:
@@ -146,6 +148,7 @@ class LSMEngine:
             opening.run()
             self.opened_at = self.log.sequence
             self.forgot = opening.forgot
+            self.damaged = self.wal.mark.damaged
             self.bytes_cut = opening.bytes_cut
             self.files_damaged = opening.files_damaged
             self.set_aside = opening.set_aside
@@ -161,6 +164,7 @@ class LSMEngine:
 
     def _sync(self) -> bool:
         self.log.sync_ahead(SYNC_AHEAD_BYTES)
+        self.wal.mark_synced()
         return False
 
     def _job_runner(self, worker: Worker | None) -> Callable[[Task], Outcome]:
@@ -341,6 +345,10 @@ class LSMEngine:
         ``apply`` does."""
         self.log.check()
         self.store.remind(False)
+        try:
+            self.wal.mark.set_damaged(False)
+        except OSError as error:
+            raise storage_error(f"cannot write to {self.directory}", error) from error
 
     def _delete(self, keys: Sequence[bytes]) -> None:
         """Write deletion markers for these keys, without a sync."""
@@ -367,6 +375,7 @@ class LSMEngine:
         try:
             if self.log.failure is None:
                 self.log.sync()
+                self.wal.mark_synced()
         finally:
             self._release()
 

@@ -16,11 +16,16 @@ CURRENT: Final = "CURRENT"
 RESERVE: Final = "RESERVE"
 """Preallocated space, freed for the manifest when the disk is full."""
 
+SYNCED: Final = "SYNCED"
+"""Says how far the logs were on the disk."""
+
 TEMPORARY: Final = ".tmp"
 """Suffix of unfinished files. No reader uses them, and the next opening deletes them."""
 
 DAMAGED: Final = ".damaged"
 """Suffix of damaged files that were set aside for inspection. The store never reads them again."""
+
+UNNUMBERED: Final = (CURRENT, RESERVE, SYNCED)
 
 _NUMBERED = re.compile(r"(wal|table|manifest)-(\d{8,18})")
 _BUILD = re.compile(r"build-.+-\d{4,}")
@@ -60,4 +65,4 @@ def is_ours(name: str) -> bool:
     begun = name.removesuffix(TEMPORARY)
     if begun == name:
         return parse_name(name) is not None
-    return begun in (CURRENT, RESERVE) or bool(_BUILD.fullmatch(begun) or parse_name(begun))
+    return begun in UNNUMBERED or bool(_BUILD.fullmatch(begun) or parse_name(begun))

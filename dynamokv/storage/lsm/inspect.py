@@ -15,7 +15,7 @@ from xxhash import xxh3_128_hexdigest
 from dynamokv.errors import CorruptionError, StorageError, UsageError
 from dynamokv.ports import Row
 from dynamokv.storage.files import LOCK_NAME, RealFiles
-from dynamokv.storage.lsm.file_names import CURRENT, DAMAGED, RESERVE
+from dynamokv.storage.lsm.file_names import CURRENT, DAMAGED, RESERVE, SYNCED
 from dynamokv.storage.lsm.framing import (
     HEADER_BYTES,
     MAGIC,
@@ -30,6 +30,7 @@ from dynamokv.storage.lsm.sstable.block import decode_block
 from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
 from dynamokv.storage.lsm.tree import Edit, TableMeta
 from dynamokv.storage.lsm.wal.batch import decode_batch
+from dynamokv.storage.lsm.wal.synced_mark import decode_mark
 
 SHOWN_BYTES: Final = 48
 """Bytes of a key or a value that are printed."""
@@ -61,6 +62,10 @@ def inspect(path: Path, *, rows: bool = False) -> Iterator[str]:
         yield f"{name}: {data.decode('ascii', 'replace').strip()}"
     elif name == RESERVE:
         yield f"{name}: {len(data)} bytes, kept free for the manifest"
+    elif name == SYNCED:
+        sequence, damaged = decode_mark(data)
+        found = ", damage not acknowledged" if damaged else ""
+        yield f"{name}: log records below {sequence} were on the disk{found}"
     else:
         yield from _numbered(path, data, rows)
 

@@ -106,7 +106,9 @@ class Opening:
         tree = manifest.tree
         table_numbers = self._numbers(Kind.TABLE)
         log_numbers = [n for n in self._numbers(Kind.WAL) if n >= tree.log_number]
-        logs = recover_logs(self._files, self._directory, log_numbers, tree.sequence)
+        mark = self._wal.mark
+        mark.read()
+        logs = recover_logs(self._files, self._directory, log_numbers, tree.sequence, mark.sequence)
         faults = [*manifest.faults, *logs.faults]
         if manifest.number and not log_numbers:
             faults.append(Fault(file_name(Kind.WAL, tree.log_number), 0, "the file is missing"))
@@ -131,9 +133,12 @@ class Opening:
         self._quarantined_before = len(tree.lost)
         self._unhandled_loss = tree.forgot
         self.forgot = bool(self.files_damaged or logs.cut_bytes or tree.lost or tree.forgot)
+        self.forgot |= mark.damaged
         if not (tables or damaged or logs.rows) and any(fault.unreadable for fault in faults):
             raise self._unreadable_store(faults)
         self._report(faults, missing, damaged, logs)
+        if faults:
+            self._with_reserve(lambda: mark.set_damaged(True))
         # Record losses first: rows of the logs are newer, and lift the quarantine of their keys.
         for error in damaged:
             tree = self._salvage(tree, tables, error)
@@ -167,7 +172,8 @@ class Opening:
         reasons = "; ".join(f"{fault.file}: {fault.reason}" for fault in faults[:FAULTS_LOGGED_MAX])
         return StorageError(
             f"no file of the store in {self._directory} can be read ({reasons}), and nothing was "
-            "changed: retry when the disk works again, or restore the directory from a copy"
+            "changed: retry when the disk works again, or replace this member by one with an "
+            "empty data directory"
         )
 
     def _refuse_foreign(self) -> None:
@@ -290,7 +296,7 @@ class Opening:
         # Higher than any sequence in use, even if logs are lost. So every later write is newer than
         # any table.
         sequences = [meta.last_sequence + 1 for meta in tree.tables()]
-        self._log.sequence = max([logs.sequence, *sequences])
+        self._log.sequence = max([logs.sequence, self._wal.mark.sequence, *sequences])
         self._begin_log(tree.sequence)
         edit = Edit(log_number=self._log.number, sequence=self._log.sequence, forgot=self.forgot)
         tree = tree.apply(edit)

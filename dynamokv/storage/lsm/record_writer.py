@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from dynamokv.errors import DiskFull, StorageError
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.logs import get_logger
 from dynamokv.ports import AppendFile, WritesThrough
 from dynamokv.resources import NO_DESCRIPTOR
@@ -31,6 +32,7 @@ _logger = get_logger("dynamokv.storage")
 
 def storage_error(doing: str, error: OSError) -> StorageError:
     """Convert an ``OSError`` to ``StorageError``, or to ``DiskFull`` if the disk is full."""
+    raise_interrupt(error)  # a read of the own replica runs on the caller's thread
     kind = DiskFull if error.errno in FULL else StorageError
     cure = (
         " (raise ulimit -n, or close some files)" if error.errno in NO_DESCRIPTOR else whose(error)
@@ -74,6 +76,11 @@ class RecordWriter:
     def unsynced(self) -> bool:
         """Whether records may be in the page cache only."""
         return self.sequence != self._synced_sequence
+
+    @property
+    def synced_sequence(self) -> int:
+        """All records below this sequence are on the disk."""
+        return self._synced_sequence
 
     @property
     def written_bytes(self) -> int:

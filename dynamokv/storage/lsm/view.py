@@ -101,7 +101,7 @@ class View:
             if lost.start < end and lost.end > start:
                 raise CorruptionError(
                     f"the rows from key {lost.start!r} to {lost.end!r} were in a damaged part of "
-                    f"{lost.file} ({lost.reason}): they must be restored from other members"
+                    f"{lost.file} ({lost.reason}): they wait for repair from other members"
                 )
 
     def runs(self, start: bytes, end: bytes) -> list[list[Table]]:

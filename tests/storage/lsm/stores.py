@@ -11,6 +11,7 @@ from xxhash import xxh3_64_digest
 
 from dynamokv.ports import Row
 from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.storage.lsm.file_names import SYNCED
 from dynamokv.storage.lsm.framing import (
     HEADER_BYTES,
     FileKind,
@@ -92,12 +93,13 @@ def replay(batches: Iterable[Sequence[Row]]) -> Rows:
 def closed_store(
     batches: Iterable[Sequence[Row]] = BATCHES, options: LSMOptions | None = None
 ) -> SimulatedDisk:
-    """A store of these batches, closed."""
+    """A store of these batches, closed. It has no synced mark, like one of an earlier release."""
     disk = SimulatedDisk()
     engine = open_store(disk, options)
     for batch in batches:
         engine.apply(batch, sync=True)
     engine.close()
+    disk.lose(STORE / SYNCED)
     return disk
 
 

@@ -8,7 +8,7 @@ from functools import cache
 
 from dynamokv.ports import Row
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.storage.lsm.file_names import CURRENT, RESERVE
+from dynamokv.storage.lsm.file_names import CURRENT, RESERVE, SYNCED
 from dynamokv.storage.lsm.manifest.codec import decode_edit
 from dynamokv.storage.lsm.manifest.recovery import recover_manifest
 from dynamokv.storage.lsm.tree import Edit, Tree
@@ -115,7 +115,7 @@ def check_repaired(disk: SimulatedDisk, rows: Rows) -> None:
 def check_files(disk: SimulatedDisk) -> None:
     """There is what the manifest refers to, and no more."""
     tables = {f"table-{meta.number:08d}" for meta in tree_on(disk).tables()}
-    kept = {name for name in names_of(disk) if not name.endswith(".damaged")}
+    kept = {name for name in names_of(disk) if not name.endswith(".damaged")} - {SYNCED}
     logs = {name for name in kept if name.startswith("wal")}
     assert kept == tables | logs | {CURRENT, RESERVE, manifest_of_current(disk)}
 

@@ -146,6 +146,7 @@ def test_a_change_that_is_interrupted_leaves_no_wrong_sizes(
     assert cache.get(b"b") == b"2"
 
 
+@pytest.mark.slow
 def test_threads_see_no_value_that_was_replaced() -> None:
     """One thread writes each key and must find its newest value, or none, while others read the
     same keys and move them between the generations."""

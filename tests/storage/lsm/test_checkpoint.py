@@ -98,6 +98,7 @@ def test_half_a_checkpoint_is_told_and_never_passes_for_a_store(operation: Opera
     assert 0 < whole < 12
 
 
+@pytest.mark.slow
 def test_a_crash_at_every_call_never_leaves_what_passes_for_a_store() -> None:
     disk = SimulatedDisk()
     engine = open_store(disk, TINY)
@@ -142,6 +143,7 @@ def with_a_frozen_memtable() -> tuple[SimulatedDisk, LSMEngine, Rows]:
     return disk, engine, rows
 
 
+@pytest.mark.slow
 def test_a_checkpoint_that_ends_before_its_flush_is_no_whole_store() -> None:
     """It could be opened as a store that lacked rows, and reported nothing."""
     disk, engine, rows = with_a_frozen_memtable()

@@ -194,6 +194,7 @@ def test_a_batch_that_is_written_later_is_caught() -> None:
         campaign(broken(Hasty)).crash_everywhere()
 
 
+@pytest.mark.slow
 def test_a_batch_in_pieces_is_caught_and_the_failure_tells_how_to_see_it_again() -> None:
     with pytest.raises(Broken, match=r"the rows are none of states") as caught:
         campaign(broken(Piecemeal)).crash_everywhere()
@@ -229,11 +230,13 @@ def test_a_full_disk_that_is_for_ever_is_caught(monkeypatch: pytest.MonkeyPatch)
         full_everywhere(script(1, extras=False), FULL)
 
 
+@pytest.mark.slow
 def test_writes_after_a_failed_one_are_caught() -> None:
     with pytest.raises(Broken, match=r"after one that failed|the rows are none of states"):
         fail_everywhere(broken(Forgiving))
 
 
+@pytest.mark.slow
 def test_an_error_of_another_kind_is_caught() -> None:
     with pytest.raises(Broken, match=r"OSError: \[Errno 5\]"):
         fail_everywhere(broken(Leaky))
@@ -243,6 +246,7 @@ def flips_of_logs(store: SimulatedDisk) -> Iterator[Damage]:
     return (flip for flip in flips(store, every=7) if flip.path.name.startswith("wal"))
 
 
+@pytest.mark.slow
 def test_unchecked_bytes_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (framing, wal_batch):
         monkeypatch.setattr(module, "xxh3_64_intdigest", lambda *arguments: 0)

@@ -48,6 +48,7 @@ def fill(engine: LSMEngine, rows: Rows, batches: int) -> None:
         rows[b"%d" % n] = b"x" * 300
 
 
+@pytest.mark.slow
 def test_a_full_disk_at_every_byte() -> None:
     batches: list[list[Row]] = [[(b"%d" % n, b"x" * n), (b"last", b"%d" % n)] for n in range(5)]
     store, engine = one_row()
@@ -289,6 +290,7 @@ BATCHES = 12
 """Of few keys, so that there are flushes and merges."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lasts", [1, 3, 20])
 def test_at_any_moment(lasts: int) -> None:
     moment, struck = 0, lasts

@@ -60,6 +60,7 @@ def test_a_record_that_was_never_on_the_disk_is_not_missing() -> None:
         assert rows_of(engine) in ({b"a": b"1"}, {b"a": b"1", b"b": b"refused"})
 
 
+@pytest.mark.slow
 def test_a_store_that_was_never_opened_has_lost_nothing() -> None:
     for disk in interrupted(SimulatedDisk()):
         engine = open_store(disk)

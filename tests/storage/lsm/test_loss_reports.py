@@ -13,7 +13,7 @@ import pytest
 
 from dynamokv.errors import DiskFull, StorageError
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.storage.lsm.file_names import CURRENT, RESERVE, TEMPORARY
+from dynamokv.storage.lsm.file_names import CURRENT, RESERVE, SYNCED, TEMPORARY
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import Crash, Fault, Operation
@@ -62,6 +62,11 @@ def a_bit_in_the_log(disk: SimulatedDisk) -> None:
 
 
 def a_torn_tail(disk: SimulatedDisk) -> None:
+    disk.lose(STORE / SYNCED)
+    a_shortened_log(disk)
+
+
+def a_shortened_log(disk: SimulatedDisk) -> None:
     disk.cut(log_of(disk), len(listing(disk)[log_of(disk).name]) - 1)
 
 
@@ -94,6 +99,7 @@ Damage = Callable[[SimulatedDisk], None]
 DAMAGES: Final[list[Damage]] = [
     a_bit_in_the_log,
     a_torn_tail,
+    a_shortened_log,
     a_lost_table,
     a_damaged_table,
     a_lost_manifest,
@@ -112,6 +118,7 @@ def live(disk: SimulatedDisk) -> LSMEngine:
     return engine
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_wherever_a_life_ends(damage: Damage) -> None:
     """Twice in a row: the second of them may end at once."""
@@ -152,6 +159,7 @@ def is_told_or_taken_in(disk: SimulatedDisk) -> bool:
     return told
 
 
+@pytest.mark.slow
 def test_a_full_disk_without_a_reserve_loses_no_word() -> None:
     """Where the manifest cannot say it, what shows it stays, and nothing is written behind it."""
     kept = replay(BATCHES[:-1])

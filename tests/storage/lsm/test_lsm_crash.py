@@ -84,6 +84,7 @@ def test_the_script_has_flushes_and_merges(options: str) -> None:
     assert {"link table", "append wal-0", "replace CURRE"} <= names
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(("options", "sync_share"), [("tiny", 0.4), ("tiered", 1.0)])
 def test_a_crash_at_every_call(options: str, sync_share: float) -> None:
@@ -97,6 +98,7 @@ def test_a_crash_at_every_call(options: str, sync_share: float) -> None:
     assert report.recoveries > 40
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("full_error", "patience"), [(errno.ENOSPC, 0), (errno.EDQUOT, 3)])
 def test_a_disk_that_is_full_at_every_byte(full_error: int, patience: int) -> None:
     story = script(2, 14, options="tiny")
@@ -115,11 +117,13 @@ def test_a_failure_of_every_call(options: str) -> None:
     assert report.failures > 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", OPTIONS)
 def test_what_a_failed_sync_dropped_and_the_kernel_still_shows(options: str) -> None:
     assert fail_everywhere(script(3, 9, options=options), shown=True).failures > 10
 
 
+@pytest.mark.slow
 def test_damage_to_every_file() -> None:
     story = script(4, 14, options="tiny")
     flipped = damage_everywhere(story, partial(flips, every=173))

@@ -195,10 +195,12 @@ def check_many(count: int, operations: int) -> None:
     assert sum(run.merges for run in runs) > len(runs)
 
 
+@pytest.mark.slow
 def test_answers_do_not_depend_on_options() -> None:
     check_many(SEEDS, 200)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1000, 1004))
 def test_nor_on_threads(seed: int, tmp_path: Path) -> None:
     run = check(seed, RealFiles(), tmp_path / "store", background=True, count=300)

@@ -128,6 +128,7 @@ def test_a_missing_table_is_a_lost_range() -> None:
         engine.close()
 
 
+@pytest.mark.slow
 def test_a_table_with_a_damaged_end_loses_no_row() -> None:
     for meta in tree_on(story().disk).tables():
         name = f"table-{meta.number:08d}"
@@ -232,6 +233,7 @@ def lost_edit(disk: SimulatedDisk) -> None:
 CASES: Final[list[Damage]] = [damaged_log, damaged_table, lost_current, lost_edit, all_of_it]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", CASES)
 def test_a_crash_at_every_call_of_a_repair(damage: Damage) -> None:
     store, rows = moments("merge")[-1]
@@ -270,6 +272,7 @@ def check_after_crash(disk: SimulatedDisk, loss: Loss, rows: Rows, seen: set[byt
     engine.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", CASES)
 def test_without_room_it_is_repaired_later(damage: Damage) -> None:
     store, rows = moments("merge")[-1]
@@ -333,16 +336,15 @@ def test_a_member_opens_without_a_lost_table(tmp_path: Path) -> None:
     assert lost.with_name(lost.name + DAMAGED).read_bytes() == content
 
 
-def test_a_member_that_lost_its_identity_asks_for_a_restore(tmp_path: Path) -> None:
+def test_a_member_that_lost_its_identity_does_not_start(tmp_path: Path) -> None:
     with join(tmp_path) as node:
         address = node.address
-    # The address is the same, so the member does not write the topology again.
     with join(tmp_path, address):
         pass
-    for path in tables(tmp_path):
+    for path in (*tables(tmp_path), *tmp_path.glob("wal-*")):
         path.unlink()
     for _ in range(2):
-        with pytest.raises(dynamokv.CorruptionError, match="restore the whole data directory"):
+        with pytest.raises(dynamokv.CorruptionError, match="identity is lost"):
             join(tmp_path, address)
 
 

@@ -67,6 +67,7 @@ def exported(engine, partition, size_bytes):
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_any_history_of_writes_streams_and_restarts_equals_a_dict(seed):
     random, disk = Random(seed), SimulatedDisk(tracing=False)
@@ -101,6 +102,7 @@ def test_any_history_of_writes_streams_and_restarts_equals_a_dict(seed):
         assert all(engine.get(name) == model.get(name) for name in rows_of(partition, 30))
 
 
+@pytest.mark.slow
 def test_a_power_cut_at_any_call_leaves_all_rows_of_a_table_or_none():
     outcomes, calls = set(), 0
     while True:

@@ -287,6 +287,9 @@ class BackgroundJobs:
             )
 
 
+SYNC_SECONDS: Final = 1.0
+"""Interval of the thread that syncs the log ahead, and notes how far it is synced."""
+
 IDLE_SECONDS: Final = 60.0
 """Longest sleep of a thread. After it, the thread checks whether a table is due for scrubbing."""
 
@@ -381,4 +384,6 @@ class JobThreads:
         retry_at = self._steps.retry_at.get(kind, 0.0)
         if retry_at:
             return min(max(retry_at - self._clock(), 0.0), IDLE_SECONDS)
-        return IDLE_SECONDS if idle else 0.0
+        if not idle:
+            return 0.0
+        return SYNC_SECONDS if kind == "sync" else IDLE_SECONDS

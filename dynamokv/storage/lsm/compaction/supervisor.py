@@ -25,6 +25,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from dynamokv import forks
 from dynamokv.logs import get_logger
 from dynamokv.ports import FileSystem
 from dynamokv.resources import SHORTAGE
@@ -76,7 +77,7 @@ class Worker:
         self._directory = directory.absolute()
         self._files: FileSystem = RealFiles() if files is None else files
         self._command = worker_command(self._directory, niceness) if command is None else command
-        self._owner = os.getpid()
+        self._origin = forks.origin()
         self._lock = threading.Lock()
         self._closing = threading.Event()
         self._child: _Child | None = None
@@ -91,7 +92,7 @@ class Worker:
 
     def run(self, task: Task) -> Outcome:
         """Run a task and return its outcome. After ``close`` every task fails."""
-        if self._owner != os.getpid():
+        if self._origin.is_inherited:
             return Failed(
                 "the store was opened before fork(), so this child process cannot run its "
                 "background jobs",
@@ -121,7 +122,7 @@ class Worker:
     def close(self) -> None:
         """Kill the child, even during a job. A second call does nothing."""
         child = self._child
-        if self._owner != os.getpid():
+        if self._origin.is_inherited:
             # After a fork, the child belongs to the parent process.
             if child is not None:
                 child.forget()
@@ -192,12 +193,25 @@ class Worker:
 
 
 def worker_command(directory: Path, niceness: int = 10) -> list[str]:
-    """The command that starts a worker; empty if ``sys.executable`` is not an interpreter."""
-    if not sys.executable or getattr(sys, "frozen", False):
+    """The command that starts a worker; empty if there is no interpreter to run it."""
+    python = _interpreter()
+    if python is None:
         return []
     # -P: modules in the working directory must not be imported.
     module = "dynamokv.storage.lsm.compaction.worker"
-    return [sys.executable, "-P", "-m", module, str(directory), str(os.getpid()), str(niceness)]
+    return [python, "-P", "-m", module, str(directory), str(os.getpid()), str(niceness)]
+
+
+def _interpreter() -> str | None:
+    """The program of this Python. A server that embeds Python, such as uWSGI, puts its own path
+    into ``sys.executable``, and must not be started again."""
+    if getattr(sys, "frozen", False):
+        return None
+    if Path(sys.executable or "").name.lower().startswith("python"):
+        return sys.executable
+    name = f"python{sys.version_info.major}.{sys.version_info.minor}{sys.abiflags}"
+    paths = (Path(prefix, "bin", name) for prefix in (sys.exec_prefix, sys.base_exec_prefix))
+    return next((str(path) for path in paths if os.access(path, os.X_OK)), None)
 
 
 def worker_environment() -> dict[str, str]:

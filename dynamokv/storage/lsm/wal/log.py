@@ -20,6 +20,7 @@ from dynamokv.storage.lsm.compaction.jobs import LogPart
 from dynamokv.storage.lsm.file_names import Kind, file_name
 from dynamokv.storage.lsm.framing import FileKind, RecordType, encode_header
 from dynamokv.storage.lsm.record_writer import RecordWriter
+from dynamokv.storage.lsm.wal.synced_mark import SyncedMark
 
 
 class WriteAheadLog:
@@ -27,6 +28,7 @@ class WriteAheadLog:
 
     Attributes:
         writer: appends to the current file.
+        mark: how far the logs were synced.
         torn: the recovered log still has its torn tail, which is the evidence of a loss. Writes
             must wait until the loss is recorded elsewhere and the tail is removed (``cut``).
     """
@@ -38,6 +40,7 @@ class WriteAheadLog:
         self._first_sequence = 1
         self.torn = False
         self.writer = RecordWriter(directory, RecordType.BATCH)
+        self.mark = SyncedMark(files, directory)
 
     def begin(self, number: int, proven: int | None = None) -> None:
         """Switch to a new log with this number. The caller has synced the current one, if any.
@@ -90,6 +93,10 @@ class WriteAheadLog:
         """
         self.writer.cut()
         self.torn = False
+
+    def mark_synced(self) -> None:
+        """Note how far the log is synced now. Any thread may call."""
+        self.mark.advance(self.writer.synced_sequence)
 
     def part(self) -> LogPart:
         """The current log, up to its last record."""

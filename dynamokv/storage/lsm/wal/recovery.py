@@ -9,6 +9,7 @@ The rules, which ``docs/formats/wal.md`` explains:
 - Invalid bytes at the end of a log are a torn tail: a write that a crash interrupted. They are
   ignored. But if the next log starts at a later sequence, they were a complete record, which is
   lost.
+- So were those below the synced mark (``synced_mark.py``), also at the end of the last log.
 - An interrupted opening leaves a next log as well. Its header claims only the batches in tables,
   because what that opening read may never have been on the disk. So such a log proves no loss.
 - All other invalid bytes are damage. The valid rows around them count, and the file is kept for
@@ -54,9 +55,10 @@ class FoundLogs:
 
 
 def recover_logs(
-    files: FileSystem, directory: Path, numbers: Sequence[int], sequence: int
+    files: FileSystem, directory: Path, numbers: Sequence[int], sequence: int, synced: int = 0
 ) -> FoundLogs:
     """Read these logs, oldest first. ``sequence``: that of the first record that is in no table.
+    All records below ``synced`` were on the disk.
 
     Raises:
         CorruptionError: a log is of a newer format version.
@@ -65,6 +67,8 @@ def recover_logs(
     recovery = _Recovery(files, directory, sequence)
     for number in numbers:
         recovery.replay(number, last=number == numbers[-1])
+    if numbers and recovery.found.sequence < synced:
+        recovery.lost_end(synced)
     return recovery.found
 
 
@@ -113,6 +117,18 @@ class _Recovery:
         if last:
             found.last_salt = header.salt
         found.logs.append(LogPart(number, end, first, found.sequence))
+
+    def lost_end(self, synced: int) -> None:
+        """The last log ends before records that were synced."""
+        found = self.found
+        self._check_previous_tail(missed=True)
+        last = found.logs[-1]
+        reason = (
+            f"the write-ahead log ends before record {found.sequence}, but the records up to "
+            f"{synced - 1} were on the disk"
+        )
+        self._fault(file_name(Kind.WAL, last.number), last.size_bytes, reason)
+        found.sequence = synced
 
     def _check_previous_tail(self, *, missed: bool) -> None:
         """Decide on the tail of the previous log: if a record is missing now, it was damage."""

@@ -288,6 +288,7 @@ flushes = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=200)
 @given(flushes)
 def test_no_merge_changes_an_answer_in_either_style(
@@ -303,6 +304,7 @@ def test_no_merge_changes_an_answer_in_either_style(
         store.settle(options)
 
 
+@pytest.mark.slow
 @settings(max_examples=200)
 @given(flushes, st.sampled_from([OPTIONS, TIERED]), st.randoms(use_true_random=False))
 def test_merges_that_run_at_the_same_time_do_not_meet(
@@ -335,6 +337,7 @@ def test_merges_that_run_at_the_same_time_do_not_meet(
             assert store.answer() == answer
 
 
+@pytest.mark.slow
 def test_old_deletions_go_in_the_end() -> None:
     store = Store()
     rng = random.Random(3)

@@ -113,6 +113,7 @@ def test_close_ends_the_child_and_every_later_task(worker: Worker, tmp_path: Pat
     assert worker.pid is None
 
 
+@pytest.mark.slow
 def test_close_does_not_wait_for_a_job(worker: Worker, tmp_path: Path) -> None:
     outcome = begin_slowly(worker, tmp_path)
     pid = worker.pid
@@ -123,6 +124,7 @@ def test_close_does_not_wait_for_a_job(worker: Worker, tmp_path: Path) -> None:
     assert unfinished(FILES, tmp_path) == []
 
 
+@pytest.mark.slow
 def test_a_killed_child_is_replaced_and_leaves_nothing(worker: Worker, tmp_path: Path) -> None:
     outcome = begin_slowly(worker, tmp_path)
     first = worker.pid
@@ -149,6 +151,7 @@ def test_a_child_that_died_while_idle_costs_nothing(worker: Worker, tmp_path: Pa
     assert worker.pid != first
 
 
+@pytest.mark.slow
 def test_a_job_that_two_children_died_of_is_done_here(
     worker: Worker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -202,6 +205,19 @@ def test_where_no_child_can_be_started_the_work_is_done_here(
         assert isinstance(worker.run(task(merge(tmp_path))), Built)
         assert worker.pid is None
     worker.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("executable", ["/usr/bin/uwsgi", ""])
+def test_a_server_that_embeds_python_is_not_taken_for_it(executable, tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "executable", executable)
+    worker = Worker(tmp_path)
+    assert isinstance(worker.run(task(merge(tmp_path))), Built)
+    assert worker.pid is not None
+    worker.close()
+    monkeypatch.setattr(sys, "exec_prefix", str(tmp_path))
+    monkeypatch.setattr(sys, "base_exec_prefix", str(tmp_path))
+    assert supervisor.worker_command(tmp_path) == []
 
 
 def test_after_a_shortage_of_descriptors_there_is_a_child_again(
@@ -264,6 +280,7 @@ def test_a_child_that_speaks_in_riddles_is_ended(
     worker.close()
 
 
+@pytest.mark.slow
 def test_work_that_is_done_here_ends_with_close(tmp_path: Path) -> None:
     worker = Worker(tmp_path, command=[])
     outcome = begin_slowly(worker, tmp_path)
@@ -306,6 +323,7 @@ def fork_with_a_child(directory: Path) -> None:
     worker.close()
 
 
+@pytest.mark.slow
 def test_a_forked_copy_leaves_the_child_alone(tmp_path: Path) -> None:
     ended = subprocess.run(
         [sys.executable, "-W", "error", "-c", FORKS, str(tmp_path)],

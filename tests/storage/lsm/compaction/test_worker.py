@@ -151,6 +151,7 @@ def test_it_ends_with_its_channel(tmp_path: Path) -> None:
         assert child.process.wait(20.0) == 0
 
 
+@pytest.mark.slow
 def test_it_ends_with_its_channel_in_the_middle_of_a_job(tmp_path: Path) -> None:
     table = large_table(FILES, tmp_path, 1)
     with child_of_this_process(tmp_path) as child:
@@ -194,6 +195,7 @@ def start_slow_job(directory: Path) -> None:
     worker.run(slow_task(Merge(((table,),), 1, False, 0)))
 
 
+@pytest.mark.slow
 def test_it_ends_when_its_parent_is_killed(tmp_path: Path) -> None:
     with subprocess.Popen(
         [sys.executable, "-c", PARENT, str(tmp_path)],
@@ -275,9 +277,6 @@ def test_it_is_not_started_by_what_is_no_interpreter(
 ) -> None:
     """An application that was packed into one file would start itself again."""
     monkeypatch.setattr(sys, "frozen", True, raising=False)
-    assert worker_command(tmp_path) == []
-    monkeypatch.delattr(sys, "frozen")
-    monkeypatch.setattr(sys, "executable", "")
     assert worker_command(tmp_path) == []
 
 

@@ -54,6 +54,7 @@ EDIT = Edit((1, 2), ((0, META),), 4, 5, 6, (LOST,), ((b"a", b"b"),), forgot=True
 FIELDS = cbor2.loads(encode_edit(EDIT))
 
 
+@pytest.mark.slow
 @given(EDITS)
 def test_an_edit_is_read_as_it_was_written(edit: Edit) -> None:
     assert decode_edit(encode_edit(edit)) == edit
@@ -90,6 +91,7 @@ ANYTHING = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(ANYTHING | st.dictionaries(st.integers(1, 8), ANYTHING))
 def test_any_item_is_an_edit_or_an_error(item: Any) -> None:
     check_refused(cbor2.dumps(item))

@@ -63,6 +63,7 @@ def test_the_story_is_what_the_tests_need() -> None:
 # Lost edits: the files that they were about tell.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["flush", "merge"])
 def test_the_last_edit_is_lost_and_the_files_are_deleted(kind: str) -> None:
     for moment, rows in moments(kind):
@@ -83,6 +84,7 @@ def test_the_last_edit_is_damaged_by_one_bit() -> None:
         engine.close()
 
 
+@pytest.mark.slow
 def test_the_last_edit_is_lost_and_some_files_are_not_deleted_yet() -> None:
     """A crash between two deletions, and a manifest that the disk has lost the end of."""
     for moment, rows, edit in story().moments:
@@ -95,6 +97,7 @@ def test_the_last_edit_is_lost_and_some_files_are_not_deleted_yet() -> None:
             check_repaired(disk, rows)
 
 
+@pytest.mark.slow
 def test_an_edit_in_the_middle_is_lost() -> None:
     """Whatever was lost, nothing is made up, and it is told."""
     disk = story().closed()
@@ -208,6 +211,7 @@ def test_leftover_tables_never_come_back() -> None:
         check_files(disk)
 
 
+@pytest.mark.slow
 def test_leftover_tables_never_come_back_behind_a_lost_edit() -> None:
     for moment, rows in moments("merge"):
         disk = copy_of(moment)

@@ -95,6 +95,7 @@ def test_a_cut_at_every_byte_is_an_edit_that_was_not_made() -> None:
             assert reasons(found) == ["the manifest does not begin with the full list of SSTables"]
 
 
+@pytest.mark.slow
 def test_every_flipped_bit() -> None:
     places = records(DATA)
     for bit in range(len(DATA) * 8):

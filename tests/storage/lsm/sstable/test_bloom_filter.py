@@ -97,6 +97,7 @@ print(table.filter_passes, hash("salted"))
 """
 
 
+@pytest.mark.slow
 def test_another_process_finds_the_same(tmp_path: Path) -> None:
     """A hash that differs between processes would call keys absent in every process but one."""
     path = tmp_path / "table"

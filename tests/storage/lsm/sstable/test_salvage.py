@@ -126,6 +126,7 @@ def test_behind_a_bad_length_all_is_lost_without_the_index(
     assert files.largest <= meta.size_bytes, "nothing is allocated for a length that cannot be"
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_loses_no_more_than_it_says(path: Path, meta: TableMeta) -> None:
     losses = set()
     for bit in range(8 * meta.size_bytes):

@@ -76,6 +76,7 @@ def check(table: Table, rows: list[Row], seed: int = 0) -> None:
         assert all_rows(table, start) == [row for row in rows if start <= row[0]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FORMATS)
 def test_random_rows(tmp_path: Path, form: Format) -> None:
     rows = random_rows(form.block_bytes)
@@ -226,6 +227,7 @@ def test_a_closed_table_is_closed(tmp_path: Path) -> None:
         get(table, b"apple")
 
 
+@pytest.mark.slow
 def test_any_number_of_threads_read(tmp_path: Path) -> None:
     rows: list[Row] = [(b"%06d" % i, b"%d" % i * 20) for i in range(5000)]
     meta = build(tmp_path / "table", rows, Format(1024, Compression.ZSTD, 12))

@@ -87,6 +87,7 @@ def check_rows(table: Table, rows: list[Row]) -> None:
         assert read == rows
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "rows", "answers"), [(FORMAT, ROWS, ANSWERS), (PACKED, SIMILAR, PACKED_ANSWERS)]
 )
@@ -115,6 +116,7 @@ def test_every_flipped_bit_is_found_or_does_no_harm(
     assert open_table(path, meta).verify() == []
 
 
+@pytest.mark.slow
 def test_every_truncation_is_found(path: Path, meta: TableMeta) -> None:
     data = path.read_bytes()
     for size in range(len(data)):

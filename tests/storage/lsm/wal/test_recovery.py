@@ -74,6 +74,7 @@ def test_the_samples_are_what_the_tests_need() -> None:
         check_clean(copy_of(disk), replay(BATCHES))
 
 
+@pytest.mark.slow
 def test_a_log_cut_at_every_byte() -> None:
     ends = [HEADER_BYTES, *(item.end for item in records(DATA))]
     for size in range(len(DATA) + 1):
@@ -103,6 +104,7 @@ def test_a_tail_of_zeros_is_cut() -> None:
     check_clean(disk, replay(BATCHES))
 
 
+@pytest.mark.slow
 def test_every_flipped_bit() -> None:
     for bit in range(0, len(DATA) * 8, 3):
         disk = with_log(flipped(DATA, bit))
@@ -122,6 +124,7 @@ def test_every_flipped_bit() -> None:
             check_clean(disk, rows)
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_of_a_log_that_is_not_the_last() -> None:
     store = two_logs()
     first = names_of(store, "wal")[0]
@@ -139,6 +142,7 @@ def test_every_flipped_bit_of_a_log_that_is_not_the_last() -> None:
         engine.close()
 
 
+@pytest.mark.slow
 def test_a_log_that_is_not_the_last_has_no_torn_tail() -> None:
     """The next one was begun after it was synced, so a cut is damage, also between records."""
     store = two_logs()

@@ -65,6 +65,7 @@ def test_any_piece_gives_the_same_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     assert whole[1] == ROWS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("piece_bytes", [40, 1000])
 def test_every_flipped_bit_and_every_cut_is_noticed(
     monkeypatch: pytest.MonkeyPatch, piece_bytes: int

@@ -1,0 +1,84 @@
+"""The synced mark: a small file that says how far the logs were on the disk.
+
+A log that has lost its end looks like one whose last write was interrupted. The mark tells the two
+apart: a crash never takes a record that was synced.
+
+::
+
+    SYNCED = version u8 = 1 | damaged u8 | sequence u64 | checksum u64
+
+Rules:
+    - The mark is written after the sync that it reports, so it never claims too much. It may claim
+      too little, or be torn or missing. So it needs no sync, and no write waits for it.
+    - ``damaged`` keeps the finding of an opening until the member has handled it, because the
+      opening removes the evidence. This flag is synced.
+"""
+
+from __future__ import annotations
+
+import threading
+from contextlib import closing, suppress
+from pathlib import Path
+from struct import Struct
+from typing import Final
+
+from xxhash import xxh3_64_digest
+
+from dynamokv.ports import FileSystem
+from dynamokv.storage.lsm.atomic_files import write_file
+from dynamokv.storage.lsm.faults import read_or_fault
+from dynamokv.storage.lsm.file_names import SYNCED
+
+VERSION: Final = 1
+_FIELDS: Final = Struct(">B?Q")
+
+
+def encode_mark(sequence: int, *, damaged: bool) -> bytes:
+    fields = _FIELDS.pack(VERSION, damaged, sequence)
+    return fields + xxh3_64_digest(fields)
+
+
+def decode_mark(data: bytes) -> tuple[int, bool]:
+    """The sequence and the flag; 0 and False for bytes that are no mark."""
+    fields, checksum = data[: _FIELDS.size], data[_FIELDS.size :]
+    if checksum != xxh3_64_digest(fields) or fields[0] != VERSION:
+        return 0, False
+    _, damaged, sequence = _FIELDS.unpack(fields)
+    return sequence, damaged
+
+
+class SyncedMark:
+    """The mark of one store.
+
+    Attributes:
+        sequence: all records below it were synced.
+        damaged: an opening found a log or the manifest damaged, and that is not handled yet.
+    """
+
+    def __init__(self, files: FileSystem, directory: Path) -> None:
+        self._files = files
+        self._path = directory / SYNCED
+        self._lock = threading.Lock()
+        self.sequence, self.damaged = 0, False
+
+    def read(self) -> None:
+        """Raises ``OSError`` for an error that may be temporary."""
+        data, _ = read_or_fault(self._files, self._path.parent, SYNCED)
+        self.sequence, self.damaged = decode_mark(data)
+
+    def advance(self, sequence: int) -> None:
+        """Note that all records below this sequence are synced. Any thread may call. If the disk
+        refuses, the next call tries again."""
+        with self._lock, suppress(OSError):
+            if sequence > self.sequence and not self.damaged:
+                with closing(self._files.open_append(self._path)) as file:
+                    file.truncate(0)
+                    file.append(encode_mark(sequence, damaged=False))
+                self.sequence = sequence
+
+    def set_damaged(self, damaged: bool) -> None:
+        """Set or clear the flag, durably. Raises ``OSError``."""
+        with self._lock:
+            if damaged != self.damaged:
+                write_file(self._files, self._path, [encode_mark(self.sequence, damaged=damaged)])
+                self.damaged = damaged
