@@ -61,17 +61,12 @@ class DamagedPartitions(dict[int, Damage]):
 
     Args:
         fresh: list to which each partition with new damage is appended.
-
-    Attributes:
-        overwritten: partitions in which another copy took the place of an unreadable atomic key,
-            each with the owners that were compared since. It may be readable again before that.
     """
 
     def __init__(self, reader: Reader, fresh: list[int]) -> None:
         super().__init__()
         self._reader = reader
         self._fresh = fresh
-        self.overwritten: dict[int, set[NodeId]] = {}
 
     def begin(self, partition: int) -> Damage:
         """Record new damage of a partition. No owner has sent its copy yet."""
@@ -103,8 +98,7 @@ class DamagedPartitions(dict[int, Damage]):
 
     def has_loss(self, partition: int) -> bool:
         """Whether a partition is damaged, also if only the store knows that so far."""
-        known = partition in self or partition in self.overwritten
-        return known or bool(self._reader.quarantined() and self._lost(partition))
+        return partition in self or bool(self._reader.quarantined() and self._lost(partition))
 
     def text(self) -> str:
         """Which partitions cannot be read, for operators; empty if there are none."""

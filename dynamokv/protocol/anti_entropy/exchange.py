@@ -100,6 +100,7 @@ class ExchangeSession:
         refused: the peer has no tree of this partition now. It starts an exchange when it has one.
         repaired: number of keys repaired on either side.
         skipped: number of keys that could not be fetched or pushed.
+        unpushed: those of them that the peer refused to store.
         damage: as above.
         version: of the requests of this session.
     """
@@ -124,7 +125,7 @@ class ExchangeSession:
         self.failed = False
         self.refused = False
         self.repaired = 0
-        self.skipped = 0
+        self.skipped = self.unpushed = 0
         self.damage = damage
         self._state = state
         self._new_id = new_id
@@ -241,6 +242,7 @@ class ExchangeSession:
         else:
             wanted = self._fetch if type(sent) is Fetch else self._push
             del wanted[: self._taken]
+            self.unpushed += type(sent) is Replicate
             self._skip()
         self.due = now
         return []

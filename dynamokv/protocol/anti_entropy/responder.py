@@ -89,12 +89,12 @@ class ExchangeResponder:
         return []
 
     def on_roots(self, peer: bytes, question: CompareRoots) -> list[Effect]:
-        """Answer a member which partitions are equal."""
-        trees = self.state.trees
+        """Answer a member which partitions are equal. Those in doubt prove nothing."""
+        trees, in_doubt = self.state.trees, self.state.doubt.partitions
         if not self.state.is_member(peer):
             return []
         pairs = zip(question.partitions, question.roots, strict=False)
-        same = [partition for partition, root in pairs if trees.root(partition) == root]
+        same = [p for p, root in pairs if trees.root(p) == root and p not in in_doubt]
         return [Send(peer, SameRoots(question.id, same))]
 
     def forget(self, peer: bytes) -> None:

@@ -23,6 +23,8 @@ Rules:
       no owner could restore stay lost.
     - A next owner compares its copy with all owners. That is how it gets the data that no
       stream has brought (``range_transfer``).
+    - A partition in doubt is compared with all its other owners, until each comparison has
+      succeeded (``doubt/``).
     - If many partitions are due with one peer, their roots are compared in one message first.
 """
 
@@ -143,8 +145,17 @@ class AntiEntropyScheduler:
 
     def schedule(self, partition: int) -> None:
         """Compare this partition with all its other owners as soon as the limits allow it."""
-        for peer in _others(self.state, partition):
+        for peer in self.state.other_owners(partition):
             self._schedule(peer, partition)
+
+    def schedule_doubted(self) -> None:
+        """Schedule the comparisons that the partitions in doubt still wait for."""
+        state = self.state
+        for partition in sorted(state.doubt.partitions.keys() & state.trees.by_partition):
+            for peer in state.other_owners(partition):
+                is_missing = peer not in state.doubt.partitions[partition]
+                if is_missing and (peer, partition) not in self.sessions:
+                    self._schedule(peer, partition)
 
     def on_stream_ended(self, partition: int, source: NodeId | None) -> None:
         """A stream has brought a partition from this owner, or was given up."""
@@ -161,7 +172,7 @@ class AntiEntropyScheduler:
         soon = self.state.clock.monotonic() + limits.EXCHANGE_AGAIN_SECONDS
         trees = self.state.trees
         for partition in [*trees.by_partition, *trees.unreadable]:
-            if peer in _others(self.state, partition):
+            if peer in self.state.other_owners(partition):
                 self._compare_later(peer, partition, soon)
         return []
 
@@ -176,7 +187,7 @@ class AntiEntropyScheduler:
 
     def _equal(self, peer: NodeId, partition: int) -> None:
         """This node has all that a peer holds. If that is proof enough, it asks no other one."""
-        self.state.trees.unreadable.overwritten.get(partition, set()).add(peer)
+        self.state.doubt.on_equal(peer, partition)
         if self.on_equal(peer, partition):
             for scheduled in self._scheduled.values():
                 scheduled.pop(partition, None)
@@ -260,7 +271,7 @@ class AntiEntropyScheduler:
         hint for it could be stored."""
         self._rounds_at = now + limits.EXCHANGE_BEAT_SECONDS
         if self._new_rounds:
-            others = {p: _others(self.state, p) for p in range(len(self.state.owners))}
+            others = {p: self.state.other_owners(p) for p in range(len(self.state.owners))}
             self.rounds, self._new_rounds = SlowRounds(self.state.node_id, others), False
         for partition in sorted(self.state.hints.unhinted):
             self.schedule(partition)
@@ -268,12 +279,7 @@ class AntiEntropyScheduler:
         for partition in list(self.state.trees.unreadable):
             # A lost row may be written again and lost again, so check the quarantine each time.
             self.state.trees.unreadable.now(partition)
-        overwritten = self.state.trees.unreadable.overwritten
-        for partition, compared in list(overwritten.items()):
-            if compared.issuperset(_others(self.state, partition)):
-                del overwritten[partition]
-            elif partition in self.state.trees.by_partition:
-                self.schedule(partition)
+        self.schedule_doubted()
         for peer, partition in self.rounds.next(self.state.up, now):
             self._schedule(peer, partition)
         self.state.trees.compared_at = self.rounds.compared_at()
@@ -290,7 +296,7 @@ class AntiEntropyScheduler:
         busy = {partition for _, partition in self.sessions}
         window = background_rate.part_of(limits.EXCHANGES_PER_PEER)
         for peer, scheduled in self._scheduled.items():
-            if peer not in state.up:
+            if peer not in state.up or peer in state.unheard:
                 continue
             effects += self._roots.ask(peer, scheduled, now)
             for partition in list(scheduled):
@@ -325,9 +331,10 @@ class AntiEntropyScheduler:
 
     def on_question(self, state: NodeState, peer: bytes, question: Question) -> list[Effect]:
         """Answer another owner that compares a partition. Its exchange makes a scheduled one
-        superfluous, except in a move, in which this node has to prove its own copy."""
+        superfluous, except in a move or in doubt, where this node has to prove its own copy."""
         peer = NodeId(peer)
         superfluous = question.partition in state.trees.by_partition
+        superfluous &= question.partition not in state.doubt.partitions
         if (
             superfluous
             and type(question) is CompareRoot
@@ -372,13 +379,16 @@ class AntiEntropyScheduler:
             return effects
         failed = session.failed
         if not failed and not session.skipped:
-            partition, others = session.partition, _others(self.state, session.partition)
+            partition, others = session.partition, self.state.other_owners(session.partition)
             unreadable = self.state.trees.unreadable
             mended = unreadable.given_by(session.peer, partition, session.damage, others)
             if mended is not None:
                 self.state.counters["partitions_mended"] += 1
                 effects = [*effects, LiftQuarantine(mended.lost)]
             self._equal(session.peer, session.partition)
+        elif not failed and session.skipped == session.unpushed:
+            # A peer with a full disk takes nothing, but it has given all that it holds.
+            self.state.doubt.on_equal(session.peer, session.partition)
         self._drop(session)
         self.state.counters["exchanges_given_up" if failed else "exchanges"] += 1
         now = self.state.clock.monotonic()
@@ -411,14 +421,6 @@ class AntiEntropyScheduler:
         self._startable = True
 
 
-def _others(state: NodeState, partition: int) -> list[NodeId]:
-    """The owners with which this node can compare a partition; none if it has no copy."""
-    if partition >= len(state.owners) or not state.holds(partition):
-        return []
-    owners = state.owners[partition]
-    return [o for o in owners if o != state.node_id and o in state.member_ids]
-
-
 def _is_new(state: NodeState, partition: int) -> bool:
     """Whether a partition moves to this node, which is no owner yet."""
     return state.node_id not in state.owners[partition]
@@ -426,7 +428,7 @@ def _is_new(state: NodeState, partition: int) -> bool:
 
 def _sources(state: NodeState, partition: int, *, everywhere: bool) -> list[NodeId]:
     """The owners with which this node compares a partition because it has changed."""
-    others = _others(state, partition)
+    others = state.other_owners(partition)
     move = state.topology.moves[partition] if state.topology is not None else None
     if move is None:
         # A move that has ended has proved the copies. Only a recovery changes all partitions.

@@ -195,6 +195,7 @@ class MerkleTrees:
         compared_at: when all trees were last compared with those of the other owners; None before
             that.
         kept: keys of stored trees, from the last clean shutdown or from this one.
+        was_written: a record has changed since ``doubt/witnesses.py`` last reset this.
         late: a record changed during the shutdown, so no tree is stored.
     """
 
@@ -208,7 +209,7 @@ class MerkleTrees:
         self.checked_at: float | None = None
         self.compared_at: float | None = None
         self.kept: list[bytes] = []
-        self.late = False
+        self.late = self.was_written = False
         self._reader = reader
         self._in_store: list[bytes] | None = None
 
@@ -316,6 +317,7 @@ class MerkleTrees:
             tree = by_partition.get(partition)
             if tree is not None:
                 tree.change(key, old, after[key])
+                self.was_written = True
             if partition == being_built:
                 assert build is not None
                 build.tree.change(key, old, after[key])

@@ -74,6 +74,7 @@ def test_an_answer_that_is_cut_is_asked_for_again(monkeypatch: pytest.MonkeyPatc
     assert pair.equal
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_one_key_among_a_million_moves_less_than_64_kib() -> None:
     """Of a million keys in a partition, those of the differing leaf are here. The others would be

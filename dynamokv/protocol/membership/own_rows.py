@@ -1,0 +1,142 @@
+"""Repair of damage outside the partitions that a member holds, which no other owner can restore.
+
+The member's own rows (``wire/keys.py``) have a second copy in its memory. So they are written
+again, and then the quarantine is lifted. If a row could not be read at the start, memory holds a
+safe substitute:
+
+::
+
+    terms      refusal of all terms so far (``atomic/terms.py``)
+    votes      none, and no new vote until the other voters have ended the epoch (``ballots.py``)
+    topology   that of another member (``joining.py``)
+    horizons   none; the other owners bring them back (``tombstone_gc/resync.py``)
+    copies     none; moves to this member begin again (``range_transfer/leftovers.py``)
+    doubt      all partitions are in doubt (``doubt/partitions.py``)
+    marks      none; a witness that remembers one puts the member in doubt (``doubt/marks.py``)
+    trees      built from the data
+    hints      given up; anti-entropy brings their targets what any owner has
+
+Rules:
+    - The rows are durable before the quarantine is lifted. Until then, a restart finds them
+      unreadable, and does not take a lost promise for none.
+    - A row without a value is deleted explicitly, because the store may keep an older version.
+    - Rows of partitions that have moved away are given up, once that topology is durable.
+    - Damage in a partition that this member holds is passed to anti-entropy, also if no read has
+      met it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from dynamokv.ports import Range, Row
+from dynamokv.protocol.effects import Effect, LiftQuarantine, OwnRowsStored, Report, Write
+from dynamokv.protocol.membership.ballots import Ballots
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.range_transfer.leftovers import Leftovers
+from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record_codec import encode
+from dynamokv.wire import codec
+from dynamokv.wire import keys as row_keys
+
+RETRY_SECONDS: Final = 5.0
+"""If the quarantine is still there after this time, the repair is repeated."""
+
+_VOTES: Final = (row_keys.VOTES_ROW, row_keys.VOTES_ROW + b"\0")
+_HINTS: Final = (row_keys.HINTS, row_keys.END_OF_HINTS)
+
+
+def topology_row(topology: RingRecord) -> Row:
+    return row_keys.TOPOLOGY_ROW, codec.encode(encode(topology))
+
+
+class OwnRowRepair:
+    """The repair of one member.
+
+    Args:
+        write_identity: returns the write of the identity row.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        ballots: Ballots,
+        leftovers: Leftovers,
+        write_identity: Callable[[], Effect],
+    ) -> None:
+        self.state = state
+        self._ballots = ballots
+        self._leftovers = leftovers
+        self._write_identity = write_identity
+        self._retry_at = 0.0
+
+    def tick(self, now: float) -> list[Effect]:
+        """Write the own rows again that the store has quarantined."""
+        state, topology = self.state, self.state.topology
+        quarantined = state.reader.quarantined()
+        if not quarantined or topology is None or state.stored_epoch < topology.epoch:
+            return []
+        emptied = self._leftovers.partitions
+        held = [p for p in range(topology.partitions) if state.holds(p) and p not in emptied]
+        self._report_to_anti_entropy(held, quarantined)
+        waiting = list(map(row_keys.partition_range, held))
+        lost = _without(quarantined, [*waiting, _VOTES] if self._ballots.forgot else waiting)
+        if not lost or not state.writable or now < self._retry_at:
+            return []
+        self._retry_at = now + RETRY_SECONDS
+        rows = [row for row in self._rows(topology) if _has(lost, row[0])]
+        # The identity is in the same batch, or in an earlier one.
+        first = [self._write_identity()] if _has(lost, row_keys.IDENTITY_ROW) else []
+        return [*first, Write(state.reader.stage(rows), OwnRowsStored(lost), synced=True)]
+
+    def on_stored(self, event: OwnRowsStored) -> list[Effect]:
+        state = self.state
+        text = "repaired a damaged part of this member's store, which held none of its keys"
+        if _overlaps(event.lost, _HINTS):
+            state.hints.unhinted.update(range(len(state.owners)))
+            text += "; if it held hints for other members, these are lost"
+        return [LiftQuarantine(event.lost), Report("storage", "WARNING", text)]
+
+    def _report_to_anti_entropy(self, held: list[int], quarantined: Sequence[Range]) -> None:
+        """A compaction or a scrub finds damage without a failed read. A partition without a tree
+        is left to the tree builder, because its quarantine may just be lifted."""
+        state = self.state
+        for partition in state.trees.by_partition.keys() & held:
+            if _overlaps(quarantined, row_keys.partition_range(partition)):
+                state.horizons.doubt(partition)
+                state.damaged_read([partition])
+
+    def _rows(self, topology: RingRecord) -> list[Row]:
+        """The own rows as they are in memory, without the identity."""
+        state = self.state
+        return [
+            *state.terms.rows(topology.versions),
+            *self._leftovers.rows(topology.partitions),
+            *state.horizons.rows(topology.partitions),
+            *state.doubt.rows(),
+            *[state.marks.row(peer) for peer in state.member_ids if peer != state.node_id],
+            topology_row(topology),
+            self._ballots.row(),
+        ]
+
+
+def _has(ranges: Iterable[Range], key: bytes) -> bool:
+    return any(start <= key < end for start, end in ranges)
+
+
+def _overlaps(ranges: Iterable[Range], other: Range) -> bool:
+    return any(start < other[1] and other[0] < end for start, end in ranges)
+
+
+def _without(ranges: Iterable[Range], holes: Sequence[Range]) -> list[Range]:
+    """What is left of ranges around these holes, which are in order and do not overlap."""
+    left: list[Range] = []
+    for first, end in ranges:
+        start = first
+        for hole, following in holes:
+            if hole < end and start < following:
+                left.append((start, hole))
+                start = following
+        left.append((start, end))
+    return [(start, end) for start, end in left if start < end]

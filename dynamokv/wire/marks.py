@@ -1,0 +1,33 @@
+"""Messages by which members remember how far each other's stores have come
+(``protocol/doubt/witnesses.py``).
+
+Rules: those of ``wire.messages``. They are sent only to members of feature level ``MARKS_LEVEL``.
+"""
+
+from __future__ import annotations
+
+from typing import Final, TypeAlias
+
+from dynamokv.classes import NamedTuple
+
+MARKS_LEVEL: Final = 2
+
+
+class Mark(NamedTuple):
+    """The sender's store holds this mark for the receiver; 0 only asks. Answered by ``Marked``.
+    ``run`` tells the sender's runs apart."""
+
+    run: int
+    mark: int
+    in_doubt: bool
+
+
+class Marked(NamedTuple):
+    """The highest mark that the sender has ever had from the receiver, and the sender's epoch."""
+
+    run: int
+    mark: int
+    epoch: int
+
+
+MarkMessage: TypeAlias = Mark | Marked
