@@ -16,7 +16,6 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-import os
 import resource
 import weakref
 from collections import deque
@@ -28,6 +27,7 @@ from typing import TYPE_CHECKING, Final
 
 import zmq
 
+from dynamokv import forks
 from dynamokv.resources import NO_DESCRIPTOR
 from dynamokv.threads import OwnThread
 from dynamokv.transport import nonblocking, parts
@@ -81,8 +81,8 @@ class Line:
         self._socket = socket
         self._monitor = socket.get_monitor_socket(_BREAKS, f"inproc://line-{next(_numbers)}")
         self._both = [(socket, _POLLIN), (self._monitor, _POLLIN)]
-        self._pid = os.getpid()
-        self._finalizer = weakref.finalize(self, _close, socket, self._monitor, self._pid)
+        self._origin = forks.origin()
+        self._finalizer = weakref.finalize(self, _close, socket, self._monitor, self._origin)
         self._finalizer.atexit = False
 
     @property
@@ -119,13 +119,13 @@ class Line:
     def close(self) -> None:
         """Close it. Only its user may, any number of times."""
         # Not by calling the finalizer, which does nothing once the interpreter is ending.
-        _close(self._socket, self._monitor, self._pid)
+        _close(self._socket, self._monitor, self._origin)
         self._finalizer.detach()
         self.is_open = False
 
 
-def _close(socket: zmq.Socket[bytes], monitor: zmq.Socket[bytes], pid: int) -> None:
-    if os.getpid() == pid:
+def _close(socket: zmq.Socket[bytes], monitor: zmq.Socket[bytes], origin: forks.Origin) -> None:
+    if not origin.is_inherited:
         # The monitor first, because libzmq may be about to report to it.
         with suppress(zmq.ZMQError):  # it is closed, or the end of the context has stopped it
             socket.disable_monitor()

@@ -17,7 +17,6 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-import os
 import warnings
 import weakref
 from collections.abc import Sequence
@@ -25,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 
 import zmq
 
-from dynamokv import limits, resources
+from dynamokv import forks, limits, resources
 from dynamokv.config import split_address
 from dynamokv.errors import AddressInUse, ConfigError
 from dynamokv.logs import get_logger
@@ -94,7 +93,9 @@ class ZeroMQTransport:
         # The finalizer refers to them too, because a context that is collected before its sockets
         # waits for them forever.
         self.sockets: set[zmq.Socket[bytes]] = set()
-        self._lost = weakref.finalize(self, _close_lost, self._context, self.sockets, os.getpid())
+        self._lost = weakref.finalize(
+            self, _close_lost, self._context, self.sockets, forks.origin()
+        )
         self._lost.atexit = False
         self._router: Router | None = None
         self._router_monitor: ConnectionMonitor | None = None
@@ -355,11 +356,11 @@ def _bind(socket: zmq.Socket[bytes], numbers: Sequence[str], port: int) -> int:
 
 
 def _close_lost(
-    context: zmq.Context[zmq.Socket[bytes]], sockets: set[zmq.Socket[bytes]], pid: int
+    context: zmq.Context[zmq.Socket[bytes]], sockets: set[zmq.Socket[bytes]], origin: forks.Origin
 ) -> None:
     """Finalizer of a transport that was never closed: peers must not take the process for a running
     member."""
-    if os.getpid() == pid:
+    if not origin.is_inherited:
         text = f"a dynamokv handle with {len(sockets)} sockets was dropped without being closed"
         warnings.warn(text, ResourceWarning, stacklevel=1)
         context.destroy(linger=0)

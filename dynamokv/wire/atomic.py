@@ -243,7 +243,8 @@ def decode(value: bytes) -> Register:
             "the stored value of an atomic key is truncated or has an unknown format: its format "
             f"is {form}, and this release reads {FORMAT}"
         )
-    return Register(term, version, expires_ms, crowded_ms, value[_HEAD.size : end], value[end:])
+    fields = (term, version, expires_ms, crowded_ms, value[_HEAD.size : end], value[end:])
+    return _new(Register, fields)
 
 
 def dated_token(wall_ms: int, unique: bytes) -> bytes:

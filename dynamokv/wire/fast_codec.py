@@ -1,5 +1,5 @@
 """Fast path of the codec: encodes and decodes the messages that replicas exchange for a single key,
-and encodes large answers.
+and the calls for one atomic key. It also encodes large answers.
 
 Nearly all traffic consists of these messages. The general schema can check any message, but costs
 more than all other work on these.
@@ -22,6 +22,7 @@ from dynamokv import limits
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
+from dynamokv.wire.atomic import TERM_BYTES, TOKEN_BYTES, Action, Propose
 
 STAMP: Final = 38
 """The tag of ``messages.Stamp``, which accompanies requests."""
@@ -40,6 +41,20 @@ _new: Final = tuple.__new__
 @lru_cache(maxsize=256)
 def _epoch_and_budget(epoch: int, budget_ms: int) -> bytes:
     return codec.encode(epoch) + codec.encode(budget_ms)
+
+
+@lru_cache(maxsize=1024)
+def _number(number: int) -> bytes:
+    """An integer of a kind that often repeats."""
+    return codec.encode(int(number))
+
+
+def _time(number: int) -> bytes:
+    """An id, a version or a time: nearly always 0, or of more than 32 bits."""
+    return b"\x1b" + _long(number) if number > U32_MAX else _number(number)
+
+
+_FLAGS: Final = (b"\xf4", b"\xf5")
 
 
 @lru_cache(maxsize=4096)
@@ -95,6 +110,32 @@ def _replicate(message: Any) -> Written:
     return b"\x86\x01\x1b%b%b\x81%b%b\x81%b" % fields, record
 
 
+def _propose(message: Any) -> Written:
+    id, epoch, budget_ms, term, keys, records = message
+    if len(keys) != 1 or len(records) != 1:
+        return None
+    key, record = keys[0], records[0]
+    told = _epoch_and_budget(epoch, budget_ms)
+    fields = (_before(len(term)), term, _before(len(key)), key, _before(len(record)))
+    return b"\x87\x18\x41%b%b%b%b\x81%b%b\x81%b" % (_time(id), told, *fields), record
+
+
+def _atomic_request(message: Any) -> Written:
+    id, epoch, budget_ms, names, action, content, expected, ttl_ms, keeps, token, again = message
+    if len(names) != 1:
+        return None
+    name, told = names[0], _epoch_and_budget(epoch, budget_ms)
+    first = (_time(id), told, _before(len(name)), name, _number(action), _before(len(content)))
+    rest = (_time(expected), _number(ttl_ms), _FLAGS[keeps], _before(len(token)), token)
+    return b"\x8c\x18\x3c%b%b\x81%b%b%b%b" % first, content, *rest, _FLAGS[again]
+
+
+def _atomic_done(message: Any) -> Written:
+    id, applied, version, content, expires_ms = message
+    first = (_time(id), _FLAGS[applied], _time(version), _before(len(content)))
+    return b"\x86\x18\x3d%b%b%b%b" % first, content, _time(expires_ms)
+
+
 @lru_cache(maxsize=16)
 def _life(life: int) -> bytes:
     return b"\x83" + codec.encode(STAMP) + codec.encode(life) + b"\x1a"
@@ -121,6 +162,9 @@ WRITERS: Final[dict[type[Any], Callable[[Any], Written]]] = {
     m.Same: _same,
     m.Stamp: _stamp,
     m.GetDone: _get_done,
+    Propose: _propose,
+    m.AtomicRequest: _atomic_request,
+    m.AtomicDone: _atomic_done,
 }
 
 
@@ -134,6 +178,9 @@ _ACKNOWLEDGEMENTS: Final[dict[bytes, type[Any]]] = {
 
 ACKNOWLEDGEMENT_BYTES: Final = 11
 
+_LAST_ACTION: Final = int(max(Action))
+_CONTENT_BYTES_MAX: Final = limits.VALUE_BYTES_MAX + 1
+
 
 def read_acknowledgement(body: bytes) -> Any:
     """The message in a list with a single acknowledgement; ``None`` for anything else of this
@@ -142,32 +189,28 @@ def read_acknowledgement(body: bytes) -> Any:
     return None if kind is None else _new(kind, (int.from_bytes(body[4:]),))
 
 
-def read(fields: Any) -> Any:
-    """The message in a decoded CBOR item, or ``None`` if the schema has to check it."""
-    if type(fields) is not list:
-        return None
-    if len(fields) == 2:
-        tag, id = fields
-        if type(id) is int and type(tag) is int and 0 <= id <= U64_MAX:
-            if tag == 2:
-                return _new(m.Replicated, (id,))
-            if tag == 5:
-                return _new(m.Same, (id,))
-        return None
-    if len(fields) != 6:
-        if len(fields) == 3 and type(fields[0]) is int and fields[0] == STAMP:
-            _, life, sent_ms = fields
-            if type(life) is type(sent_ms) is int and 0 <= life <= U64_MAX >= sent_ms >= 0:
-                return _new(m.Stamp, (life, sent_ms))
-        return None
+def _read_acknowledged(fields: list[Any]) -> Any:
+    tag, id = fields
+    if type(id) is int and 0 <= id <= U64_MAX:
+        return _new(m.Replicated if tag == 2 else m.Same, (id,))
+    return None
+
+
+def _read_stamp(fields: list[Any]) -> Any:
+    _, life, sent_ms = fields
+    if type(life) is type(sent_ms) is int and 0 <= life | sent_ms <= U64_MAX:
+        return _new(m.Stamp, (life, sent_ms))
+    return None
+
+
+def _read_for_replica(fields: list[Any]) -> Any:
     tag, id, epoch, budget_ms, keys, others = fields
     if not (
-        type(tag) is type(id) is type(epoch) is type(budget_ms) is int
+        type(id) is type(epoch) is type(budget_ms) is int
         and type(keys) is type(others) is list
         and len(keys) == 1 == len(others)
         and type(keys[0]) is bytes
-        and 0 <= id <= U64_MAX
-        and 0 <= epoch <= U64_MAX
+        and 0 <= id | epoch <= U64_MAX
         and 0 <= budget_ms <= limits.DURATION_MS_MAX
         and row_keys.are_data_rows(keys)
     ):
@@ -178,3 +221,70 @@ def read(fields: Any) -> Any:
     if tag == 1 and type(other) is bytes:
         return _new(m.Replicate, fields[1:])
     return None
+
+
+def _read_propose(fields: list[Any]) -> Any:
+    _, id, epoch, budget_ms, term, keys, records = fields
+    is_valid = (
+        type(id) is type(epoch) is type(budget_ms) is int
+        and type(keys) is type(records) is list
+        and len(keys) == 1 == len(records)
+        and type(term) is type(keys[0]) is type(records[0]) is bytes
+        and 0 <= id | epoch <= U64_MAX
+        and 0 <= budget_ms <= limits.DURATION_MS_MAX
+        and len(term) == TERM_BYTES
+        and row_keys.is_atomic_row(keys[0])
+    )
+    return _new(Propose, fields[1:]) if is_valid else None
+
+
+def _read_atomic_request(fields: list[Any]) -> Any:
+    _, id, epoch, budget_ms, names, action, content, expected, ttl_ms, keeps, token, again = fields
+    is_valid = (
+        type(id) is type(epoch) is type(budget_ms) is int
+        and type(action) is type(expected) is type(ttl_ms) is int
+        and type(keeps) is type(again) is bool
+        and type(names) is list
+        and len(names) == 1
+        and type(names[0]) is type(content) is type(token) is bytes
+        and 0 <= id | epoch | expected <= U64_MAX
+        and 0 <= budget_ms <= limits.DURATION_MS_MAX >= ttl_ms >= 0
+        and 0 <= action <= _LAST_ACTION
+        and len(content) <= _CONTENT_BYTES_MAX
+        and len(token) == TOKEN_BYTES
+        and row_keys.is_atomic_name(names[0])
+    )
+    return _new(m.AtomicRequest, fields[1:]) if is_valid else None
+
+
+def _read_atomic_done(fields: list[Any]) -> Any:
+    _, id, applied, version, content, expires_ms = fields
+    is_valid = (
+        type(id) is type(version) is type(expires_ms) is int
+        and type(applied) is bool
+        and type(content) is bytes
+        and 0 <= id | version | expires_ms <= U64_MAX
+        and len(content) <= _CONTENT_BYTES_MAX
+    )
+    return _new(m.AtomicDone, fields[1:]) if is_valid else None
+
+
+_READERS: Final[dict[tuple[int, int], Callable[[list[Any]], Any]]] = {
+    (1, 6): _read_for_replica,
+    (2, 2): _read_acknowledged,
+    (3, 6): _read_for_replica,
+    (5, 2): _read_acknowledged,
+    (STAMP, 3): _read_stamp,
+    (60, 12): _read_atomic_request,
+    (61, 6): _read_atomic_done,
+    (65, 7): _read_propose,
+}
+"""By the tag of an item, and its length. A reader returns ``None`` for invalid fields."""
+
+
+def read(fields: Any) -> Any:
+    """The message in a decoded CBOR item, or ``None`` if the schema has to check it."""
+    if type(fields) is not list or not fields or type(fields[0]) is not int:
+        return None
+    reader = _READERS.get((fields[0], len(fields)))
+    return None if reader is None else reader(fields)

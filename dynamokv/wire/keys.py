@@ -14,7 +14,8 @@ The last of these prefixes hold the node's own rows, which are never sent under 
     horizon  = 0xFFFC | partition u16                       0xFFFF: the write watermark
     tree     = 0xFFFD | partition u16
     hint     = 0xFFFE | node id of the target, 16 bytes | row
-    the node = 0xFFFF | 0 u8 | "identity", "topology" or "votes"
+    the node = 0xFFFF | 0 u8 | "identity", "topology", "votes" or "doubt"
+    marks    = 0xFFFF | 0 u8 | "marks" | node id of the other member, 16 bytes
 """
 
 from __future__ import annotations
@@ -56,6 +57,7 @@ END_OF_HINTS: Final = b"\xff\xff"
 IDENTITY_ROW: Final = b"\xff\xff\x00identity"
 TOPOLOGY_ROW: Final = b"\xff\xff\x00topology"
 VOTES_ROW: Final = b"\xff\xff\x00votes"
+DOUBT_ROW: Final = b"\xff\xff\x00doubt"
 
 END_OF_DATA: Final = b"\x80\x00\x00"
 """All data rows, of every possible partition, are below this key."""
@@ -67,12 +69,16 @@ _END_OF_DATA_BYTE: Final = END_OF_DATA[0]
 _KEYSPACE: Final = KEYSPACE_DATA
 _BUCKET_AT: Final = ROW_PREFIX_BYTES
 _ATOMIC: Final = 128
-_ATOMIC_FROM: Final = bytes((_ATOMIC,))
 
 LEASE_BUCKET: Final = "dynamokv.locks"
 """The atomic bucket of all locks and elections."""
 
 _LEASES: Final = bytes((_ATOMIC + len(LEASE_BUCKET),)) + LEASE_BUCKET.encode()
+
+BARRIER_BUCKET: Final = b"dynamokv.barriers"
+"""The bucket of the keys that barriers delete (``protocol/lost_write.py``). It holds no value."""
+
+_BARRIERS: Final = bytes((len(BARRIER_BUCKET),)) + BARRIER_BUCKET
 _ROW_BYTES_MIN: Final = _BUCKET_AT + 2
 _ROW_BYTES_MAX: Final = _BUCKET_AT + 1 + _KEY_MAX
 
@@ -123,6 +129,11 @@ def split_hint_row(key: bytes) -> tuple[NodeId, bytes]:
     return NodeId(key[len(HINTS) : end]), key[end:]
 
 
+def marks_row(peer: NodeId) -> bytes:
+    """The row key of what this member and another one remember of each other."""
+    return b"\xff\xff\x00marks" + peer
+
+
 def term_row(partition: int) -> bytes:
     """The row key of a partition's promised term."""
     return TERMS + partition.to_bytes(2)
@@ -151,7 +162,8 @@ def is_any_name(name: bytes) -> bool:
 
 def is_atomic_name(name: bytes) -> bool:
     """Whether these bytes are a valid name of an atomic key."""
-    return name[:1] >= _ATOMIC_FROM and is_name(bytes((name[0] - _ATOMIC,)) + name[1:])
+    bucket = name[0] - _ATOMIC if name else -1
+    return 0 <= bucket <= _BUCKET_MAX and 1 <= len(name) - 1 - bucket <= _KEY_MAX
 
 
 def is_lease_name(name: bytes) -> bool:
@@ -162,6 +174,10 @@ def is_lease_name(name: bytes) -> bool:
 def is_lease_row(key: bytes) -> bool:
     """Whether this is the key of the row of a lock or an election."""
     return key.startswith(_LEASES, ROW_PREFIX_BYTES)
+
+
+def is_barrier_row(key: bytes) -> bool:
+    return key.startswith(_BARRIERS, ROW_PREFIX_BYTES)
 
 
 def is_atomic_row(key: bytes) -> bool:

@@ -15,6 +15,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll
 from dynamokv.wire.blocks import BlockFetched, ChangesFetched
 from dynamokv.wire.messages import Message
+from dynamokv.wire.read_leases import DropCopies, WritesSettled
 from dynamokv.wire.rounds import Horizons, Round
 from dynamokv.wire.votes import Accept, Promise
 
@@ -44,6 +45,8 @@ _LISTS: Final[dict[type[Any], tuple[str, str]]] = {
     ClaimAll: ("keys", "terms"),
     ProposeAll: ("keys", "records"),
     Compared: ("keys", "keys"),
+    DropCopies: ("keys", "keys"),
+    WritesSettled: ("keys", "keys"),
 }
 """The two lists of byte strings in a message; a message with only one names it twice."""
 

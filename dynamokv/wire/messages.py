@@ -37,6 +37,7 @@ from dynamokv.wire.channels import ChannelMessage
 from dynamokv.wire.channels import Publish as Publish
 from dynamokv.wire.channels import Published as Published
 from dynamokv.wire.keys import partition_of
+from dynamokv.wire.marks import MarkMessage
 from dynamokv.wire.pages import Page as Page
 from dynamokv.wire.pages import ReadPage as ReadPage
 from dynamokv.wire.polls import Features as Features
@@ -44,6 +45,7 @@ from dynamokv.wire.polls import News as News
 from dynamokv.wire.polls import Poll as Poll
 from dynamokv.wire.polls import PollMessage
 from dynamokv.wire.probes import Probe, ProbeAck, ProbeFor, ProbeNack
+from dynamokv.wire.read_leases import LeaseMessage
 from dynamokv.wire.rounds import Agreed, Horizons, Round
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
 
@@ -122,11 +124,15 @@ class SlowDown(NamedTuple):
 
 class ChangeRequest(NamedTuple):
     """Mark a member as leaving, as lost, or as staying after all. Answered by ``TopologyReply`` or
-    ``JoinAnswer``. ``state`` is a ``ring.record.MemberState``."""
+    ``JoinAnswer``. ``state`` is a ``ring.record.MemberState``, or ``LEAVING_IF_SPARE``."""
 
     id: int
     node_id: bytes
     state: int
+
+
+LEAVING_IF_SPARE: Final = 100
+"""Leaving, but only if ``n`` other members stay. Earlier releases refuse it as an unknown state."""
 
 
 class RecoverRequest(NamedTuple):
@@ -199,6 +205,8 @@ class Management(IntEnum):
     LIMIT = 5
     """Only from workers of the member. ``members`` are a rate limit, empty for none, its bucket,
     and a text if it is for each client."""
+    LEAVE_IF_SPARE = 6
+    """``LEAVE``, but refused unless ``n`` other members stay."""
 
 
 class RefusedReason(IntEnum):
@@ -351,7 +359,7 @@ class Touch(NamedTuple):
 
     @property
     def names(self) -> tuple[bytes, ...]:
-        """It shares no request with others, and any member coordinates it."""
+        """It shares no request with others, and any member takes it."""
         return ()
 
 
@@ -576,6 +584,8 @@ Message: TypeAlias = (
     | PollMessage
     | StreamMessage
     | ChannelMessage
+    | MarkMessage
+    | LeaseMessage
 )
 
 

@@ -290,6 +290,11 @@ def dots_of(record: bytes) -> list[Dot]:
     return [Dot(*_ENTRY.unpack_from(record, at)) for at in offsets]
 
 
+def is_single(record: bytes) -> bool:
+    """Whether a record has exactly one version."""
+    return record[2:4] == _ONE
+
+
 def beside(record: bytes, joined: bytes) -> bytes:
     """The encoded context of ``joined``, if the only version of ``record`` has siblings there, or
     if a later write has replaced it and left others; else ``b""``."""

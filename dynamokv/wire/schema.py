@@ -28,7 +28,7 @@ from dynamokv.merkle import messages as trees
 from dynamokv.merkle.messages import CompareKeys, CompareLeaves, CompareRoot, CompareRoots
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT, LEAVES, SUM_BYTES
 from dynamokv.types import NODE_ID_BYTES, Consistency
-from dynamokv.wire import atomic, blocks, pages, probes, rounds, votes
+from dynamokv.wire import atomic, blocks, marks, pages, probes, read_leases, rounds, votes
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import (
@@ -289,6 +289,15 @@ _TAGS: tuple[tuple[int, type[Any], tuple[Kind, ...]], ...] = (
     (81, m.Page, (NUMBER, POSITION, ROWS, BLOBS, PAGE_CONTENT, BLOBS, FLAG)),
     (82, blocks.FetchChanges, (NUMBER, NUMBER, NUMBERS, CURSOR)),
     (83, blocks.ChangesFetched, (NUMBER, CURSOR, ROWS, BLOBS)),
+    (84, marks.Mark, (NUMBER, NUMBER, FLAG)),
+    (85, marks.Marked, (NUMBER, NUMBER, NUMBER)),
+    (86, read_leases.LeaseRequest, (NUMBER, NUMBER, NUMBER, NUMBER, DURATION)),
+    (87, read_leases.LeaseGranted, (NUMBER, NUMBER, DURATION, NUMBER, NUMBER)),
+    (88, read_leases.LeaseRefused, (NUMBER, DURATION)),
+    (89, read_leases.LeaseReturned, (NUMBER, NUMBER)),
+    (90, read_leases.DropCopies, (NUMBER, ROWS, NUMBERS)),
+    (91, read_leases.CopiesDropped, (NUMBER,)),
+    (92, read_leases.WritesSettled, (NUMBER, NUMBER, ROWS, NUMBERS)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}
@@ -320,6 +329,8 @@ _PARALLEL: dict[type[Any], tuple[str, ...]] = {
     m.Page: ("keys", "records"),
     m.Poll: ("handles", "names"),
     m.News: ("handles", "records", "seals"),
+    read_leases.DropCopies: ("keys", "record_digests"),
+    read_leases.WritesSettled: ("keys", "record_digests"),
 }
 """Lists of a message that must have the same length as its first one. Those in ``_MAY_BE_EMPTY``
 may also be empty."""
@@ -501,6 +512,8 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     Accept: Trait.NEEDS_STORED_TOPOLOGY,
     Probe: Trait.NONE,
     ProbeFor: Trait.NONE,
+    # Read leases. Without an answer, the lease runs out.
+    read_leases.DropCopies: Trait.NONE,
 }
 
 CALL_ANSWERS: Final = frozenset(

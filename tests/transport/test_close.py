@@ -87,6 +87,7 @@ async def test_close_with_a_frozen_peer() -> None:
         assert seconds_to_close(end) < limits.CLOSE_SECONDS_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_frozen_peer_is_noticed_while_it_is_frozen() -> None:
     with ends(1) as (end,), peer_process() as (process, address):
@@ -99,6 +100,7 @@ async def test_a_frozen_peer_is_noticed_while_it_is_frozen() -> None:
         await until_async(lambda: end.up[b"peer"], "it is back")
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_nothing_is_left_behind() -> None:
     """Sockets, their monitors, libzmq's threads: all of it goes, also after failures."""
@@ -166,6 +168,7 @@ def test_one_that_nobody_closed_does_not_hang_the_process() -> None:
     assert any("dropped without being closed" in str(warning.message) for warning in caught)
 
 
+@pytest.mark.slow
 def test_a_process_that_forgets_to_close_still_ends() -> None:
     script = (
         "import asyncio\n"

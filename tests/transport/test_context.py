@@ -56,6 +56,7 @@ os._exit(0)
 """
 
 
+@pytest.mark.slow
 def test_threads_that_take_every_descriptor_do_not_end_the_process() -> None:
     """libzmq aborts within a second of this when descriptors are only looked for beforehand."""
     command = [sys.executable, "-c", GREEDY]

@@ -92,6 +92,7 @@ async def test_localhost_is_this_machine_in_both_families(address: str) -> None:
         await until_async(lambda: a.up.get(b"b"), "the link")
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_an_address_that_drops_packets_is_left_for_the_next() -> None:
     """An attempt was left to the operating system, which goes on for two minutes."""
@@ -121,6 +122,7 @@ async def test_a_peer_that_starts_late_is_found_at_any_of_its_addresses(
             await until_async(lambda: not a.up[b"b"], "the loss of the link")
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_peer_whose_name_moved_is_found_again() -> None:
     server = NameServer({"b.test": ["127.0.0.2"]})

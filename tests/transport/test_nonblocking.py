@@ -111,5 +111,6 @@ with dynamokv.join(secret=secret) as member:
 """
 
 
+@pytest.mark.slow
 def test_an_encrypted_ring_works_in_a_python_without_ctypes():
     subprocess.run([sys.executable, "-c", WITHOUT_CTYPES], check=True, timeout=SECONDS)

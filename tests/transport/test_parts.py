@@ -79,6 +79,7 @@ print(given_back, faults())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="about glibc's malloc")
 def test_the_memory_of_large_frames_is_kept() -> None:
     """Every copy of a value had to be cleared by the kernel, page by page."""
@@ -91,6 +92,7 @@ def test_the_memory_of_large_frames_is_kept() -> None:
     assert kept < given_back / 10
 
 
+@pytest.mark.slow
 def test_a_frame_that_takes_seconds_does_not_cost_the_link() -> None:
     """libzmq saw no whole message for the time of a heartbeat, and cut the connection. Made again,
     it met the same frame."""

@@ -169,6 +169,7 @@ def come_and_go(top: Path, numbers: range) -> None:
             assert kv.get("number") == number
 
 
+@pytest.mark.slow
 def test_members_restart(tmp_path: Path) -> None:
     come_and_go(tmp_path, range(0, 8, 7))
 
@@ -191,6 +192,7 @@ def outcome(process: subprocess.Popen[str]) -> str:
         return process.stdout.read()
 
 
+@pytest.mark.slow
 def test_clients_that_cannot_be_accepted_hear_so_in_time() -> None:
     with dynamokv.join("127.0.0.1:0") as kv:
         with descriptors_left(20) as hoard:

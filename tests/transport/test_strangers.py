@@ -39,6 +39,7 @@ async def test_garbage_is_counted_and_harmless(name: str) -> None:
         assert end.transport.handshakes_failed == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["http", "half a greeting", "nothing", "an older protocol"])
 @pytest.mark.asyncio
 async def test_who_does_not_greet_is_sent_away(name: str) -> None:

@@ -261,6 +261,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 def test_a_full_receive_queue_does_not_abort_the_process() -> None:
     done = subprocess.run(
         [sys.executable, "-c", FULL], capture_output=True, text=True, timeout=30, check=False

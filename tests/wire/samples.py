@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.merkle import messages as trees
 from dynamokv.types import Actor
-from dynamokv.wire import atomic, blocks, codec, frame, probes, rounds, votes
+from dynamokv.wire import atomic, blocks, codec, frame, marks, probes, read_leases, rounds, votes
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import atomic_name, name_of, row_key
 from dynamokv.wire.messages import Message
@@ -123,6 +123,15 @@ MESSAGES: tuple[Message, ...] = (
     m.Page(134, ROWS[1], ROWS, [b"record", b""], 2, [bytes(16), b""], True),
     blocks.FetchChanges(139, 140, [0, 141], ROWS[0]),
     blocks.ChangesFetched(142, ROWS[1], ROWS, [b"record", b""]),
+    marks.Mark(143, 144, True),
+    marks.Marked(145, 146, 147),
+    read_leases.LeaseRequest(148, 149, 150, 151, 152),
+    read_leases.LeaseGranted(153, 154, 155, 156, 157),
+    read_leases.LeaseRefused(158, 159),
+    read_leases.LeaseReturned(160, 161),
+    read_leases.DropCopies(162, ROWS, [163, 0]),
+    read_leases.CopiesDropped(164),
+    read_leases.WritesSettled(165, 166, ROWS, [167, 168]),
 )
 
 MODEST: tuple[Message, ...] = (

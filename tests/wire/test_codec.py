@@ -72,6 +72,7 @@ PLAUSIBLE = (b"\x01", cbor2.dumps(b"\x01\x02"), DATE, cbor2.dumps([1, 2]), cbor2
 """Contents, one of which each of cbor2's own tags would take."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("content", "step"), [(PLAUSIBLE[0], 1), (PLAUSIBLE[1], 5)])
 def test_every_short_tag(content: bytes, step: int) -> None:
     """All of them, and not those that today's cbor2 knows: a new release may learn others."""

@@ -40,6 +40,7 @@ TOKENS = pytest.mark.parametrize("token", [READ, WRITTEN], ids=["read", "written
 REFUSED = pytest.raises(ValueError, match="context")
 
 
+@pytest.mark.slow
 @given(states(), st.binary(max_size=40), st.binary(min_size=16, max_size=16))
 def test_what_was_read(state: KeyState, row_key: bytes, context_key: bytes) -> None:
     token = token_for(state, row_key, context_key)
@@ -47,6 +48,7 @@ def test_what_was_read(state: KeyState, row_key: bytes, context_key: bytes) -> N
     assert own_dot(token) is None
 
 
+@pytest.mark.slow
 @given(
     states(),
     st.lists(st.tuples(st.binary(min_size=8, max_size=8), st.integers(1, U64 - 1)), min_size=1),

@@ -8,7 +8,7 @@ from typing import Any, Final
 import pytest
 
 from dynamokv import limits
-from dynamokv.wire import codec, fast_codec
+from dynamokv.wire import atomic, codec, fast_codec
 from dynamokv.wire import frame as frames
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
@@ -16,12 +16,30 @@ from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import TAG_OF, check_message
 
 KINDS: Final = (m.Replicate, m.Replicated, m.Fetch, m.Same, m.Stamp, m.GetDone)
+ATOMIC_KINDS: Final = (atomic.Propose, m.AtomicRequest, m.AtomicDone)
 NUMBERS: Final = (0, 23, 24, 255, 256, 65_535, 65_536, (1 << 32) - 1, 1 << 32, (1 << 64) - 1)
 LENGTHS: Final = (1, 19, 20, 250, 1_000, 65_535, 65_536, 70_000)
 
 
+def atomic_message(random: Random) -> Message:
+    kind, numbers = random.choice(ATOMIC_KINDS), random.choices(NUMBERS, k=3)
+    name = row_keys.atomic_name(b"bucket", random.randbytes(random.choice(LENGTHS[:5])))
+    content = random.randbytes(random.choice((0, *LENGTHS)))
+    flags = random.choices((False, True), k=2)
+    budget_ms, ttl_ms = random.choices((0, 1, 5_000, limits.DURATION_MS_MAX), k=2)
+    if kind is m.AtomicDone:
+        return m.AtomicDone(numbers[0], flags[0], numbers[1], content, numbers[2])
+    head = (*numbers[:2], budget_ms)
+    if kind is atomic.Propose:
+        return atomic.Propose(*head, random.randbytes(24), [row_keys.row_key(5, name)], [content])
+    options = (content, numbers[2], ttl_ms, flags[0], random.randbytes(16), flags[1])
+    return m.AtomicRequest(*head, [name], random.choice(range(len(atomic.Action))), *options)
+
+
 def message(random: Random) -> Message:
     """One of them, as they usually are or nearly so."""
+    if random.random() < 0.3:
+        return atomic_message(random)
     kind, id = random.choice(KINDS), random.choice((*NUMBERS, random.getrandbits(48)))
     if kind is m.Replicated or kind is m.Same:
         return kind(id)
@@ -50,6 +68,12 @@ def test_frames_are_those_of_the_codec(seed: int) -> None:
     messages = [message(random) for _ in range(random.choice((0, 1, 23, 24, 300)))]
     frame = frames.encode_frame(b"head", messages)
     assert frame == b"head" + codec.encode([(TAG_OF[type(one)], *one) for one in messages])
+
+
+def test_an_atomic_message_without_its_key_is_left_to_the_codec():
+    request = m.AtomicRequest(1, 1, 1, [], atomic.Action.READ, b"", 0, 0, False, b"", False)
+    for one in (request, atomic.Propose(1, 1, 1, b"", [], [])):
+        assert frames.encode_frame(b"", [one]) == codec.encode([(TAG_OF[type(one)], *one)])
 
 
 def outcome(fields: Any) -> object:
@@ -87,5 +111,18 @@ def test_what_is_read_is_what_the_schema_lets_pass(seed: int) -> None:
         if found is not None:
             read += 1
             assert found == outcome(fields)
-            assert type(found) in KINDS
+            assert type(found) in KINDS + ATOMIC_KINDS
     assert read > 100
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_each_field_of_an_atomic_message_is_checked(seed):
+    one = atomic_message(Random(seed))
+    fields = [TAG_OF[type(one)], *one]
+    assert fast_codec.read(fields) == one
+    numbers = (-1, 0, len(atomic.Action), limits.DURATION_MS_MAX + 1, 1 << 64, True, 1.0)
+    blobs = (b"", "", bytes(limits.VALUE_BYTES_MAX + 1), bytes(limits.VALUE_BYTES_MAX + 2))
+    for at, field in enumerate(fields):
+        for other in (*numbers, *blobs, None, [], [b""], [0], [b"\0\5\1\0key"], field * 2):
+            changed = [*fields[:at], other, *fields[at + 1 :]]
+            assert fast_codec.read(changed) == outcome(changed)

@@ -104,6 +104,7 @@ def made_up(random: Random) -> bytes:
     return pack_body(body)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(SLICES))
 def test_frames_from_nowhere(seed: int) -> None:
     random = Random(seed)

@@ -132,6 +132,15 @@ TAGS = [
     (81, "Page", "id following keys records content fingerprints busy"),
     (82, "FetchChanges", "id epoch partitions start"),
     (83, "ChangesFetched", "id following keys records"),
+    (84, "Mark", "run mark in_doubt"),
+    (85, "Marked", "run mark epoch"),
+    (86, "LeaseRequest", "run number epoch stamp term_ms"),
+    (87, "LeaseGranted", "run number term_ms grantor_run generation"),
+    (88, "LeaseRefused", "reason pause_ms"),
+    (89, "LeaseReturned", "run number"),
+    (90, "DropCopies", "id keys record_digests"),
+    (91, "CopiesDropped", "id"),
+    (92, "WritesSettled", "run stamp keys record_digests"),
 ]
 
 
@@ -191,7 +200,10 @@ def test_every_message_has_one_tag() -> None:
         ),
         (pages.Content, {"FINGERPRINTS": 1, "HEADS": 2, "RECORDS": 3}),
         (polls.Feed, {"KEYS": 1, "REPLICAS": 2, "CHANNELS": 3, "OWNED_CHANNELS": 4}),
-        (m.Management, {"LEAVE": 1, "REMOVE": 2, "RECOVER": 3, "PLAN": 4, "LIMIT": 5}),
+        (
+            m.Management,
+            {"LEAVE": 1, "REMOVE": 2, "RECOVER": 3, "PLAN": 4, "LIMIT": 5, "LEAVE_IF_SPARE": 6},
+        ),
         (atomic.Action, {"READ": 0, "WRITE": 1, "INCREMENT": 2, "TOUCH": 3}),
         (m.PutError, {"CONTEXT": 1, "SIBLINGS": 2}),
         (State, {"ALIVE": 0, "SLOW": 1, "SUSPECT": 2, "DOWN": 3}),

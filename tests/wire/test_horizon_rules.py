@@ -42,6 +42,7 @@ def test_what_it_knows_of_newer_writes_comes_in_alone() -> None:
     assert admit(record(value(A, 4), knows={B: 9}), {}, 5) == record(knows={A: 4, B: 9})
 
 
+@pytest.mark.slow
 @given(states(), states(), HORIZONS)
 def test_all_that_is_left_out_is_old_and_unknown(
     state: KeyState, held: KeyState, horizon: int
@@ -58,6 +59,7 @@ def test_all_that_is_left_out_is_old_and_unknown(
         assert all(time < horizon for time in state.context.values())
 
 
+@pytest.mark.slow
 @given(states(), states(), HORIZONS)
 def test_to_look_twice_changes_nothing(state: KeyState, held: KeyState, horizon: int) -> None:
     once = admit(records.encode(state), held.context, horizon)
@@ -97,6 +99,7 @@ def test_a_record_without_versions_goes_like_a_tombstone() -> None:
     assert collectable_at(record()) == 1
 
 
+@pytest.mark.slow
 @given(states(), HORIZONS)
 def test_nothing_goes_that_a_read_would_show(state: KeyState, horizon: int) -> None:
     ripe = collectable_at(records.encode(state))
@@ -198,6 +201,7 @@ STEPS = st.lists(
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @given(STEPS)
 @settings(max_examples=300)
 def test_what_was_deleted_never_returns(steps: list[tuple[str, int, int]]) -> None:

@@ -33,6 +33,7 @@ def test_layout() -> None:
     assert records.encode(EMPTY) == b"\x01\0\0\0\0\0"
 
 
+@pytest.mark.slow
 @given(states(), st.sampled_from([A, B]), st.binary(max_size=3), st.booleans(), WALLS)
 def test_a_write_over_a_record_is_an_update_of_its_state(
     state: KeyState, actor: Actor, value: bytes, tombstone: bool, expires_ms: int
@@ -67,12 +68,14 @@ def test_no_damaged_write_is_taken_without_a_merge_that_would_change_it(writers:
             assert records.join_records(held, record) == record != held
 
 
+@pytest.mark.slow
 @given(states(), states())
 def test_a_record_that_needs_no_merge_is_its_own_merge(ours: KeyState, theirs: KeyState) -> None:
     if records.dot_over(records.encode(theirs), records.encode(ours)):
         assert join(ours, theirs) == theirs
 
 
+@pytest.mark.slow
 @given(states())
 def test_round_trip(state: KeyState) -> None:
     record = records.encode(state)
@@ -81,6 +84,7 @@ def test_round_trip(state: KeyState) -> None:
     assert records.context_of(record) == state.context
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 @given(states())
 def test_the_order_of_a_context_in_memory_does_not_show(state: KeyState) -> None:
@@ -88,6 +92,7 @@ def test_the_order_of_a_context_in_memory_does_not_show(state: KeyState) -> None
     assert records.encode(KeyState(state.versions, backwards)) == records.encode(state)
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 @given(states(), states())
 def test_another_state_has_other_bytes(one: KeyState, other: KeyState) -> None:
@@ -97,6 +102,7 @@ def test_another_state_has_other_bytes(one: KeyState, other: KeyState) -> None:
 # --- contexts -------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 @given(states())
 def test_a_context_is_cut_out_as_it_stands(state: KeyState) -> None:
@@ -108,6 +114,7 @@ def test_a_context_is_cut_out_as_it_stands(state: KeyState) -> None:
 # --- live values ----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(states(), WALLS | st.integers(0, U64 - 1))
 def test_a_read_shows_what_is_alive_newest_first(state: KeyState, wall_ms: int) -> None:
     alive = [version for version in state.versions if version.alive(wall_ms)]
@@ -236,6 +243,7 @@ def test_the_digest_covers_everything_else(
     assert records.digest(record) != records.digest(raw_record(*BASE))
 
 
+@pytest.mark.slow
 @given(states())
 def test_a_digest_is_64_bits_and_never_that_of_nothing(state: KeyState) -> None:
     assert 0 < records.digest(records.encode(state)) < U64
@@ -298,6 +306,7 @@ def test_records_without_values_join_as_whole_ones_do(world: World, data: st.Dat
     assert not any(version.value for version in records.decode(bare).versions)
 
 
+@pytest.mark.slow
 @given(states(), states())
 def test_both_sides_come_to_the_same_record(one: KeyState, other: KeyState) -> None:
     """Also of states that no history leads to, as a store that forgot may make them: what differs

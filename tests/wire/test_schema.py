@@ -428,9 +428,13 @@ OTHER_ANSWERS = {
     *("Refused", "Refresh", "TopologyReply", "JoinAnswer", "Identified", "RecoverState", "Agreed"),
     *("Promise", "Accepted", "Outvoted", "Superseded", "ProbeAck", "ProbeNack", "WrongCluster"),
     *("SameRoots", "Branches", "Differing", "Compared", "Features"),
-    *("StreamsOffered", "BlockFetched", "ChangesFetched"),
+    *("StreamsOffered", "BlockFetched", "ChangesFetched", "Marked"),
+    *("LeaseGranted", "LeaseRefused", "CopiesDropped"),
 }
-NOTICES = {"Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons"}
+NOTICES = {
+    *("Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons", "Mark"),
+    *("LeaseRequest", "LeaseReturned", "WritesSettled"),
+}
 
 LOCK = atomic_name(LEASE_BUCKET.encode(), b"job")
 COUNTER = atomic_name(b"counters", b"job")

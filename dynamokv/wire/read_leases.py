@@ -1,0 +1,99 @@
+"""Read leases: their messages, and the encoding of a copy (``protocol/read_leases``).
+
+::
+
+    copy of an ordinary key = checksum of the context, 8 bytes | record, nothing if there is none
+    copy of an atomic key   = the outcome of a read (``wire.atomic``)
+
+Rules: those of ``wire.messages``. The messages are sent only to members of feature level
+``LEASES_LEVEL``. A ``run`` tells the runs of one member apart.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final, TypeAlias
+
+from dynamokv.classes import NamedTuple
+
+LEASES_LEVEL: Final = 3
+
+
+class LeaseRequest(NamedTuple):
+    """Grant or renew a lease, under the topology of this epoch. ``number`` rises with each request
+    of a run, and ``stamp`` whenever the holder stops trusting earlier reads."""
+
+    run: int
+    number: int
+    epoch: int
+    stamp: int
+    term_ms: int
+
+
+class LeaseGranted(NamedTuple):
+    """The request with this ``run`` and ``number`` is granted. If ``grantor_run`` and
+    ``generation`` are those of the last grant, the holder has missed nothing in between."""
+
+    run: int
+    number: int
+    term_ms: int
+    grantor_run: int
+    generation: int
+
+
+class Refusal(IntEnum):
+    """Why a member grants no lease. Append only."""
+
+    SWITCHED_OFF = 0
+    SHORT_TIMEOUT = 1
+    SLOW_HOLDER = 2
+
+
+class LeaseRefused(NamedTuple):
+    """The sender grants no lease to the receiver for so long; ``reason`` is a ``Refusal``."""
+
+    reason: int
+    pause_ms: int
+
+
+class LeaseReturned(NamedTuple):
+    """The sender uses no lease any more that it has asked for up to this ``number``."""
+
+    run: int
+    number: int
+
+
+class DropCopies(NamedTuple):
+    """Drop the copies of these keys, unless the records match the digests; without keys, drop all
+    copies. Answered by ``CopiesDropped``."""
+
+    id: int
+    keys: list[bytes]
+    record_digests: list[int]
+
+
+class CopiesDropped(NamedTuple):
+    """The sender has no older copy, and will make none."""
+
+    id: int
+
+
+class WritesSettled(NamedTuple):
+    """These records were acknowledged to their writers, and their writes began after the sender had
+    learned of this ``stamp``."""
+
+    run: int
+    stamp: int
+    keys: list[bytes]
+    record_digests: list[int]
+
+
+LeaseMessage: TypeAlias = (
+    LeaseRequest
+    | LeaseGranted
+    | LeaseRefused
+    | LeaseReturned
+    | DropCopies
+    | CopiesDropped
+    | WritesSettled
+)
