@@ -1,0 +1,27 @@
+"""Read leases: an owner answers reads from memory, for as long as no write can end without it.
+
+An owner is a *holder* of leases from the other owners, its *grantors*. A *copy* is the result of a
+read, which the holder may give again. Copies are in a table that other threads and processes read.
+
+Rules:
+    - A holder uses a copy only while it has a lease from every other owner of the key. Only owners
+      coordinate writes, so every coordinator knows of it. The holder counts a lease from when it
+      asked, and the grantor counts longer, from when it granted (``holder.py``, ``grants.py``).
+    - A coordinator answers a write only when each holder has confirmed it, or its lease has ended.
+      So does every answer about an atomic key. Otherwise one member could show a new value, and a
+      holder the old one afterwards (``answers.py``).
+    - A lease that has missed an answer is not renewed. The next one has a new *generation*, at
+      which the holder drops all copies. A gap in which nothing was missed costs nothing.
+    - A copy is made from a quorum read that began under the present generations, and whose result
+      is the holder's own record. Whatever changes the record drops the copy first (``copies.py``).
+    - A member that starts assumes that all other owners hold a lease from it, until they have
+      heard of its new run. Its runtime has closed the table of its earlier run by then.
+    - A member that closes first closes its table, and then returns its leases.
+    - A lease is valid under one topology, and a moving partition has no copies. A member is no
+      source for a move while a lease of an earlier topology runs. So when new owners begin to
+      coordinate, each former owner has learned of the move, or lacks a lease.
+    - Locks have no copies, and never wait for a holder.
+
+Sources: Megastore (Baker and others, CIDR 2011), Paxos quorum leases (Moraru and others, SoCC
+2014).
+"""

@@ -1,0 +1,261 @@
+"""Held answers: an answer that has its quorum waits until no holder can show anything older.
+
+A holder confirms an answer in one of two ways. It answers the request that it got as an owner: it
+has stored the write, or holds the very record that was read. Or it is asked to drop its copies. Its
+next read then asks a quorum, and finds the value.
+
+Rules:
+    - The leases that count are those at the moment of the quorum, not those at the start. A lease
+      of a later generation begins without copies.
+    - A holder for which an answer has waited a tenth of the term gets no renewal, so the wait ends.
+    - If the request's time is over first, it fails as if the quorum had not answered.
+    - Holders are told of writes that have ended, so that their next read is local again. Such a
+      notice waits for another message to the holder: a reply, a write, or the next grant. A frame
+      of its own would cost as much as the read that it might save.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from math import inf
+from typing import Any, Final, Protocol
+
+from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.read_leases.copies import Copies
+from dynamokv.protocol.read_leases.grants import Grants, Lease
+from dynamokv.types import NodeId
+from dynamokv.wire import messages as m
+from dynamokv.wire import record as records
+from dynamokv.wire.keys import is_barrier_row, partition_of
+from dynamokv.wire.read_leases import CopiesDropped, DropCopies
+from dynamokv.wire.schema import code_without_answer
+
+LATE_SHARE: Final = 1 / 25
+"""After this share of the term, a holder that has not answered is asked to drop its copies. That
+needs no disk."""
+
+OVERDUE_SHARE: Final = 1 / 10
+"""After this share, its lease is not renewed."""
+
+NOTICE_KEYS_MAX: Final = 256
+
+TIME_IS_OVER: Final = (
+    "a member that holds a read lease did not answer, and its lease outlasted the timeout: use a "
+    "timeout of at least twice read_lease"
+)
+
+_CONFIRMING: Final = frozenset({m.Replicated, m.Siblings, m.Same})
+
+
+class Request(Protocol):
+    """The coordinator's operation: its last attempt, and its times in monotonic seconds."""
+
+    id: int
+    origin: Origin
+    began: float
+    deadline: float
+
+    @property
+    def request(self) -> Any: ...
+
+
+class Shown:
+    """What an answer shows, and who has it.
+
+    Attributes:
+        confirmed: the owners that have stored the records, or hold them.
+        awaited: owners that have yet to answer a request which asks for that.
+        is_read: the records were read.
+        is_new: they were written, and a majority holds nothing beside them.
+    """
+
+    __slots__ = ("awaited", "confirmed", "is_new", "is_read", "keys", "records")
+
+    def __init__(
+        self,
+        keys: Sequence[bytes],
+        found: Sequence[bytes],
+        confirmed: Collection[bytes],
+        awaited: Collection[bytes],
+        *,
+        is_read: bool = False,
+        is_new: bool = False,
+    ) -> None:
+        self.keys, self.records = keys, found
+        self.confirmed, self.awaited = confirmed, awaited
+        self.is_read, self.is_new = is_read, is_new
+
+
+class _Held:
+    """An answer, and the leases that it waits for. ``asked``: holders that got ``DropCopies``."""
+
+    __slots__ = ("asked", "leases", "message", "operation", "shown", "since")
+
+    def __init__(
+        self,
+        operation: Request,
+        message: m.Message,
+        shown: Shown,
+        leases: dict[NodeId, Lease],
+        since: float,
+    ) -> None:
+        self.operation, self.message, self.shown = operation, message, shown
+        self.leases, self.since = leases, since
+        self.asked: list[NodeId] = []
+
+
+class HeldAnswers:
+    """The answers of one coordinator.
+
+    Attributes:
+        held: by request id, the oldest first.
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: ProcessState, grants: Grants, copies: Copies) -> None:
+        self.held: dict[int, _Held] = {}
+        self.due = inf
+        self._state = state
+        self._grants = grants
+        self._copies = copies
+        self._late = state.settings.read_lease * LATE_SHARE or inf
+
+    def answer(self, operation: Request, message: m.Message, shown: Shown) -> list[Effect]:
+        """Answer a request that has its quorum, now or when the holders have confirmed it."""
+        now = self._state.clock.monotonic()
+        if shown.keys and is_barrier_row(shown.keys[0]):
+            # It stands for a write of other keys, which no coordinator has answered.
+            self._copies.clear()
+            owners, shown = self._owners(shown.keys), Shown((), (), (), ())
+        else:
+            owners = self._owners(shown.keys)
+        leases = self._grants.unconfirmed(owners, shown.confirmed, now)
+        if not leases:
+            return self._release(operation, message, shown)
+        held = self.held[operation.id] = _Held(operation, message, shown, leases, now)
+        effects: list[Effect] = []
+        for holder, lease in leases.items():
+            self.due = min(self.due, now + self._late, lease.until, operation.deadline)
+            if holder not in shown.awaited:
+                effects += self._ask(holder, held)
+        return effects
+
+    def _owners(self, keys: Sequence[bytes]) -> Iterable[NodeId]:
+        owners = self._state.owners
+        if len(keys) == 1:
+            return owners[partition_of(keys[0])]
+        return dict.fromkeys([owner for key in keys for owner in owners[partition_of(key)]])
+
+    def _ask(self, holder: NodeId, held: _Held) -> list[Effect]:
+        # An assumed holder may be of a release that does not know the message.
+        if holder in held.asked or held.leases[holder].is_assumed:
+            return []
+        held.asked.append(holder)
+        keys, digests = [*held.shown.keys], [*map(records.digest, held.shown.records)]
+        return [Send(holder, DropCopies(held.operation.id, keys, digests))]
+
+    def on_reply(self, peer: bytes, message: Any) -> list[Effect]:
+        """An owner has answered a request whose own answer is held."""
+        held, holder, kind = self.held[message.id], NodeId(peer), type(message)
+        if holder not in held.leases:
+            return []
+        if kind is CopiesDropped or (kind in _CONFIRMING and holder in held.shown.awaited):
+            return self._without(holder, held, self._state.clock.monotonic())
+        return self._ask(holder, held)
+
+    def on_lease_ended(self, holder: NodeId, now: float) -> list[Effect]:
+        """Forget a lease, and give the answers that have waited only for it."""
+        self._grants.end(holder)
+        effects: list[Effect] = []
+        for held in [it for it in self.held.values() if holder in it.leases]:
+            effects += self._without(holder, held, now)
+        return effects
+
+    def _without(self, holder: NodeId, held: _Held, now: float) -> list[Effect]:
+        lease = held.leases.pop(holder)
+        lease.waits += 1
+        lease.waited += now - held.since
+        lease.longest = max(lease.longest, now - held.since)
+        if held.leases:
+            return []
+        del self.held[held.operation.id]
+        if not self.held:
+            self.due = inf
+        counters = self._state.counters
+        counters["held_answers"] += 1
+        counters["held_answers_us"] += round((now - held.since) * 1_000_000)
+        return self._release(held.operation, held.message, held.shown)
+
+    def _release(self, operation: Request, message: m.Message, shown: Shown) -> list[Effect]:
+        if shown.is_read:
+            self._copies.after_read(operation.began, shown.keys, shown.records)
+        effects: list[Effect] = [answer(operation.origin, message)]
+        if shown.is_new:
+            self._settle(operation.began, shown)
+            return self._grants.notices((operation.origin.peer,)) + effects
+        return effects
+
+    def _settle(self, began: float, shown: Shown) -> None:
+        """Let the holders restore their copies of a write, this one at once."""
+        keys, digests = shown.keys, [*map(records.digest, shown.records)]
+        if began > self._copies.since:
+            self._copies.after_write(keys, digests)
+        leases = self._grants.leases
+        for holder in self._owners(keys):
+            lease = leases.get(holder)
+            if lease and began > lease.stamp_since and len(lease.settled) < NOTICE_KEYS_MAX:
+                lease.settled.update(zip(keys[:NOTICE_KEYS_MAX], digests, strict=False))
+
+    def forget(self, ticket: int) -> list[Effect]:
+        """Drop the answer that the application no longer waits for."""
+        origin = Origin(LOCAL, ticket)
+        for id in [id for id, held in self.held.items() if held.operation.origin == origin]:
+            del self.held[id]
+        return []
+
+    def is_overdue(self, holder: NodeId, now: float) -> bool:
+        """Whether an answer has waited so long for this holder that its lease must run out."""
+        since = now - self._state.settings.read_lease * OVERDUE_SHARE
+        return any(it.since < since and holder in it.leases for it in self.held.values())
+
+    def tick(self, now: float) -> list[Effect]:
+        """End the leases that have run out, and ask late holders."""
+        if now < self.due:
+            return []
+        effects: list[Effect] = []
+        for held in [*self.held.values()]:
+            for holder, lease in [*held.leases.items()]:
+                if lease.until <= now:
+                    self._outwaited(holder, lease, now)
+                    effects += self._without(holder, held, now)
+        self.due = inf
+        for held in [*self.held.values()]:
+            effects += self._go_on(held, now)
+        return effects
+
+    def _outwaited(self, holder: NodeId, lease: Lease, now: float) -> None:
+        """An answer has waited until this lease ran out. Another may have ended it already."""
+        self._state.counters["lease_waits"] += 1
+        if not lease.is_assumed:
+            self._grants.pause(holder, now)
+        if self._grants.leases.get(holder) is lease:
+            self._grants.end(holder)
+
+    def _go_on(self, held: _Held, now: float) -> list[Effect]:
+        operation, late = held.operation, held.since + self._late
+        if now >= operation.deadline:
+            return self._fail(held, now)
+        ends = [lease.until for lease in held.leases.values()]
+        self.due = min(self.due, operation.deadline, late if now < late else inf, *ends)
+        holders = held.leases if now >= late else ()
+        return [effect for holder in holders for effect in self._ask(holder, held)]
+
+    def _fail(self, held: _Held, now: float) -> list[Effect]:
+        del self.held[held.operation.id]
+        for holder, lease in held.leases.items():
+            if not lease.is_assumed and now - held.since >= self._late:
+                # Or answers that give up early would let it keep its lease, and fail forever.
+                self._grants.pause(holder, now)
+        origin, code = held.operation.origin, code_without_answer(held.operation.request)
+        return [answer(origin, m.Failed.because(origin.id, code, TIME_IS_OVER))]

@@ -1,0 +1,165 @@
+"""Dispatch of all events of read leases, to this member's part as a holder or as a grantor."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Any
+
+from dynamokv.protocol.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.read_leases.holder import Holder
+from dynamokv.protocol.read_leases.replies import READS, only_reads, reply_from
+from dynamokv.types import Consistency, NodeId
+from dynamokv.wire import read_leases as wire
+from dynamokv.wire.keys import is_lease_name
+from dynamokv.wire.messages import GetRequest
+
+
+class ReadLeases:
+    """The read leases of one member.
+
+    Args:
+        on_due: called when a read or a message has changed ``due``.
+
+    Attributes:
+        holder: ``None`` if this member has no table, or leases are switched off.
+        reads: the types of requests to pass to ``read``.
+        handlers: of the messages, by their types.
+    """
+
+    def __init__(self, state: NodeState, on_due: Callable[[], None]) -> None:
+        self._state = state
+        self._on_due = on_due
+        self._run = state.load.queue_delay.life
+        self._table = table = state.copies.table if state.settings.read_lease else None
+        self.holder = holder = None if table is None else Holder(state, table, self._run, on_due)
+        self.reads = frozenset() if holder is None else READS
+        self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
+            wire.LeaseRequest: self._on_request,
+            wire.LeaseReturned: self._on_returned,
+            wire.DropCopies: self._on_drop,
+            wire.CopiesDropped: self.on_reply,
+            wire.WritesSettled: self._on_settled,
+        }
+        if holder is not None:
+            self.handlers[wire.LeaseGranted] = holder.on_granted
+            self.handlers[wire.LeaseRefused] = holder.on_refused
+
+    def start(self) -> None:
+        """Honour what the earlier run may have granted. A member without files had none."""
+        state = self._state
+        if state.settings.has_witnesses:
+            shared = [owners for owners in set(state.owners) if state.node_id in owners]
+            state.grants.assume(sorted(frozenset().union(*shared) - {state.node_id}))
+
+    @property
+    def due(self) -> float:
+        """When ``tick`` has something to do, besides what the held answers need."""
+        grants = self._state.grants
+        due = grants.due if grants.outdated else inf
+        return due if self.holder is None else min(due, self.holder.due)
+
+    def tick(self, now: float) -> list[Effect]:
+        state = self._state
+        effects = state.answers.tick(now)
+        for holder in sorted(state.grants.outdated):
+            if state.grants.leases[holder].until <= now:
+                effects += state.answers.on_lease_ended(holder, now)
+        return effects if self.holder is None else effects + self.holder.tick(now)
+
+    def on_topology_changed(self, _: frozenset[int]) -> None:
+        self._state.grants.on_topology_changed()
+        if self.holder is not None:
+            self.holder.on_topology_changed()
+
+    def on_features(self, peer: NodeId, level: int) -> list[Effect]:
+        """A member has named its release. The witnesses have been told."""
+        if self.holder is not None:
+            self.holder.on_features(peer, level)
+        return self.on_witness(peer)
+
+    def on_run(self, peer: NodeId, run: int) -> None:
+        """A member names its run. Call it before that is answered."""
+        if self.holder is not None:
+            self.holder.on_run(peer, run)
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        if self.holder is not None:
+            self.holder.on_peer_down(peer)
+
+    def close(self) -> list[Effect]:
+        """Close the table, and return the leases."""
+        return [] if self.holder is None else self.holder.close()
+
+    # --- as a holder ------------------------------------------------------------------------------
+
+    def read(self, origin: Origin, request: Any) -> list[Effect] | None:
+        """Answer a request from the table; ``None`` if that is not possible."""
+        state, names = self._state, request.names
+        assert self.holder is not None
+        assert self._table is not None
+        if state.copies.partitions:
+            reply = reply_from(self._table, state, origin.id, request)
+            if reply is not None:
+                return [answer(origin, reply)]
+        if type(request) is GetRequest:
+            could_hit = request.level in (Consistency.QUORUM, Consistency.TWO)
+        else:
+            could_hit = only_reads(request) and not is_lease_name(names[0])
+        if could_hit and (state.owns_all or (state.owns_data and state.owns(names[0]))):
+            self.holder.on_miss(len(names))
+        return None
+
+    def _on_drop(self, peer: bytes, message: wire.DropCopies) -> list[Effect]:
+        copies = self._state.copies
+        if message.keys:
+            copies.drop_others(message.keys, message.record_digests)
+        else:
+            copies.clear()
+        return [Send(peer, wire.CopiesDropped(message.id))]
+
+    def _on_settled(self, _: bytes, message: wire.WritesSettled) -> list[Effect]:
+        copies = self._state.copies
+        if (message.run, message.stamp) == (self._run, copies.stamp):
+            copies.after_write(message.keys, message.record_digests)
+        return []
+
+    # --- as a grantor -----------------------------------------------------------------------------
+
+    def _on_request(self, peer: bytes, request: wire.LeaseRequest) -> list[Effect]:
+        state, holder = self._state, NodeId(peer)
+        now = state.clock.monotonic()
+        if not request.epoch == state.epoch == state.stored_epoch or not state.is_member(holder):
+            return []
+        if state.answers.is_overdue(holder, now):
+            return []
+        if holder in state.grants.outdated:
+            self._on_due()
+        lease, effects = state.grants.leases.get(holder), list[Effect]()
+        if lease is not None and lease.run != request.run:
+            if lease.until > now:
+                return []
+            effects = state.answers.on_lease_ended(holder, now)
+        return effects + state.grants.on_request(holder, request, now)
+
+    def _on_returned(self, peer: bytes, message: wire.LeaseReturned) -> list[Effect]:
+        state, holder = self._state, NodeId(peer)
+        if not state.grants.is_returned(holder, message):
+            return []
+        if holder in state.grants.outdated:
+            self._on_due()
+        return state.answers.on_lease_ended(holder, state.clock.monotonic())
+
+    def on_reply(self, peer: bytes, message: Any) -> list[Effect]:
+        """An owner's answer, which may confirm one that is held."""
+        answers = self._state.answers
+        return answers.on_reply(peer, message) if message.id in answers.held else []
+
+    def on_witness(self, peer: NodeId) -> list[Effect]:
+        """A member has answered. If it has heard of this run, it has no lease of an earlier one."""
+        state = self._state
+        lease = state.grants.leases.get(peer)
+        if lease and lease.is_assumed and state.is_member(peer) and peer not in state.unheard:
+            return state.answers.on_lease_ended(peer, state.clock.monotonic())
+        return []

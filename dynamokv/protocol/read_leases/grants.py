@@ -1,0 +1,207 @@
+"""The leases that one member has granted, and to whom it grants none.
+
+Rules:
+    - A lease belongs to one run of its holder. Another run gets one when that has ended, so no late
+      message of an earlier run can return it.
+    - A lease is granted only under a topology that is on the disk. After a restart, this member
+      then knows whom it may have granted one, and all writes of earlier topologies are visible.
+    - A holder for which answers wait long, or whose lease they have had to outwait, is refused for
+      a while. The pause doubles each time, and shrinks again while nothing happens.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from math import inf
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.types import NodeId
+from dynamokv.wire.read_leases import (
+    LeaseGranted,
+    LeaseRefused,
+    LeaseRequest,
+    LeaseReturned,
+    Refusal,
+    WritesSettled,
+)
+
+MARGIN: Final = 1.15
+"""A grantor counts a lease so much longer than its holder, whose clock may run slower."""
+
+SLOW_SHARE: Final = 1 / 50
+"""A holder is slow if answers wait for it for this share of the term, on average."""
+
+STRIKES_MAX: Final = 4
+"""A holder is refused once it was slow between so many more renewals than it was quick."""
+
+STALLS_SHARE: Final = 1 / 20
+"""A holder may stall answers for this share of the time. It is refused once it has exceeded that by
+a term."""
+
+PAUSE_SECONDS: Final = 2.0
+PAUSE_HALF_LIFE_SECONDS: Final = 45.0
+"""The first pause of a slow holder, and the time after which half of a pause is forgotten."""
+
+_ASSUMED: Final = 0
+"""The run of a holder that may have a lease from the earlier run of this member."""
+
+
+class Lease:
+    """One generation of a holder's leases. Times are the clock's monotonic seconds.
+
+    Attributes:
+        run, number, stamp: of the last request that was granted.
+        stamp_since: when the holder first named this stamp.
+        waits, waited: the answers that have waited for the holder since then, and their seconds.
+        longest: the longest of these waits.
+        stalled: by how many seconds its stalls exceeded their share at ``judged``.
+        settled: the digests of written records, of which the holder is yet to be told.
+    """
+
+    __slots__ = (
+        *("generation", "number", "run", "settled", "stamp", "stamp_since"),
+        *("judged", "longest", "stalled", "strikes", "until", "waited", "waits"),
+    )
+
+    def __init__(self, run: int, generation: int, until: float) -> None:
+        self.run, self.generation, self.until = run, generation, until
+        self.number = self.waits = self.strikes = 0
+        self.stamp, self.stamp_since = -1, inf
+        self.waited = self.longest = self.stalled = self.judged = 0.0
+        self.settled: dict[bytes, int] = {}
+
+    @property
+    def is_assumed(self) -> bool:
+        return self.run == _ASSUMED
+
+
+class Grants:
+    """The leases of one grantor.
+
+    Attributes:
+        leases: by holder. One that has run out stays until an answer misses its holder.
+        outdated: holders of a lease of an earlier topology, while partitions move.
+        former: holders that are no members any more. A forced recovery does not move their
+            partitions, so they count as holders of every key.
+        pauses: by holder, until when it is refused, and for how many seconds.
+    """
+
+    def __init__(self, state: ProcessState) -> None:
+        self.leases: dict[NodeId, Lease] = {}
+        self.outdated: set[NodeId] = set()
+        self.former: set[NodeId] = set()
+        self.pauses: dict[NodeId, tuple[float, float]] = {}
+        self._state = state
+        self._generation = 0
+
+    def assume(self, holders: Iterable[NodeId]) -> None:
+        """These members may hold leases of the earlier run, also if that had the default term."""
+        state = self._state
+        term = max(state.settings.read_lease, limits.READ_LEASE_SECONDS)
+        until = state.clock.monotonic() + term * MARGIN
+        self.leases = {holder: Lease(_ASSUMED, 0, until) for holder in holders}
+        self.on_topology_changed()
+
+    def on_topology_changed(self) -> None:
+        state = self._state
+        moves = state.topology is not None and any(state.topology.moves)
+        self.outdated = set(self.leases) if moves else set()
+        self.former = set(self.leases).difference(state.member_ids)
+        self.pauses = {peer: it for peer, it in self.pauses.items() if state.is_member(peer)}
+
+    @property
+    def due(self) -> float:
+        """When the first outdated lease ends."""
+        return min([self.leases[holder].until for holder in self.outdated], default=inf)
+
+    def on_request(self, holder: NodeId, request: LeaseRequest, now: float) -> list[Effect]:
+        """Grant or refuse a lease. The request is of the stored topology, and of the run of the
+        holder's lease, if it has one."""
+        lease = self.leases.get(holder)
+        if lease is not None:
+            self._judge(holder, lease, now)
+        if refusal := self._refusal(holder, now):
+            return [Send(holder, refusal)]
+        if lease is None:
+            self._generation += 1
+            lease = self.leases[holder] = Lease(request.run, self._generation, now)
+        if request.number <= lease.number:
+            return []
+        term_ms = min(request.term_ms, round(self._state.settings.read_lease * 1000))
+        lease.number = request.number
+        lease.until = max(lease.until, now + term_ms / 1000 * MARGIN)
+        if lease.stamp != request.stamp:
+            lease.stamp, lease.stamp_since, lease.settled = request.stamp, now, {}
+        self.outdated.discard(holder)
+        run = self._state.load.queue_delay.life
+        granted = LeaseGranted(request.run, request.number, term_ms, run, lease.generation)
+        return [Send(holder, granted), *self.notices((holder,))]
+
+    def notices(self, peers: Iterable[bytes]) -> list[Effect]:
+        """The notices that wait for these peers, which get another message now."""
+        effects: list[Effect] = []
+        for peer in peers:
+            if (lease := self.leases.get(NodeId(peer))) and lease.settled:
+                settled, lease.settled = lease.settled, {}
+                notice = WritesSettled(lease.run, lease.stamp, [*settled], [*settled.values()])
+                effects.append(Send(peer, notice))
+        return effects
+
+    def _judge(self, holder: NodeId, lease: Lease, now: float) -> None:
+        """Pause a holder that was slow again and again."""
+        term = self._state.settings.read_lease
+        is_slow = lease.waited > lease.waits * term * SLOW_SHARE
+        lease.strikes = max(0, lease.strikes + (1 if is_slow else -bool(lease.waits)))
+        lease.stalled = max(0, lease.stalled - (now - lease.judged) * STALLS_SHARE)
+        if is_slow:
+            lease.stalled += lease.longest
+        lease.waits, lease.waited, lease.longest, lease.judged = 0, 0.0, 0.0, now
+        if lease.strikes >= STRIKES_MAX or lease.stalled > term:
+            lease.strikes, lease.stalled = 0, 0.0
+            self.pause(holder, now)
+
+    def _refusal(self, holder: NodeId, now: float) -> LeaseRefused | None:
+        settings, pause_ms = self._state.settings, limits.READ_LEASE_IDLE_SECONDS * 1000
+        if not settings.read_lease:
+            return LeaseRefused(Refusal.SWITCHED_OFF, pause_ms)
+        if settings.request_timeout < 2 * settings.read_lease:
+            return LeaseRefused(Refusal.SHORT_TIMEOUT, pause_ms)
+        left = self.pauses.get(holder, (now, 0))[0] - now
+        return LeaseRefused(Refusal.SLOW_HOLDER, round(left * 1000) + 1) if left > 0 else None
+
+    def pause(self, holder: NodeId, now: float) -> None:
+        """Refuse a holder that has delayed answers."""
+        until, seconds = self.pauses.get(holder, (-inf, 0.0))
+        if now >= until:
+            scale = self._state.settings.lease_time_scale
+            half_lives = (now - until + seconds) / (PAUSE_HALF_LIFE_SECONDS * scale)
+            seconds = max(PAUSE_SECONDS * scale, 2 * seconds * 0.5**half_lives)
+            self.pauses[holder] = now + seconds, seconds
+            self._state.counters["lease_pauses"] += 1
+
+    def is_returned(self, holder: NodeId, message: LeaseReturned) -> bool:
+        """Whether the message is about the holder's present lease."""
+        lease = self.leases.get(holder)
+        return lease is not None and lease.run == message.run and lease.number <= message.number
+
+    def end(self, holder: NodeId) -> None:
+        """Forget a lease that was returned or has run out. The next one is a new generation."""
+        del self.leases[holder]
+        self.outdated.discard(holder)
+        self.former.discard(holder)
+
+    def unconfirmed(
+        self, owners: Iterable[NodeId], confirmed: Collection[bytes], now: float
+    ) -> dict[NodeId, Lease]:
+        """The running leases of those owners that have not confirmed an answer."""
+        found = {}
+        for holder in {*owners, *self.former} if self.former else owners:
+            if holder not in confirmed and (lease := self.leases.get(holder)):
+                if lease.until > now:
+                    found[holder] = lease
+                else:
+                    self.end(holder)
+        return found

@@ -1,0 +1,289 @@
+"""The holder's side of read leases: it asks for them, renews them, and opens the table.
+
+Rules:
+    - The table is open until the first lease ends, by the monotonic and by the wall clock, because
+      the first stands still while a machine is suspended. Without other owners it is open for a
+      term, since workers go on reading the table of a member that was killed.
+    - A holder asks only owners whose leases complete those of some partition. Any other lease would
+      delay writes for nothing.
+    - A grant counts only if it was asked for under the present topology, and after the holder has
+      heard of the grantor's present run.
+    - No lease is asked for while a member runs an earlier release. It may coordinate a write of
+      keys that it does not own.
+    - A member that is not read has no timer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from math import ceil, inf
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.ports import CopyTable
+from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.features import PeerFeatures
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.read_leases.balance import COPIES_AT_ONCE, COPIES_PER_SECOND, Balance
+from dynamokv.types import NodeId
+from dynamokv.wire.read_leases import (
+    LEASES_LEVEL,
+    LeaseGranted,
+    LeaseRefused,
+    LeaseRequest,
+    LeaseReturned,
+    Refusal,
+)
+
+RENEWALS: Final = 4
+"""Requests to each grantor in a term."""
+
+NOT_READ: Final = "this member's keys are not being read"
+
+_REFUSALS: Final[dict[int, str]] = {
+    Refusal.SWITCHED_OFF: "has read_lease=0",
+    Refusal.SHORT_TIMEOUT: "has a request_timeout of less than twice its read_lease",
+    Refusal.SLOW_HOLDER: "refuses for a while, because its writes have waited for this member",
+}
+
+
+class _Grantor:
+    """What a holder has from one grantor.
+
+    Attributes:
+        after: grants for requests up to this number do not count.
+        generation: the grantor's run and generation; ``None`` before a grant.
+        until, until_ms: the end of the lease, by the monotonic and the wall clock.
+        term: of its last grant, in seconds.
+    """
+
+    __slots__ = ("after", "generation", "term", "until", "until_ms")
+
+    def __init__(self, after: int) -> None:
+        self.after = after
+        self.generation: tuple[int, int] | None = None
+        self.until, self.until_ms = -inf, 0
+        self.term = inf
+
+
+class Holder:
+    """The leases that one member holds.
+
+    Attributes:
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+        misses: reads of its own keys that the table could not answer.
+        why_not: why some or all of its partitions have no leases; empty if all have.
+    """
+
+    def __init__(
+        self, state: NodeState, table: CopyTable, run: int, on_due: Callable[[], None]
+    ) -> None:
+        self.due = inf
+        self.misses = 0
+        self.why_not = NOT_READ
+        self.features = PeerFeatures(state)
+        self._state = state
+        self._table = table
+        self._run = run
+        self._on_due = on_due
+        self._term = state.settings.read_lease
+        self._balance = Balance(state.settings.lease_reads_min)
+        self._copies_per_renewal = ceil(COPIES_PER_SECOND * self._term / RENEWALS)
+        self._grantors: dict[NodeId, _Grantor] = {}
+        self._runs: dict[NodeId, int] = {}
+        self._refusals: dict[NodeId, tuple[float, str]] = {}
+        self._outdated: set[NodeId] = set()
+        # By other owners: the partitions that this member shares with them, and that do not move.
+        self._shares: dict[frozenset[NodeId], list[int]] = {}
+        self._number = 0
+        self._sent: dict[int, tuple[float, int]] = {}
+        self._counted = (0, 0, 0)
+        self._last_read = 0.0
+        self._is_asking = self._is_closed = False
+
+    @property
+    def grantors(self) -> list[NodeId]:
+        """The members whose leases are running."""
+        now = self._state.clock.monotonic()
+        return [peer for peer, grantor in self._grantors.items() if grantor.until > now]
+
+    def on_miss(self, count: int) -> None:
+        """Count reads that a lease might have saved."""
+        self.misses += count
+        if self.due == inf and not self._is_closed:
+            self._last_read = self.due = self._state.clock.monotonic()
+            self._state.copies.follow_writes(follows=True)
+            self._on_due()
+
+    def tick(self, now: float) -> list[Effect]:
+        """Renew the leases that pay, and return the others."""
+        if now < self.due:
+            return []
+        state = self._state
+        term = min([self._term, *(grantor.term for grantor in self._grantors.values())])
+        self.due = now + term / RENEWALS
+        self._account(now)
+        idle_seconds = limits.READ_LEASE_IDLE_SECONDS * state.settings.lease_time_scale
+        if now - self._last_read >= idle_seconds:
+            return self._rest()
+        self.why_not = self._why_none()
+        if self.why_not:
+            return self._ask((), now)
+        others = [peer for peer in state.member_ids if peer != state.node_id]
+        effects = self.features.ask(filter(state.up.__contains__, others), now)
+        self._outdated.intersection_update(others)
+        if self._outdated:
+            self.why_not = f"{state.address_of(min(self._outdated))} runs an earlier release"
+            return effects + self._ask((), now)
+        obstacles = {peer: text for peer in others if (text := self._obstacle(peer, now))}
+        shares = [owners for owners in self._shares if owners.isdisjoint(obstacles)]
+        if missing := sorted(obstacles.keys() & frozenset().union(*self._shares)):
+            self.why_not = f"{state.address_of(missing[0])} {obstacles[missing[0]]}"
+        elif not shares:
+            self.why_not = "this member owns no partition that is not moving"
+        return effects + self._ask(shares, now)
+
+    def _account(self, now: float) -> None:
+        copies = self._state.copies
+        counted = self.misses, self._table.hits, copies.writes
+        misses, hits, writes = (new - old for new, old in zip(counted, self._counted, strict=True))
+        self._counted = counted
+        if misses or hits:
+            self._last_read = now
+        if copies.partitions:
+            self._balance.count(hits, writes, len(self._grantors), now)
+            earned = copies.allowance + hits
+        else:
+            self._balance.estimate(misses, writes, now)
+            earned = 0
+        copies.allowance = min(earned + self._copies_per_renewal, COPIES_AT_ONCE)
+
+    def _why_none(self) -> str:
+        state = self._state
+        if state.settings.request_timeout < 2 * self._term:
+            return f"this member {_REFUSALS[Refusal.SHORT_TIMEOUT]}"
+        if state.doubt.partitions or not state.writable:
+            return "this member may have lost writes, or its disk refuses them"
+        return "" if self._balance.pays else "leases would cost more than they save: too few reads"
+
+    def _obstacle(self, peer: NodeId, now: float) -> str:
+        """Why this member cannot be asked for a lease."""
+        state = self._state
+        if peer not in state.up:
+            return "is down"
+        if peer in state.unheard or peer not in self.features.levels:
+            return "has not answered yet"
+        until, text = self._refusals.get(peer, (now, ""))
+        return text if now < until else ""
+
+    def _ask(self, shares: Iterable[frozenset[NodeId]], now: float) -> list[Effect]:
+        """Ask these sets of owners for their leases, and return all others."""
+        state, shares = self._state, [*shares]
+        wanted = sorted(frozenset().union(*shares))
+        returned = [peer for peer in self._grantors if peer not in wanted]
+        had_granted = [self._grantors.pop(peer).generation for peer in returned]
+        was_asking, self._is_asking = self._is_asking, bool(shares)
+        if any(had_granted) or was_asking != self._is_asking:
+            self._reset()
+        self._open(now)
+        effects: list[Effect] = [
+            Send(peer, LeaseReturned(self._run, self._number)) for peer in returned
+        ]
+        for peer in wanted:
+            self._grantors.setdefault(peer, _Grantor(self._number))
+        self._number += 1
+        self._sent[self._number] = now, state.clock.wall_ms()
+        self._sent.pop(self._number - RENEWALS, None)
+        term_ms = round(self._term * 1000)
+        request = LeaseRequest(self._run, self._number, state.epoch, state.copies.stamp, term_ms)
+        return effects + [Send(peer, request) for peer in wanted]
+
+    def _reset(self) -> None:
+        """Drop all copies, and make new ones where all other owners have granted."""
+        granted = {peer for peer, grantor in self._grantors.items() if grantor.generation}
+        shares = self._shares.items() if self._is_asking else ()
+        complete = [partitions for owners, partitions in shares if owners <= granted]
+        self._state.copies.reset(frozenset().union(*complete))
+
+    def _open(self, now: float) -> None:
+        """Let the table be read until the first lease ends."""
+        granted = [grantor for grantor in self._grantors.values() if grantor.generation]
+        term = self._term if self._state.copies.partitions else 0
+        wall_ms = self._state.clock.wall_ms()
+        self._table.open_until(
+            min([now + term, *(grantor.until for grantor in granted)]),
+            min([wall_ms + round(term * 1000), *(grantor.until_ms for grantor in granted)]),
+        )
+
+    def on_granted(self, peer: bytes, message: LeaseGranted) -> list[Effect]:
+        grantor, sent = self._grantors.get(NodeId(peer)), self._sent.get(message.number)
+        if grantor is None or sent is None or message.run != self._run:
+            return []
+        if message.number <= grantor.after:
+            return []
+        generation = message.grantor_run, message.generation
+        grantor.after = message.number
+        if generation != grantor.generation:
+            grantor.generation = generation
+            self._reset()
+        grantor.term = message.term_ms / 1000
+        grantor.until = sent[0] + grantor.term
+        grantor.until_ms = sent[1] + message.term_ms
+        self._open(self._state.clock.monotonic())
+        return []
+
+    def on_refused(self, peer: bytes, message: LeaseRefused) -> list[Effect]:
+        if peer in self._grantors:
+            now = self.due = self._state.clock.monotonic()
+            text = _REFUSALS.get(message.reason, "refuses")
+            self._refusals[NodeId(peer)] = now + message.pause_ms / 1000, text
+            self._on_due()
+        return []
+
+    def on_features(self, peer: NodeId, level: int) -> None:
+        """A member has named its release. That is remembered while it is down."""
+        self.features.on_answer(peer, level)
+        (self._outdated.add if level < LEASES_LEVEL else self._outdated.discard)(peer)
+
+    def on_run(self, peer: NodeId, run: int) -> None:
+        """A member names its run. A new one does not know what the last has granted."""
+        if self._runs.get(peer) != run:
+            self._runs[peer] = run
+            self._forget([peer])
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        """The member may return with another release, or with other settings."""
+        self.features.forget(peer)
+        self._refusals.pop(peer, None)
+
+    def on_topology_changed(self) -> None:
+        state, self._shares = self._state, {}
+        for partition, owners in enumerate(state.owners):
+            if state.node_id in owners and not state.is_moving(partition):
+                others = frozenset(owners) - {state.node_id}
+                if others.issubset(state.member_ids):
+                    self._shares.setdefault(others, []).append(partition)
+        self._runs = {peer: run for peer, run in self._runs.items() if state.is_member(peer)}
+        self._forget(self._grantors)
+        self._reset()
+        if self.due < inf:
+            self.due = state.clock.monotonic()
+
+    def _forget(self, peers: Iterable[NodeId]) -> None:
+        """Stop using the leases of these members, also those that are under way."""
+        known = {peer: _Grantor(self._number) for peer in peers if peer in self._grantors}
+        if known:
+            self._grantors |= known
+            self._reset()
+
+    def _rest(self) -> list[Effect]:
+        effects = self._ask((), self._state.clock.monotonic())
+        self.due, self.why_not = inf, NOT_READ
+        self._balance = Balance(self._state.settings.lease_reads_min)
+        self._state.copies.follow_writes(follows=False)
+        return effects
+
+    def close(self) -> list[Effect]:
+        """Close the table for good, and return the leases."""
+        self._is_closed = True
+        return self._rest()

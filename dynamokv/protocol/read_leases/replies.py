@@ -1,0 +1,63 @@
+"""Replies from the table of copies. Members and their workers use them, in any thread."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.ports import CopyReader
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.types import Consistency, replicas_needed
+from dynamokv.wire import messages as m
+from dynamokv.wire.atomic import Action, decode_outcome
+from dynamokv.wire.context import SEAL_BYTES
+
+READS: Final = frozenset({m.GetRequest, m.AtomicRequest, m.AtomicBatch})
+"""The requests that may be reads."""
+
+
+def reply_from(table: CopyReader, state: ProcessState, id: int, request: Any) -> m.Message | None:
+    """The reply to a request of ``READS``, if it only reads, and the table has all of its keys."""
+    if type(request) is m.GetRequest:
+        return _records(table, state, id, request)
+    if not only_reads(request) or (copies := _copies(table, request.names)) is None:
+        return None
+    outcomes, wall_ms = [decode_outcome(id, copy) for copy in copies], state.clock.wall_ms()
+    if any(0 < outcome.expires_ms <= wall_ms for outcome in outcomes):
+        # An expiry has to be decided before it is shown.
+        return None
+    return outcomes[0] if type(request) is m.AtomicRequest else m.AtomicBatchDone(id, copies)
+
+
+def only_reads(request: m.AtomicRequest | m.AtomicBatch) -> bool:
+    """Whether any owner may serve the request. A repeated read has failed at an owner, which may
+    lack the Paxos term or the value: only a round of the coordinator brings it those."""
+    if isinstance(request, m.AtomicRequest):
+        return request.action == Action.READ and not request.again
+    return all(call[0] == Action.READ for call in request.calls)
+
+
+def _records(
+    table: CopyReader, state: ProcessState, id: int, request: m.GetRequest
+) -> m.GetDone | None:
+    if request.level == Consistency.ALL or state.topology is None:
+        return None
+    owners = state.shared_owners or state.locate(request.names[0])[1]
+    needed = replicas_needed(request.level, len(owners))
+    if needed > len(owners) // 2 + 1 or (copies := _copies(table, request.names)) is None:
+        return None
+    found = [copy[SEAL_BYTES:] for copy in copies]
+    seals = [copy[:SEAL_BYTES] for copy in copies] if request.sealed else []
+    # By its lease, each owner vouches for a copy.
+    return m.GetDone(id, state.epoch, needed, [*owners], found, seals)
+
+
+def _copies(table: CopyReader, names: list[bytes]) -> list[bytes] | None:
+    """The copies of all these keys, if they fit into one answer."""
+    copies, room = [], limits.ANSWER_BYTES_MAX
+    for name in names:
+        copy = table.get(name)
+        if copy is None or (room := room - len(copy)) < 0:
+            return None
+        copies.append(copy)
+    return copies

@@ -1,0 +1,120 @@
+"""The memory of a member's table, and the two files by which its workers read it.
+
+The table of a shared member is in an anonymous file, which is never written to a disk. It outlives
+a member that is killed, and workers go on reading it until its leases end. The next run must not
+acknowledge a write meanwhile, and may never have seen that table. So each run writes a random
+*stamp* into a file of the data directory. Workers map that file too, and use a table only while it
+has the stamp of the table's run.
+
+Rules:
+    - The file of the stamp is overwritten in place, and never deleted or shortened.
+    - A run that cannot overwrite the stamp of an earlier one waits for a term. So every shared
+      member writes one, also if it has no table.
+    - Without these files the table is private, and workers ask the member. Without memory for it,
+      the member holds no leases.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import mmap
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+from weakref import WeakSet
+
+from dynamokv import forks, limits
+from dynamokv.config import NodeConfig
+from dynamokv.logs import get_logger
+from dynamokv.runtime.read_table.table import STAMP_BYTES, ReadTable
+from dynamokv.storage.files import open_private, owner_of
+
+log = get_logger("dynamokv.runtime")
+
+STAMP: Final = "RUN.stamp"
+
+
+class MemberTable:
+    """The table of one run of a member.
+
+    Attributes:
+        table: None if the member holds no leases.
+        descriptors: of the table's file and of the stamp's; empty if the table is private.
+    """
+
+    def __init__(self) -> None:
+        self.table: ReadTable | None = None
+        self.descriptors: list[int] = []
+        _tables.add(self)
+
+    async def open(self, config: NodeConfig, *, follows_kill: bool) -> None:
+        """End the table of the earlier run, and make a new one. The caller has locked the data
+        directory. ``follows_kill``: the earlier run is known not to have closed its table."""
+        run = os.urandom(STAMP_BYTES)
+        path = None if config.data_dir is None else Path(config.data_dir) / STAMP
+        if path is not None:
+            may_be_read = follows_kill or owner_of(path) is not None
+            if may_be_read and not _write(path, run, creates=False):
+                await asyncio.sleep(max(config.read_lease, limits.READ_LEASE_SECONDS))
+        is_stamped = path is not None and bool(config.shared) and _write(path, run, creates=True)
+        if not config.read_lease:
+            return
+        if path is not None and is_stamped and hasattr(os, "memfd_create"):
+            try:
+                self.table = ReadTable(self._share(path, config.read_table_bytes), run)
+                return
+            except OSError as error:
+                self._close_files()
+                log.warning("workers will ask the member for each read: %s", error)
+        try:
+            self.table = ReadTable(_private(config.read_table_bytes))
+        except OSError as error:
+            log.warning("no read leases, because read_table_bytes cannot be mapped: %s", error)
+
+    def _share(self, stamp: Path, size_bytes: int) -> mmap.mmap:
+        self.descriptors.append(table := os.memfd_create("dynamokv-table"))
+        self.descriptors.append(os.open(stamp, os.O_RDONLY | os.O_CLOEXEC))
+        os.ftruncate(table, size_bytes)
+        return mmap.mmap(table, size_bytes)
+
+    def close(self) -> None:
+        """Close the table and its files. The memory ends with its last reader."""
+        if self.table is not None:
+            self.table.close()
+        self._close_files()
+
+    def _close_files(self) -> None:
+        while self.descriptors:
+            os.close(self.descriptors.pop())
+
+    __del__ = _close_files
+
+
+_tables: Final[WeakSet[MemberTable]] = WeakSet()
+
+
+@forks.in_child
+def _forget_parent() -> None:
+    for table in _tables:
+        table._close_files()
+
+
+def _write(path: Path, run: bytes, *, creates: bool) -> bool:
+    """Write the stamp of a run. Returns whether that has worked."""
+    try:
+        descriptor = open_private(path, os.O_RDWR) if creates else os.open(path, os.O_RDWR)
+        try:
+            return os.pwrite(descriptor, run, 0) == len(run)
+        finally:
+            os.close(descriptor)
+    except OSError:
+        return False
+
+
+def _private(size_bytes: int) -> mmap.mmap:
+    memory = mmap.mmap(-1, size_bytes, mmap.MAP_PRIVATE)
+    with suppress(AttributeError, OSError):  # only Linux has it
+        # With huge pages, the first copies would take megabytes each.
+        memory.madvise(mmap.MADV_NOHUGEPAGE)
+    return memory

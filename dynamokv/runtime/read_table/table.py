@@ -1,0 +1,239 @@
+"""The table of copies in memory: one thread writes it, and any thread or process reads it.
+
+::
+
+    table = gate | run | clock | counters of hits | index | log
+    gate  = end by the monotonic clock | end by the wall clock | seed | rate-limited | checksum
+    index = buckets of ``WAYS`` slots
+    slot  = tag | checksum | start and end of the entry | serial number
+    entry = name | copy
+
+A name's *tag* is its hash under the seed, and chooses its bucket. Entries are appended to a
+circular log, which overwrites the oldest ones. So a key that is read all the time misses once for
+each turn of the log.
+
+Rules:
+    - Readers take no lock, and rely on no order of the writer's stores. They copy what they need,
+      and check the copy against its checksum. Whatever is torn or overwritten is a miss.
+    - A tag has one slot at most, and entries never move. To drop a copy is to wipe that slot, and
+      to clear the table is to change the seed. The system call that then sends an acknowledgement
+      makes the change visible to all processors.
+    - Zeros are a closed and empty table, so pages take memory only once they are used.
+    - The mapping ends with its last reference. Closing it would break a read in another thread.
+    - A forked child lets go of its parent's tables. Their memory would outlive the member.
+"""
+
+from __future__ import annotations
+
+import os
+from math import inf
+from mmap import MAP_PRIVATE, mmap
+from struct import Struct
+from time import monotonic, time_ns
+from typing import Final
+from weakref import WeakSet
+
+from xxhash import xxh3_64_digest, xxh3_64_intdigest
+
+from dynamokv import forks
+
+WAYS: Final = 8
+"""Slots in a bucket. A ninth key replaces the oldest."""
+
+INDEX_SHARE: Final = 8
+"""The index takes one part in so many. It is full first if entries have under 224 bytes."""
+
+ENTRY_SHARE: Final = 128
+"""An entry that would take more than one part in so many is left out."""
+
+COUNTERS: Final = 256
+"""A process counts its hits by its id modulo this. Two that share a counter may lose a few."""
+
+STAMP_BYTES: Final = 8
+"""Of the stamp of a run."""
+
+_LINE_BYTES: Final = 64
+"""Each counter has a cache line of its own."""
+
+_SPARE_BYTES: Final = 1 << 15
+"""The least memory that works as a table."""
+
+_GATE: Final = Struct("=dqQQ")
+_GATE_BYTES: Final = _GATE.size + 8
+_WORD: Final = Struct("=Q")
+_TIME: Final = Struct("=d")
+_RUN_AT: Final = _LINE_BYTES
+_CLOCK_AT: Final = _RUN_AT + STAMP_BYTES
+_COUNTERS_AT: Final = 2 * _LINE_BYTES
+_INDEX_AT: Final = _COUNTERS_AT + COUNTERS * _LINE_BYTES
+
+_SLOT: Final = Struct("=QQIIQ")
+_FREE: Final = bytes(_SLOT.size)
+_BUCKET_BYTES: Final = WAYS * _SLOT.size
+_SERIALS: Final = Struct("=" + "24xQ" * WAYS)
+
+_pack_tag: Final = _WORD.pack
+_unpack_slot: Final = Struct("=8xQII").unpack_from
+
+
+class TableReader:
+    """``ports.CopyReader`` for the callers of one process. While the member has a rate limit, it
+    finds nothing, so that the member counts each call.
+
+    Args:
+        stamp: the run of the member that started last (``files.py``), if another process may
+            start one.
+        lag: seconds by which this process's monotonic clock may be behind the member's.
+    """
+
+    _obeys_limits = True
+
+    def __init__(self, memory: mmap, stamp: mmap | None = None, lag: float = 0.0) -> None:
+        self._memory = memory
+        self._buckets = len(memory) // INDEX_SHARE // _BUCKET_BYTES
+        self._lag = lag
+        self._gate = b"", -inf, 0, 0
+        counter_at = _COUNTERS_AT + os.getpid() % COUNTERS * _LINE_BYTES
+        self._counter = _words(memory, counter_at, 1)
+        self._stamp = stamp
+        self._run = b"" if stamp is None else memory[_RUN_AT : _RUN_AT + STAMP_BYTES]
+        _readers.add(self)
+
+    def let_go(self) -> None:
+        """Become an empty, closed table in a little memory of its own. No other thread may be
+        using this object."""
+        type(self).__init__(self, mmap(-1, _SPARE_BYTES, MAP_PRIVATE))
+
+    def get(self, name: bytes) -> bytes | None:
+        memory = self._memory
+        gate, until, until_ns, seed = self._gate
+        if memory[:_GATE_BYTES] != gate:
+            _, until, until_ns, seed = self._gate = self._read_gate()
+        if monotonic() >= until or time_ns() >= until_ns:
+            return None
+        if self._stamp is not None and self._stamp[:] != self._run:
+            return None
+        tag = xxh3_64_intdigest(name, seed)
+        bucket = _INDEX_AT + tag % self._buckets * _BUCKET_BYTES
+        slot = memory.find(_pack_tag(tag), bucket, bucket + _BUCKET_BYTES)
+        if slot < 0:
+            return None
+        checksum, start, end = _unpack_slot(memory, slot)
+        entry, length = memory[start:end], len(name)
+        if xxh3_64_intdigest(entry, tag ^ length) != checksum or entry[:length] != name:
+            return None
+        self._counter[0] += 1
+        return entry[length:]
+
+    def _read_gate(self) -> tuple[bytes, float, int, int]:
+        gate = self._memory[:_GATE_BYTES]
+        until, until_ms, seed, is_limited = _GATE.unpack_from(gate)
+        is_torn = xxh3_64_digest(gate[: _GATE.size]) != gate[_GATE.size :]
+        if is_torn or (is_limited and self._obeys_limits):
+            return gate, -inf, 0, 0
+        return gate, until - self._lag, until_ms * 1_000_000, seed
+
+
+class ReadTable(TableReader):
+    """``ports.CopyTable`` in this memory, which is all zeros. Only the member's loop may use it.
+
+    Args:
+        run: the stamp of the member's run, if workers will read the table.
+    """
+
+    _obeys_limits = False
+
+    def __init__(self, memory: mmap, run: bytes = b"") -> None:
+        super().__init__(memory)
+        self._log_at = self._end = _INDEX_AT + self._buckets * _BUCKET_BYTES
+        self._entry_bytes_max = len(memory) // ENTRY_SHARE
+        self._counters = _words(memory, _COUNTERS_AT, COUNTERS)
+        self._serial = 0
+        # Random, so that nobody can choose keys of one bucket.
+        self._seed = int.from_bytes(os.urandom(7))
+        self._until = -inf, 0
+        self._is_limited = False
+        memory[_RUN_AT : _RUN_AT + len(run)] = run
+
+    def reader(self) -> TableReader:
+        """The table as the callers of this process see it."""
+        return TableReader(self._memory)
+
+    @property
+    def hits(self) -> int:
+        return sum(self._counters)
+
+    def put(self, name: bytes, copy: bytes) -> None:
+        self.drop(name)
+        memory, entry = self._memory, name + copy
+        if len(entry) > self._entry_bytes_max:
+            return
+        start = self._end if self._end + len(entry) <= len(memory) else self._log_at
+        self._end = end = start + len(entry)
+        memory[start:end] = entry
+        tag = xxh3_64_intdigest(name, self._seed)
+        bucket = _INDEX_AT + tag % self._buckets * _BUCKET_BYTES
+        serials = _SERIALS.unpack_from(memory, bucket)
+        slot = bucket + serials.index(min(serials)) * _SLOT.size
+        self._serial += 1
+        checksum = xxh3_64_intdigest(entry, tag ^ len(name))
+        memory[slot : slot + _SLOT.size] = _SLOT.pack(tag, checksum, start, end, self._serial)
+
+    def drop(self, name: bytes) -> bool:
+        tag = xxh3_64_intdigest(name, self._seed)
+        bucket = _INDEX_AT + tag % self._buckets * _BUCKET_BYTES
+        slot = self._memory.find(_pack_tag(tag), bucket, bucket + _BUCKET_BYTES)
+        if slot < 0:
+            return False
+        self._memory[slot : slot + _SLOT.size] = _FREE
+        return True
+
+    def clear(self) -> None:
+        self._seed += 1
+        self._end = self._log_at
+        self._write_gate()
+
+    def open_until(self, monotonic: float, wall_ms: int) -> None:
+        self._until = monotonic, wall_ms
+        self._write_gate()
+
+    def set_limited(self, *, is_limited: bool) -> None:
+        """Tell the readers whether the member has a rate limit for their calls."""
+        if is_limited != self._is_limited:
+            self._is_limited = is_limited
+            self._write_gate()
+
+    def close(self) -> None:
+        """End all reading, and let go of the memory."""
+        hits = self.hits
+        self.open_until(-inf, 0)
+        self.let_go()
+        self._counter[0] = hits
+
+    def show_clock(self) -> None:
+        """Write down the monotonic clock, for a worker to compare with its own."""
+        _TIME.pack_into(self._memory, _CLOCK_AT, monotonic())
+
+    def _write_gate(self) -> None:
+        gate = _GATE.pack(*self._until, self._seed, self._is_limited)
+        self._memory[:_GATE_BYTES] = gate + xxh3_64_digest(gate)
+
+
+_readers: Final[WeakSet[TableReader]] = WeakSet()
+
+
+@forks.in_child
+def _forget_parent() -> None:
+    for reader in [*_readers]:
+        reader.let_go()
+
+
+def shown_clock(memory: mmap) -> float:
+    """What ``show_clock`` has written last."""
+    seconds: float = _TIME.unpack_from(memory, _CLOCK_AT)[0]
+    return seconds
+
+
+def _words(memory: mmap, at: int, lines: int) -> memoryview:
+    """The first 64-bit number of each of so many cache lines."""
+    return memoryview(memory)[at : at + lines * _LINE_BYTES].cast("Q")[:: _LINE_BYTES // _WORD.size]

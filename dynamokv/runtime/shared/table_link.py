@@ -1,0 +1,133 @@
+"""A worker's way to the table of its member (``read_table``).
+
+The member attaches the table's files to its greeting on each direct connection. A worker opens one
+such connection only for that. A plain read of the greeting discards the files, and an earlier
+release attaches none, so neither side needs to know the other's release.
+
+Rules:
+    - The member reads its monotonic clock between the worker's question and the answer. A worker
+      whose clock contradicts that, as in another time namespace, uses no table. Otherwise its clock
+      is behind by no more than the question took, and it stops reading earlier by that much.
+    - Without the table, for whatever reason, calls go to the member.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import mmap
+import os
+import socket
+from collections.abc import Callable
+from pathlib import Path
+from time import monotonic
+from typing import Final
+
+from dynamokv.logs import get_logger
+from dynamokv.runtime.read_table.table import STAMP_BYTES, TableReader, shown_clock
+from dynamokv.runtime.shared.stream import FIRST_READ_BYTES
+
+log = get_logger("dynamokv.runtime")
+
+LAG_SECONDS_MAX: Final = 0.02
+"""After a slower answer the worker asks again, so that it can use more of each lease."""
+
+PAUSE_SECONDS: Final = (0.1, 30.0)
+"""The first and the longest pause between two attempts."""
+
+_FILES: Final = 2
+
+
+class TableLink:
+    """Gets the table from the socket at ``path``, and passes a reader of it to ``on_table``. All
+    methods run on the loop."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, path: Path, on_table: Callable[[TableReader], None]
+    ) -> None:
+        self._loop = loop
+        self._path = str(path)
+        self._on_table = on_table
+        self._pause = PAUSE_SECONDS[0]
+        self._connection: socket.socket | None = None
+        self._timer: asyncio.TimerHandle | None = None
+
+    def fetch(self) -> None:
+        """Ask the present member."""
+        self.stop()
+        self._pause = PAUSE_SECONDS[0]
+        if hasattr(os, "memfd_create"):
+            self._connect()
+
+    def stop(self) -> None:
+        """Give up the attempt that is under way."""
+        if self._timer is not None:
+            self._timer.cancel()
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            if not self._loop.is_closed():
+                self._loop.remove_reader(connection.fileno())
+            connection.close()
+
+    def _connect(self) -> None:
+        asked = monotonic()
+        try:
+            self._connection = connection = socket.socket(socket.AF_UNIX)
+            connection.setblocking(False)
+            connection.connect(self._path)
+        except OSError:
+            self._try_later()
+        else:
+            self._loop.add_reader(connection.fileno(), self._on_greeting, connection, asked)
+
+    def _try_later(self) -> None:
+        self.stop()
+        self._timer = self._loop.call_later(self._pause, self._connect)
+        self._pause = min(2 * self._pause, PAUSE_SECONDS[1])
+
+    def _on_greeting(self, connection: socket.socket, asked: float) -> None:
+        try:
+            files = _receive(connection)
+        except BlockingIOError:
+            return
+        except (OSError, ValueError):
+            self._try_later()
+            return
+        self.stop()
+        if files is None:
+            return
+        memory, stamp = files
+        theirs = shown_clock(memory)
+        if asked <= theirs <= monotonic():
+            self._on_table(TableReader(memory, stamp, theirs - asked))
+            if theirs - asked > LAG_SECONDS_MAX:
+                self._try_later()
+        elif self._pause < PAUSE_SECONDS[1]:
+            # The member may just have been writing its clock for another worker.
+            self._try_later()
+        else:
+            log.info("this process has another clock than the member, and asks it for each read")
+
+
+def _receive(connection: socket.socket) -> tuple[mmap.mmap, mmap.mmap] | None:
+    """Map the files of a greeting; None if the member has attached none.
+
+    Raises:
+        OSError: one of the two processes is short of descriptors or memory.
+        ValueError: a file is too short.
+    """
+    # Not ``socket.recv_fds``, which ignores its flags.
+    room = socket.CMSG_SPACE(_FILES * 4)
+    greeting, attached, flags, _ = connection.recvmsg(
+        FIRST_READ_BYTES, room, socket.MSG_CMSG_CLOEXEC
+    )
+    descriptors = [one for _, _, data in attached for one in memoryview(data).cast("i")]
+    try:
+        if not greeting or flags & socket.MSG_CTRUNC:
+            raise ConnectionError("the greeting did not arrive with its files")
+        if not descriptors:
+            return None
+        table, stamp = descriptors
+        return mmap.mmap(table, 0), mmap.mmap(stamp, STAMP_BYTES, access=mmap.ACCESS_READ)
+    finally:
+        for descriptor in descriptors:
+            os.close(descriptor)

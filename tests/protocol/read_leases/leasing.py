@@ -1,0 +1,101 @@
+"""A member with read leases, whose peers are played by hand."""
+
+from itertools import count
+
+from dynamokv.protocol import effects as e
+from dynamokv.wire import messages as m
+from dynamokv.wire import record as records
+from dynamokv.wire.polls import FEATURE_LEVEL
+from dynamokv.wire.read_leases import LeaseGranted, LeaseRequest
+from tests.protocol.atomic.coordinating import Coordinator
+from tests.protocol.single_node import ELSE, NAME, NOW, SingleNode, of, record, reply, sent
+
+TERM = 0.5
+RUN = 77
+"""The run of each peer."""
+
+OLD = record((ELSE, NOW - 2, b"old"))
+NEW = record((ELSE, NOW - 1, b"new"))
+
+
+class Leasing(Coordinator):
+    def __init__(self, **options):
+        super().__init__(**{"read_lease": TERM, "lease_reads_min": 1, **options})
+        self.table = self.state.copies.table
+        self.holder = self.node.read_leases.holder
+        self._numbers = count(1)
+
+    # --- as a grantor
+
+    def lease_to(self, peer, **fields):
+        """A peer asks for a lease."""
+        request = LeaseRequest(RUN, next(self._numbers), self.state.epoch, 0, 500)
+        effects = self.receive(peer, request._replace(**fields))
+        self.wait(1e-6)
+        return effects
+
+    def write(self, *acknowledging, **fields):
+        """An ordinary put, up to these acknowledgements. Returns its id, and the last effects."""
+        id = next(iter(sent(m.Replicate, SingleNode.put(self, **fields)).values())).id
+        effects = self.durable()
+        for peer in acknowledging:
+            effects = self.receive(peer, m.Replicated(id))
+        return id, effects
+
+    # --- as a holder
+
+    def ask_for_leases(self, level=FEATURE_LEVEL):
+        """This member is read, learns of its peers' releases, and asks them."""
+        self.holder.on_miss(100)
+        self.after(TERM / 4)
+        for peer in self.peers:
+            self.receive(peer, m.Features(level))
+        return sent(LeaseRequest, self.after(TERM / 4))
+
+    def grant(self, requests, generation=1, run=RUN):
+        for peer, request in requests.items():
+            self.receive(peer, LeaseGranted(request.run, request.number, 500, run, generation))
+        self.wait(1e-6)
+
+    def renew(self, **grant):
+        requests = sent(LeaseRequest, self.after(TERM / 4))
+        self.grant(requests, **grant)
+        return requests
+
+    def begin_read(self, name=NAME):
+        """A get that the table cannot answer. Returns the answer of the owner that it asks."""
+        ((peer, fetch),) = sent(m.Fetch, self.get(name)).items()
+        return peer, m.Same(fetch.id)
+
+    def read(self, name=NAME):
+        """The record that a get returns, if need be after a peer has confirmed it."""
+        effects = self.get(name)
+        for peer, fetch in sent(m.Fetch, effects).items():
+            effects = self.receive(peer, m.Same(fetch.id))
+        return reply(effects).records[0]
+
+    def has_copy(self, name=NAME):
+        return self.table.get(name) is not None
+
+    def replicate(self, new, key=None):
+        self.receive(
+            self.peers[0], m.Replicate(7, self.state.version, 5000, [key or self.row], [new])
+        )
+
+
+def holding(**options):
+    """A member that holds leases from all owners, and a copy of ``OLD``."""
+    lone = Leasing(**options)
+    lone.hold(OLD)
+    lone.grant(lone.ask_for_leases())
+    assert lone.read() == OLD
+    assert lone.has_copy()
+    return lone
+
+
+def digests(*found):
+    return [records.digest(it) for it in found]
+
+
+def replies(effects):
+    return [effect.message for effect in of(e.Reply, effects)]
