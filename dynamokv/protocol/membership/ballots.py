@@ -6,6 +6,11 @@ repeats what got lost.
 ::
 
     votes row = CBOR [version = 1, epoch, promised, accepted, value]
+
+A voter that has lost this row could help to choose a second record. So it does not vote until the
+other voters have chosen a record that it proposed itself, which ends the epoch of its lost votes.
+Meanwhile it leaves the row unreadable, for the case of a restart, and takes its ballots from the
+clock, so that it uses none twice.
 """
 
 from __future__ import annotations
@@ -13,9 +18,11 @@ from __future__ import annotations
 import math
 from typing import Final
 
+from dynamokv.ports import Row
 from dynamokv.protocol.effects import BallotStored, Effect, Send, TopologyStored, Voted, Write
 from dynamokv.protocol.membership.paxos import Acceptor, AcceptorState, Chosen, Proposer
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record_codec import encode
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire.messages import KnownEpoch
@@ -38,6 +45,7 @@ class Ballots:
 
     Attributes:
         seeds: the voters while there is no record (``founding``).
+        forgot: this node has lost its votes, and must not vote.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
@@ -45,6 +53,7 @@ class Ballots:
         self.state = state
         self.acceptor = Acceptor(votes or AcceptorState(0))
         self.seeds: tuple[bytes, ...] = ()
+        self.forgot = False
         self.due = math.inf
         self._value: bytes | None = None
         self._proposer: Proposer | None = None
@@ -66,8 +75,26 @@ class Ballots:
         now = self.state.clock.monotonic()
         self._value, self._until = value, now + ATTEMPT_SECONDS
         self.due = self._until
+        if self.forgot:
+            self._above = max(self._above, self.state.mint().to_bytes(8))
         votes, prepare = self.acceptor.new_ballot(self.state.node_id, self._above)
-        return [self._write(votes, BallotStored(prepare))]
+        stored = BallotStored(prepare)
+        return self.on_ballot_stored(stored) if self.forgot else [self._write(votes, stored)]
+
+    def outlive_lost_votes(self) -> list[Effect]:
+        """If this node has lost its votes, propose a record that changes nothing."""
+        topology = self.state.topology
+        if not self.forgot or topology is None or self.is_busy:
+            return []
+        if self.state.node_id not in topology.voters or len(topology.voters) < 3:
+            # It had no vote, or no record is chosen without it.
+            self.forgot = False
+            return []
+        return self.propose(codec.encode(encode(topology.batched())))
+
+    def row(self) -> Row:
+        """The row of the present votes."""
+        return _row(self.acceptor.state)
 
     def on_ballot_stored(self, event: BallotStored) -> list[Effect]:
         """The ballot of an attempt is durable: ask the voters."""
@@ -89,6 +116,8 @@ class Ballots:
 
     def on_request(self, peer: bytes, request: VoteRequest) -> list[Effect]:
         """Vote. The epoch of the request is known here."""
+        if self.forgot:
+            return []
         voted = self.acceptor.receive(request)
         assert voted is not None
         votes, answer = voted
@@ -108,6 +137,7 @@ class Ballots:
             return effects, None
         self._end()
         if isinstance(outcome, Chosen):
+            self.forgot = False
             return [], outcome.value
         if isinstance(outcome, Outvoted):
             self._above = outcome.promised
@@ -140,11 +170,12 @@ class Ballots:
         self._value, self._proposer, self.due = None, None, math.inf
 
     def _write(self, votes: AcceptorState, then: BallotStored | Voted | Send) -> Write:
-        row = codec.encode([VOTES_VERSION, *votes])
         refused = TopologyStored(0) if self.state.topology is not None else None
-        return Write(
-            self.state.reader.stage([(row_keys.VOTES_ROW, row)]), then, refused, synced=True
-        )
+        return Write(self.state.reader.stage([_row(votes)]), then, refused, synced=True)
+
+
+def _row(votes: AcceptorState) -> Row:
+    return row_keys.VOTES_ROW, codec.encode([VOTES_VERSION, *votes])
 
 
 def read_votes(stored: bytes | None) -> AcceptorState | None:

@@ -13,7 +13,7 @@ Rules:
     - A move to a newcomer that owns nothing ends if that is silent for a while. Otherwise nothing
       else could happen to the partition until it returns.
     - A member in memory that is silent for a while is lost: it cannot return with its data. One
-      with a data directory stays a member until it is removed.
+      with a data directory stays a member until it is removed, on request or by ``removals``.
     - But a member in memory may only be cut off. So it stays one if a partition would have too few
       owners left to copy from. Nothing could replace it there.
     - One that is known to have ended (``departures``) is lost in any case. A partition that has
@@ -38,9 +38,11 @@ from dynamokv.protocol.membership.departures import Departures
 from dynamokv.protocol.membership.lost_owners import (
     expendable,
     lost_members,
+    removed,
     with_what_is_left,
     without_quorum,
 )
+from dynamokv.protocol.membership.removals import Removals
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, MovePhase, RingMember, RingRecord, Step, choose_voters
 from dynamokv.ring.record_codec import encode
@@ -123,6 +125,7 @@ class Changes:
         self.state = state
         self.ballots = ballots
         self.departures = Departures(state)
+        self.removals = Removals(state)
         self.wanted: dict[bytes, Wanted] = {}
         self.due = math.inf
         self._reports: dict[int, dict[bytes, int]] = {}
@@ -238,7 +241,8 @@ class Changes:
             else:
                 after = changed
                 steps += wanted.steps
-        for find in (self._lost, _bereft, self._phases, self._plan, self._gone, self._voters):
+        losses = (self._lost, self._overdue, _bereft)
+        for find in (*losses, self._phases, self._plan, self._gone, self._voters):
             for step in find(after, topology, now):
                 after = step(after)
                 steps.append(step)
@@ -263,6 +267,12 @@ class Changes:
             yield voting_without(self.state, after, lost)
         for node_id in lost if staying else ():
             yield _marking(node_id, MemberState.LOST)
+
+    def _overdue(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
+        """A member that has been away for ``remove_after``, and can be spared."""
+        if (node_id := self.removals.due(after, now)) is not None:
+            yield voting_without(self.state, after, [node_id])
+            yield lambda record: removed(record, node_id)
 
     def _phases(self, after: RingRecord, topology: RingRecord, now: float) -> Iterable[Step]:
         """Moves that go on, go back or end. Ready partitions wait for each other for a while, so
@@ -367,9 +377,12 @@ class Changes:
         if next_owners:
             yield lambda record: record.begun(next_owners)
 
-    def _gone(self, after: RingRecord, _: RingRecord, __: float) -> Iterable[Step]:
-        """Members that leave or are lost, and own nothing any more."""
-        used = {owner for owners in after.owners for owner in owners}
+    def _gone(self, after: RingRecord, topology: RingRecord, _: float) -> Iterable[Step]:
+        """Members that leave or are lost, and own nothing any more. One that begins to leave stays
+        for this record, which tells it that it was not removed against its will."""
+        begins = {m.node_id for m in after.members if m.state is MemberState.LEAVING}
+        begins -= {m.node_id for m in topology.members if m.state is MemberState.LEAVING}
+        used = begins.union(*after.owners)
         used.update(owner for move in after.moves if move for owner in move.next_owners)
         gone = [m for m in after.members if m.state is not MemberState.UP and m.node_id not in used]
         leaving = {member.node_id for member in gone}

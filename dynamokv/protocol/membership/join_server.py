@@ -2,9 +2,11 @@
 
 Rules:
     - Only the leader admits members. Other members answer with the leader's address.
+    - A process gets an address only if it answers there (``address_check.py``).
     - A member that answers is never removed, unless it announces its own permanent shutdown.
     - Others are removed only while enough owners of their partitions are left. The record that is
       being made says so: two members may be removed at once, by calls to different members.
+    - Likewise for members that leave only if ``n`` others stay: many may shut down at once.
     - The last member that can vote cannot leave, because no other record could be chosen.
     - Addresses are reused, and a working connection proves only that some process listens. So the
       process at a member's address is asked for its id. If the member itself answers, a request for
@@ -29,9 +31,11 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import Connect, Effect, Origin, Report, Send, answer
+from dynamokv.protocol.membership.address_check import AddressChecks
 from dynamokv.protocol.membership.alerts import why_undecidable
 from dynamokv.protocol.membership.changes import Changes, Wanted, voting_without
 from dynamokv.protocol.membership.lost_owners import removed
+from dynamokv.protocol.membership.removals import too_few_without
 from dynamokv.protocol.membership.replies import alive, disagreement, member_of, no, taken
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingMember, RingRecord, Step, addresses_of, named
@@ -39,6 +43,7 @@ from dynamokv.ring.record_codec import encode
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import (
+    LEAVING_IF_SPARE,
     ChangeRequest,
     Identified,
     Identify,
@@ -79,6 +84,7 @@ class JoinServer:
     def __init__(self, state: NodeState, changes: Changes, new_id: Callable[[], int]) -> None:
         self.state = state
         self.changes = changes
+        self.checks = AddressChecks(state)
         self.moved: dict[NodeId, str] = {}
         self._new_id = new_id
         self._moved_at: dict[NodeId, float] = {}
@@ -130,7 +136,7 @@ class JoinServer:
                 )
                 return no(origin, JoinReason.REFUSED, text)
         if holder is None:
-            return self._grant(origin, request, [])
+            return self.checks.hold_back(origin, request) or self._grant(origin, request, [])
         return self._replace(origin, holder, request)
 
     def on_change_request(self, origin: Origin, request: ChangeRequest) -> list[Effect]:
@@ -145,12 +151,14 @@ class JoinServer:
         elsewhere = self._not_leading(origin, topology)
         if elsewhere:
             return elsewhere
-        if request.state not in [state.value for state in MemberState]:
+        if_spare = request.state == LEAVING_IF_SPARE
+        if not if_spare and request.state not in [state.value for state in MemberState]:
             text = (
                 f"this release does not know the member state {request.state}: upgrade all members"
             )
             return self.changes.tell(origin, JoinAnswer(origin.id, JoinReason.REFUSED, text))
-        node_id, wanted = NodeId(request.node_id), MemberState(request.state)
+        node_id = NodeId(request.node_id)
+        wanted = MemberState.LEAVING if if_spare else MemberState(request.state)
         if wanted is MemberState.LOST and origin.peer != node_id and node_id in self.state.up:
             text = (
                 f"cannot remove member {self.state.address_of(node_id)}, because it is up: call "
@@ -165,6 +173,8 @@ class JoinServer:
         steps: list[Step] = [lambda record: record.marked(node_id, wanted)]
         if wanted is MemberState.LOST and origin.peer != node_id:
             steps = [lambda record: removed(record, node_id)]
+        if if_spare:
+            steps = [lambda record: self._spared(record, node_id)]
         if wanted is not MemberState.UP and able:
             steps.insert(0, voting_without(self.state, topology, [node_id]))
 
@@ -175,6 +185,12 @@ class JoinServer:
         asker = origin if origin.id else None
         self.changes.want(request.node_id, Wanted(tuple(steps), is_done, asker))
         return []
+
+    def _spared(self, record: RingRecord, node_id: NodeId) -> RingRecord:
+        """The next record, in which this member leaves. Raises ``ValueError`` if it is needed."""
+        if few := too_few_without(self.state, record, node_id):
+            raise ValueError(few)
+        return record.marked(node_id, MemberState.LEAVING)
 
     def on_identified(self, peer: bytes, message: Identified) -> None:
         """A process has told its id: to a greeting with id 0, or to a question of this object."""
@@ -229,6 +245,8 @@ class JoinServer:
                     )
                     return no(origin, JoinReason.BUSY, text) + effects
             effects = [self._connect(known, request.address)]
+            if unchecked := self.checks.hold_back(origin, request):
+                return effects + unchecked
         changed = member_of(request, known.state)
         return effects + self._want(origin, changed, [lambda record: record.with_member(changed)])
 
@@ -283,6 +301,8 @@ class JoinServer:
         if self._successor in self.changes.wanted or any(m.durable for m in lost_before):
             text = "another member is being replaced: waiting until its partitions are copied"
             return no(origin, JoinReason.BUSY, text) + effects
+        if unchecked := self.checks.hold_back(origin, request):
+            return unchecked
         topology, lost = self.state.topology, holder.node_id
         steps = [voting_without(self.state, topology, [lost])]
         self._successor = request.node_id if holder.durable else b""

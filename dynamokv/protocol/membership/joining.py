@@ -11,6 +11,8 @@ Rules:
       found.
     - A name server may list processes that have ended. So if one name stands for several processes,
       and the first of them are silent, the next one founds. It needs answers of more than half.
+    - Name servers may tell two processes different lists, in which each is the first. The later
+      list has both, so a founder that meets a rival there waits for it.
     - A process that a member told of a ring waits for that ring as long as it runs. If it was told
       by a process that waits itself, this is hearsay. Hearsay stops a founder for some seconds
       only, and is not passed on. Otherwise such processes would keep each other waiting for a ring
@@ -19,6 +21,8 @@ Rules:
       the seeds, itself included, must know of no ring. With ``expect_members`` the others may be
       silent, because the application has said how many members it expects.
     - The first record is durable before it is announced.
+    - A member whose stored topology is damaged asks only for the topology. It never founds a ring
+      over its data, or takes it to another ring.
 """
 
 from __future__ import annotations
@@ -65,6 +69,11 @@ _KEEP_ASKING = (
     *(JoinReason.WAITING, JoinReason.ELECTED),
 )
 
+NOT_ITS_RING = (
+    "this member's stored topology is damaged, and the ring of its seeds does not have this "
+    "member: correct the seeds, or start with an empty data directory to join that ring"
+)
+
 
 class Seeker:
     """The search for a ring, by a process whose store has no topology.
@@ -79,15 +88,17 @@ class Seeker:
         expected: number of members with which it founds a ring.
         explicit: the application has set that number.
         grace_ends: from then on it need not wait for silent seeds.
+        changed_at: when it last learned something new of who the seeds are, or met a rival.
         candidates: processes that ask the founder for a place, and when they last did.
         founding: the first topology record is being written.
         found_a_ring: a member has said that there is a ring. Processes that ask this one are told
             so.
         hearsay_ends: until then, a founder waits because a process that waits itself was told of a
             ring.
+        is_member: this process has a place, and has lost the topology that says so.
     """
 
-    def __init__(self, state: NodeState, ballots: Ballots) -> None:
+    def __init__(self, state: NodeState, ballots: Ballots, *, is_member: bool = False) -> None:
         settings, now = state.settings, state.clock.monotonic()
         self.election = FounderElection(state, ballots)
         self.own = {settings.address}
@@ -99,9 +110,10 @@ class Seeker:
         self.expected = settings.expect_members or 1
         self.explicit = settings.expect_members is not None
         self.grace_ends = now + limits.FOUND_GRACE_SECONDS
+        self.changed_at = now
         self.candidates: dict[NodeId, tuple[RingMember, float]] = {}
         self.founding = False
-        self.found_a_ring = False
+        self.found_a_ring = self.is_member = is_member
         self.hearsay_ends = now
 
     def connect(self) -> list[Effect]:
@@ -114,8 +126,7 @@ class Seeker:
         election, effects = self.election, list[Effect]()
         self.founder |= self._follows_the_silent(state, now) or election.is_turn_of(self.own, now)
         may_found = self.founder and not self.found_a_ring and not self.founding
-        is_known = self.explicit or not seeds.shared_seed(state)
-        if may_found and is_known and self.asked_enough(now):
+        if may_found and self.has_settled(state, now) and self.asked_enough(now):
             others = self._still_asking(now)
             are_enough = len(others) >= self.expected - 1
             if are_enough and election.is_held and election.winner not in self.own:
@@ -134,6 +145,11 @@ class Seeker:
         self.election.winner = winner
         self.founder = winner in self.own
         return self.tick(state, state.clock.monotonic())
+
+    def has_settled(self, state: NodeState, now: float) -> bool:
+        """Whether this process knows who the seeds are, as well as it ever will."""
+        wait = seeds.settle_seconds(state, some_are_silent=bool(self.silent))
+        return not wait or now >= self.changed_at + wait
 
     def asked_enough(self, now: float) -> bool:
         """Whether enough seeds know of no ring, so that this one may found it."""
@@ -168,8 +184,9 @@ class Seeker:
         }
         self.seeds.update(dict.fromkeys(new))
         self.silent.update(new)
+        self.changed_at = state.clock.monotonic()
         if new:
-            self.grace_ends = state.clock.monotonic() + limits.FOUND_GRACE_SECONDS
+            self.grace_ends = self.changed_at + limits.FOUND_GRACE_SECONDS
         self.founder = seeds.founding_addresses(state)[0] in self.own
         connects = [Connect(link, address) for link, address in new.items()]
         return [*map(Disconnect, gone), *connects]
@@ -178,7 +195,7 @@ class Seeker:
         """The request to a seed: for the topology, or for a place in the ring."""
         if self.founding:
             return []
-        if self.founder and not self.found_a_ring:
+        if self.is_member or (self.founder and not self.found_a_ring):
             return [Send(seed, TopologyRequest(0, state.settings.cluster))]
         return [Send(seed, join_request(state))]
 
@@ -193,7 +210,7 @@ class Seeker:
         if message.reason == JoinReason.ASK:
             self.decider = message.detail
             self._heard(peer, f"the leader is {message.detail}")
-            return self._also_ask(state, message.detail)
+            return self.also_ask(state, [message.detail])
         if message.reason == JoinReason.ELECTED:
             self._heard(peer, f"{message.detail} was elected to found the ring")
             if message.detail in self.own:
@@ -208,10 +225,12 @@ class Seeker:
 
     def on_topology(self, state: NodeState, topology: RingRecord, peer: bytes) -> list[Effect]:
         """There is a ring without this process: ask its voters for a place, too."""
+        if self.is_member:
+            return [JoinFailed(JoinReason.REFUSED, NOT_ITS_RING)]
         self._heard(peer, "a ring exists")
         self.found_a_ring = True
         voters = [m.address for m in topology.members if m.node_id in topology.voters]
-        return [effect for address in voters for effect in self._also_ask(state, address)]
+        return self.also_ask(state, voters)
 
     def on_identified(self, state: NodeState, peer: bytes, message: Identified) -> list[Effect]:
         """A seed turns out to be this process under another address, such as a host name. If that
@@ -221,6 +240,7 @@ class Seeker:
         del self.seeds[peer]
         self.silent.discard(peer)
         self.own.add(peer.decode())
+        self.changed_at = state.clock.monotonic()
         self.founder |= peer.decode() == seeds.founding_addresses(state)[0]
         return [Disconnect(peer), *self.tick(state, state.clock.monotonic())]
 
@@ -241,6 +261,7 @@ class Seeker:
     def _on_rival(self, state: NodeState, address: str) -> list[Effect]:
         """Another seed wants to found a ring, because its list has this process under another name.
         The smaller address founds."""
+        self.changed_at = state.clock.monotonic()
         if address < state.settings.address:
             self.founder = False
         return []
@@ -289,13 +310,12 @@ class Seeker:
         }
         return [member for member, _ in self.candidates.values()]
 
-    def _also_ask(self, state: NodeState, address: str) -> list[Effect]:
-        """Ask the member at this address as well."""
-        link = address.encode()
-        if link in self.seeds or address == state.settings.address:
-            return []
-        self.seeds[link] = None
-        return [Connect(link, address)]
+    def also_ask(self, state: NodeState, addresses: list[str]) -> list[Effect]:
+        """Ask the members at these addresses as well."""
+        links = [address.encode() for address in addresses if address != state.settings.address]
+        new = [link for link in links if link not in self.seeds]
+        self.seeds.update(dict.fromkeys(new))
+        return [Connect(link, link.decode()) for link in new]
 
 
 def on_seed_resolved(state: NodeState, seeker: Seeker | None, event: SeedResolved) -> list[Effect]:

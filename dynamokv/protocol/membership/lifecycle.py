@@ -22,6 +22,9 @@ Rules:
     - A member that returns at another address is not ready until the ring has the new address. If a
       process still answers at the old one, both use copies of one data directory, and this one
       stops.
+    - If the topology row is damaged, an older version of it only tells whom to ask. By that record,
+      the member could serve alone, or delete partitions that it owns. Only a member that knows of
+      no other process goes on with it.
 """
 
 from __future__ import annotations
@@ -31,11 +34,13 @@ from typing import Any
 
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
+from dynamokv.errors import StorageError
 from dynamokv.ports import Staged
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.identity import Identity
+from dynamokv.protocol.membership import seeds
 from dynamokv.protocol.membership.address_change import Move
 from dynamokv.protocol.membership.alerts import losses
 from dynamokv.protocol.membership.ballots import Ballots
@@ -45,9 +50,11 @@ from dynamokv.protocol.membership.join_server import JoinServer
 from dynamokv.protocol.membership.joining import Seeker
 from dynamokv.protocol.membership.management import Manager
 from dynamokv.protocol.membership.move_rate import MoveRate
+from dynamokv.protocol.membership.own_rows import OwnRowRepair
 from dynamokv.protocol.membership.paxos import AcceptorState
 from dynamokv.protocol.membership.recovery import Recovery
-from dynamokv.protocol.membership.replies import same_name
+from dynamokv.protocol.membership.replies import report_other_ring, same_name
+from dynamokv.protocol.membership.seed_check import SeedCheck
 from dynamokv.protocol.membership.topology_gossip import TopologyGossip
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
@@ -74,13 +81,13 @@ class IdentityRows:
 
     @property
     def is_due(self) -> bool:
-        """Whether the ceiling is near, or the disk has refused a write."""
+        """Whether the ceiling is near, the disk has refused a write, or the doubt has changed."""
         half = time_at(self.state.clock.wall_ms() + limits.CLOCK_CEILING_STEP_MS // 2)
         due = self.state.hybrid.ceiling < half or not self.state.writable
-        return due and not self.is_written
+        return not self.is_written and (due or bool(self.state.doubt.rows()))
 
     def write(self, *, clean: bool = False) -> Effect:
-        """Write the identity row; ``clean`` marks a clean shutdown."""
+        """Write the identity row, and the doubt with it; ``clean`` marks a clean shutdown."""
         state = self.state
         self.is_written = True
         ceiling = time_at(state.clock.wall_ms() + limits.CLOCK_CEILING_STEP_MS)
@@ -88,14 +95,19 @@ class IdentityRows:
             state.hybrid.last if clean else max(ceiling, state.hybrid.ceiling, state.hybrid.last)
         )
         row = (row_keys.IDENTITY_ROW, Identity(state.node_id, state.actor, clean, ceiling).encode())
-        rows = state.reader.stage([row])
+        rows = state.reader.stage([row, *state.doubt.rows()])
         return e.Write(rows, e.IdentityStored(ceiling), e.IdentityStored(None), synced=True)
 
     def write_clean_shutdown(self, _: e.WriteCleanShutdown) -> list[Effect]:
         """Record the clean shutdown, and the state that the next run may reuse, in one batch."""
         identity = self.write(clean=True)
         assert type(identity) is e.Write
-        kept = self.state.reader.stage(self.state.trees.keep(self.state.actor))
+        state = self.state
+        rows = state.trees.keep(state.actor)
+        if state.terms.has_lost_promises and state.topology is not None:
+            # The next run trusts the stored promises.
+            rows += state.terms.rows(state.topology.versions)
+        kept = state.reader.stage(rows)
         return [identity._replace(rows=Staged([*identity.rows, *kept]))]
 
     def on_amnesia(self) -> list[Effect]:
@@ -118,6 +130,12 @@ LEFT = (
     "this member has left the ring on request; to join again, start it with an empty data directory"
 )
 
+NOBODY_TO_ASK = (
+    "this member's stored topology is damaged: pass the addresses of other members as seeds, so "
+    "that it gets theirs; if the ring has no other member, start with an empty data directory, and "
+    "restore a backup"
+)
+
 
 class Lifecycle:
     """The lifecycle of one member.
@@ -125,7 +143,8 @@ class Lifecycle:
     Attributes:
         seeker: the search for a ring; ``None`` once this node has a place.
         replaced: why this node no longer serves, if it is no member any more.
-        left: it is no member any more because it was told to leave.
+        left: it is no member any more because it was told to leave. Set before ``start`` if a
+            process of its host knows that, because the store does not.
         identified: the identity of this run is durable.
     """
 
@@ -150,7 +169,11 @@ class Lifecycle:
         self.move = Move(state, self.changes)
         self.former = FormerMembers(state)
         self.gossip = TopologyGossip(state)
+        self.seed_check = SeedCheck(state, self.gossip.topology_for)
         self.identity = IdentityRows(state)
+        self.own_rows = OwnRowRepair(
+            state, self.ballots, self.copies.leftovers, self.identity.write
+        )
         self.ready = False
         self.replaced = ""
         self.left = False
@@ -159,6 +182,7 @@ class Lifecycle:
         self._newcomer = False
         for part in (self.copies, self.move_rate, self.changes, self.manager):
             state.topology_listeners.append(part.on_topology_changed)
+        reach.on_return.append(self.changes.removals.on_return)
 
     def start(self) -> list[Effect]:
         """The first effects: make this run's identity durable, then reconnect to the ring or join
@@ -166,13 +190,24 @@ class Lifecycle:
         effects: list[Effect] = [self.identity.write()]
         stored = self.stored_topology
         self.copies.leftovers.load()
+        self.ballots.forgot = _is_lost(self.state, row_keys.VOTES_ROW)
+        if _is_lost(self.state, row_keys.TOPOLOGY_ROW):
+            known = addresses_of(stored)
+            others = [address for peer, address in known.items() if peer != self.state.node_id]
+            if others or seeds.addresses(self.state):
+                self.seeker = seeker = Seeker(self.state, self.ballots, is_member=True)
+                return effects + seeker.connect() + seeker.also_ask(self.state, others)
+            if stored is None:
+                self.replaced = NOBODY_TO_ASK
+                return [*effects, e.JoinFailed(m.JoinReason.REFUSED, NOBODY_TO_ASK)]
         if stored is not None and not _names(stored, self.state.node_id):
             return effects + self._lost_place(stored)
         if stored is not None:
             self.state.stored_epoch = stored.epoch
             # It was restarted before it had its first share.
             self._newcomer = not any(self.state.node_id in owners for owners in stored.owners)
-            return effects + self._enter(stored)
+            self.manager.stay_after_exit(stored)
+            return effects + self._enter(stored) + self.seed_check.begin()
         self.seeker = Seeker(self.state, self.ballots)
         return effects + self.seeker.connect()
 
@@ -187,13 +222,19 @@ class Lifecycle:
         topology = self.state.topology
         if topology is not None and self.state.stored_epoch < topology.epoch:
             effects.append(_store(self.state, topology))
+        if self.identified:
+            effects += self.ballots.outlive_lost_votes() + self.own_rows.tick(now)
         return (
             effects
             + self.join_server.tend_links()
+            + self.join_server.checks.tick(now)
+            + self.seed_check.tick(now)
             + self.changes.departures.tick(now)
+            + self.changes.removals.tick(now)
             + self.former.tick(now)
             + self.move.tick(now)
             + self.gossip.tick(now)
+            + ([] if self._newcomer else self._become_ready())  # Its seeds may have stayed silent.
         )
 
     @property
@@ -239,11 +280,12 @@ class Lifecycle:
         return has_place and not self.move.is_needed
 
     def _become_ready(self) -> list[Effect]:
-        if self.ready or not self.could_serve:
+        if self.ready or not self.could_serve or self.seed_check.holds_back:
             return []
         if self._newcomer and self.state.settings.wait and self._moves():
             return []
         self.ready = True
+        self.seed_check.on_ready()
         return [*self.move.arrived(), *self.reach.begin(), e.Ready()]
 
     def _moves(self) -> bool:
@@ -260,7 +302,8 @@ class Lifecycle:
         node's old address. Or the address of a member is vacant."""
         self.changes.departures.on_link_up(link)
         if self.seeker is None:
-            return self.move.on_link_up(link)
+            askers = (self.move, self.join_server.checks, self.seed_check)
+            return [effect for asker in askers for effect in asker.on_link_up(link)]
         return self.seeker.ask(self.state, link) if self.identified else []
 
     # --- topology ---------------------------------------------------------------------------------
@@ -296,14 +339,15 @@ class Lifecycle:
         state, before = self.state, self.state.topology
         if self.replaced:
             return []
-        if before is not None and self._newcomer and not self.ready:
+        mine = before.member(state.node_id) if before is not None else None
+        left = mine is not None and mine.state is MemberState.LEAVING and not self.manager.stays
+        if before is not None and self._newcomer and not self.ready and not left:
             links = [member for member in state.member_ids if member != state.node_id]
             state.leave_ring()
             self.seeker = Seeker(state, self.ballots)
             effects: list[Effect] = [e.Disconnect(link) for link in links]
             return effects + self.seeker.connect() + self.seeker.on_topology(state, topology, b"")
-        mine = before.member(state.node_id) if before is not None else None
-        self.left = left = mine is not None and mine.state is MemberState.LEAVING
+        self.left = left = left or self.left
         state.adopt(topology)
         self.ready = False
         self.replaced = text = LEFT
@@ -326,7 +370,7 @@ class Lifecycle:
         self.reach.adopt(state.member_ids)
         new = addresses_of(topology)
         if self.seeker is not None:
-            self._newcomer = True
+            self._newcomer = not (self.seeker.is_member and state.owns_data)
             effects += [e.Disconnect(link) for link in self.seeker.seeds]
             self.seeker = None
         self.former.add(peer for peer in old if peer not in new)
@@ -411,8 +455,28 @@ class Lifecycle:
     def on_identified(self, peer: bytes, message: m.Identified) -> list[Effect]:
         if self.seeker is not None:
             return self.seeker.on_identified(self.state, peer, message)
+        if self.seed_check.asks(peer):
+            return self.seed_check.on_answer(peer, message) + self._become_ready()
+        self.seed_check.on_greeted(peer, is_stranger=message.node_id != peer)
         self.join_server.on_identified(peer, message)
-        return self.move.on_identified(peer, NodeId(message.node_id))
+        checked = self.join_server.checks.on_identified(peer, message)
+        return checked + self.move.on_identified(peer, NodeId(message.node_id))
+
+    def on_other_ring(self, peer: bytes, message: m.WrongCluster) -> list[Effect]:
+        """A process of another ring answers at the address of a member or a seed."""
+        if self.seed_check.asks(peer):
+            return self.seed_check.on_other_ring(peer)
+        self.seed_check.on_greeted(peer, is_stranger=True)
+        return report_other_ring(self.state, peer, message)
+
+
+def _is_lost(state: NodeState, key: bytes) -> bool:
+    """Whether a row is in a damaged part of the store."""
+    try:
+        state.reader.newest(key)
+    except StorageError:
+        return True
+    return False
 
 
 def _names(topology: RingRecord, node_id: NodeId) -> bool:

@@ -5,7 +5,11 @@ Rules:
     - A call for a departure ends when the topology does not name the member any more. Its
       partitions have other owners by then.
     - The request is repeated to whichever member decides, until the topology shows it. So it
-      survives the loss of that member. If the caller stops waiting, the change goes on.
+      survives the loss of that member.
+    - It is also repeated if the caller stops waiting, or is sent to another member because this one
+      reaches too few voters. But a removal ends when its member returns.
+    - Under ``leave_on_exit``, a member that starts while it is leaving asks to stay. Its
+      application is back.
 """
 
 from __future__ import annotations
@@ -16,8 +20,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
-from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
+from dynamokv.protocol.effects import LOCAL, Effect, Origin, Report, Send, answer
 from dynamokv.protocol.membership.join_server import JoinServer
 from dynamokv.protocol.membership.recovery import Recovery
 from dynamokv.protocol.membership.replies import done, refused
@@ -26,6 +29,7 @@ from dynamokv.ring.record import MemberState, RingMember, RingRecord, named
 from dynamokv.ring.record_plan import plan_moves
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import (
+    LEAVING_IF_SPARE,
     ChangeRequest,
     JoinAnswer,
     JoinReason,
@@ -39,13 +43,17 @@ PLANS_MAX: Final = 2 * limits.REPLICAS_MAX
 """Plans that follow each other until nothing more would move."""
 
 
-class _Departure(NamedTuple):
-    """A call that waits until a member is gone. ``id`` is that of its requests."""
+_STATES: Final[dict[int, int]] = {
+    Management.LEAVE: MemberState.LEAVING,
+    Management.LEAVE_IF_SPARE: LEAVING_IF_SPARE,
+    Management.REMOVE: MemberState.LOST,
+}
+"""What each action asks the leader for."""
 
-    origin: Origin
-    id: int
-    node_id: NodeId
-    state: MemberState
+
+def _is_granted(request: ChangeRequest, member: RingMember) -> bool:
+    state = MemberState.LEAVING if request.state == LEAVING_IF_SPARE else request.state
+    return member.state in (state, MemberState.LOST)
 
 
 class Manager:
@@ -67,7 +75,22 @@ class Manager:
         self._join_server = join_server
         self._recovery = recovery
         self._new_id = new_id
-        self._waiting: dict[Origin, _Departure] = {}
+        self._waiting: dict[Origin, ChangeRequest] = {}
+        # Requests that no caller waits for, by the member that they are about.
+        self._background: dict[bytes, ChangeRequest] = {}
+
+    @property
+    def stays(self) -> bool:
+        """Whether this member is asking to stay after all."""
+        request = self._background.get(self.state.node_id)
+        return request is not None and request.state == MemberState.UP
+
+    def stay_after_exit(self, stored: RingRecord) -> None:
+        """This member starts: take back a departure that its last exit has not finished."""
+        me = self.state.node_id
+        leaving = [m.node_id for m in stored.members if m.state is MemberState.LEAVING]
+        if self.state.settings.leave_on_exit and me in leaving:
+            self._background[me] = self._new_request(me, MemberState.UP)
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
         topology = self.state.topology
@@ -91,7 +114,7 @@ class Manager:
                 return [done(origin, self._plan(topology, found, request.newcomers))]
             except ValueError as error:
                 return refused(origin, str(error))
-        if request.action not in (Management.LEAVE, Management.REMOVE):
+        if request.action not in _STATES:
             return refused(
                 origin,
                 f"this release does not know the management action {request.action}: upgrade all "
@@ -106,16 +129,15 @@ class Manager:
                 "that its data is copied first"
             )
             return refused(origin, text)
-        state = MemberState.LOST if request.action == Management.REMOVE else MemberState.LEAVING
-        call = _Departure(origin, self._new_id(), member.node_id, state)
-        self._waiting[origin] = call
-        self.state.calls[call.id] = self._on_answer
+        self._end_background(member.node_id)
+        if origin in self._waiting:
+            self._end(origin)
+        self._waiting[origin] = self._new_request(member.node_id, _STATES[request.action])
         return self.tick(self.state.clock.monotonic(), anyway=True)
 
     def forget(self, ticket: int) -> list[Effect]:
-        call = self._waiting.get(Origin(LOCAL, ticket))
-        if call is not None:
-            self._end(call)
+        if (origin := Origin(LOCAL, ticket)) in self._waiting:
+            self._detach(origin)
         return []
 
     def tick(self, now: float, *, anyway: bool = False) -> list[Effect]:
@@ -123,32 +145,52 @@ class Manager:
         if now < self.due and not anyway:
             return []
         effects: list[Effect] = []
-        for call in list(self._waiting.values()):
-            effects += self._go_on(call)
-        self.due = now + limits.UPKEEP_SECONDS if self._waiting else math.inf
+        for origin, request in list(self._waiting.items()):
+            effects += self._go_on(origin, request)
+        for request in list(self._background.values()):
+            effects += self._go_on_in_background(request)
+        is_busy = self._waiting or self._background
+        self.due = now + limits.UPKEEP_SECONDS if is_busy else math.inf
         return effects
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
         """A member may be gone now."""
-        if self._waiting:
+        if self._waiting or self._background:
             self.due = self.state.clock.monotonic()
 
-    def _go_on(self, call: _Departure) -> list[Effect]:
-        topology = self.state.topology
-        member = topology.member(call.node_id) if topology is not None else None
+    def _new_request(self, node_id: NodeId, state: int) -> ChangeRequest:
+        request = ChangeRequest(self._new_id(), node_id, state)
+        self.state.calls[request.id] = self._on_answer
+        return request
+
+    def _go_on(self, origin: Origin, request: ChangeRequest) -> list[Effect]:
+        member = self._member(request)
         if member is None:
-            self._end(call)
-            return [done(call.origin, {})]
-        if self._cannot_serve(call.origin):
-            self._end(call)
-            return _not_here(call.origin)
-        leader = self.state.leader()
-        if member.state in (call.state, MemberState.LOST) or leader is None:
+            self._end(origin)
+            return [done(origin, {})]
+        if self._cannot_serve(origin):
+            self._detach(origin)
+            return _not_here(origin)
+        return [] if _is_granted(request, member) else self._ask_leader(request)
+
+    def _go_on_in_background(self, request: ChangeRequest) -> list[Effect]:
+        state, member = self.state, self._member(request)
+        is_back = request.state == MemberState.LOST and request.node_id in state.up
+        is_over = member is None or _is_granted(request, member) or is_back
+        if is_over or not state.is_member(state.node_id):
+            self._end_background(request.node_id)
             return []
-        request = ChangeRequest(call.id, call.node_id, call.state)
+        return self._ask_leader(request)
+
+    def _member(self, request: ChangeRequest) -> RingMember | None:
+        topology = self.state.topology
+        return topology.member(NodeId(request.node_id)) if topology is not None else None
+
+    def _ask_leader(self, request: ChangeRequest) -> list[Effect]:
+        leader = self.state.leader()
         if leader == self.state.node_id:
-            return self._join_server.on_change_request(Origin(leader, call.id), request)
-        return [Send(leader, request)]
+            return self._join_server.on_change_request(Origin(leader, request.id), request)
+        return [] if leader is None else [Send(leader, request)]
 
     def _cannot_serve(self, origin: Origin) -> bool:
         """Whether this node has left the ring, or reaches too few voters for a change. A client may
@@ -162,12 +204,27 @@ class Manager:
     def _on_answer(self, _: bytes, message: Any) -> list[Effect]:
         if type(message) is not JoinAnswer or message.reason != JoinReason.REFUSED:
             return []
-        (call,) = (call for call in self._waiting.values() if call.id == message.id)
-        self._end(call)
-        return refused(call.origin, message.detail)
+        for origin, request in self._waiting.items():
+            if request.id == message.id:
+                self._end(origin)
+                return refused(origin, message.detail)
+        (request,) = (it for it in self._background.values() if it.id == message.id)
+        self._end_background(request.node_id)
+        text = f"a membership change that continued in the background is refused: {message.detail}"
+        return [Report("ring", "WARNING", text)]
 
-    def _end(self, call: _Departure) -> None:
-        del self._waiting[call.origin], self.state.calls[call.id]
+    def _end(self, origin: Origin) -> None:
+        del self.state.calls[self._waiting.pop(origin).id]
+
+    def _detach(self, origin: Origin) -> None:
+        """Go on without the caller."""
+        request = self._waiting.pop(origin)
+        self._end_background(request.node_id)
+        self._background[request.node_id] = request
+
+    def _end_background(self, node_id: bytes) -> None:
+        if (request := self._background.pop(node_id, None)) is not None:
+            del self.state.calls[request.id]
 
     def _plan(
         self, topology: RingRecord, leaving: Sequence[RingMember], newcomers: int

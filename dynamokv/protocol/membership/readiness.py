@@ -35,7 +35,14 @@ def why_not_ready(life: Lifecycle) -> str:
             "the voters have not recorded this member's new zone or weight yet: "
             f"{', '.join(voters)}"
         )
-    return "this member's identity is not written to its disk yet"
+    if not life.identified:
+        return "this member's identity is not written to its disk yet"
+    if life.seed_check.holds_back:
+        return "this member is checking that its seeds belong to no other ring"
+    return (
+        "this member has joined the ring, and gets its partitions when earlier changes are done: "
+        "see changes in the status() of a member"
+    )
 
 
 def _asked(seeker: Seeker) -> str:
@@ -46,6 +53,11 @@ def _asked(seeker: Seeker) -> str:
 
 
 def _to_do(state: NodeState, seeker: Seeker) -> str:
+    if seeker.is_member:
+        return (
+            "This member's stored topology is damaged, so it needs that of another member: start "
+            "the other members, and name them in seeds"
+        )
     if seeker.decider:
         return (
             f"The member at {seeker.decider} admits new members: check that it is up, and resolve "
@@ -61,12 +73,6 @@ def _to_do(state: NodeState, seeker: Seeker) -> str:
             "Other processes wait to join a ring that this process cannot reach, so no new ring "
             "is founded: start the members of that ring; if the whole ring is gone, restart the "
             "waiting processes"
-        )
-    shared = seeds.shared_seed(state)
-    if shared and not seeker.explicit:
-        return (
-            f"The seed {shared} resolves to several processes, which found a ring only if "
-            "expect_members is set: set it to their number in each process"
         )
     return _founding(state, seeker, now)
 
@@ -92,6 +98,11 @@ def _founding(state: NodeState, seeker: Seeker, now: float) -> str:
             "but only if this ring never had data"
         )
     have = 1 + len(seeker.candidates)
+    if not seeker.has_settled(state, now) or have >= seeker.expected:
+        return (
+            "This process founds the ring in some seconds, unless the seeds resolve to further "
+            "processes, or the members of an existing ring call"
+        )
     return (
         f"This process founds the ring when expect_members={seeker.expected} processes are "
         f"running, and it has found {have}: start the others with the same seeds"

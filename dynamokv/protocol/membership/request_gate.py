@@ -13,6 +13,7 @@ Rules:
     - A partition is compared with others only when the topology is on the disk. It is there behind
       all earlier writes, so the comparison cannot miss one that is acknowledged later.
     - So is a vote. It replaces the vote for the present topology, which may be the only copy.
+    - Both also wait for the end of read leases that were granted before a move.
 """
 
 from __future__ import annotations
@@ -22,9 +23,11 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.doubt.abstention import abstain
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import messages as m
+from dynamokv.wire.atomic import Propose, ProposeAll
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.schema import Trait, having
 
@@ -63,9 +66,28 @@ def is_outdated(state: NodeState, message: Any) -> bool:
     )
 
 
+def _of_no_member(state: NodeState, peer: bytes, message: Any, why: str) -> m.Message:
+    """The answer of a node that has no place in a ring. A former member sends clients to the new
+    owners, because they may know no other process that would."""
+    if state.topology is not None and not state.is_member(peer) and is_outdated(state, message):
+        return m.Refresh(message.id, state.epoch)
+    return m.Refused(message.id, m.RefusedReason.NOT_READY, why or "no ring here yet")
+
+
+def catch_up_soon(state: NodeState, refused: m.Message) -> None:
+    """If a refused message is a proposal, have its partitions compared. The other owners may have
+    decided it, and the coordinator does not wait for this one's answer then."""
+    if isinstance(refused, Propose | ProposeAll):
+        state.hints.unhinted.update(map(partition_of, refused.keys))
+
+
 def has_to_wait(state: NodeState, message: Any) -> bool:
     """Whether this node has to know more, or to have it on the disk, before it can answer."""
-    known = state.stored_epoch if type(message) in NEED_DISK else state.epoch
+    known = state.epoch
+    if type(message) in NEED_DISK:
+        if state.grants.outdated:
+            return True
+        known = state.stored_epoch
     return known < message.epoch or known < state.epoch
 
 
@@ -116,18 +138,23 @@ class RequestGate:
             budget_ms = getattr(message, "budget_ms", 0)
             if budget_ms and state.load.queue_delay.is_over(peer, budget_ms):
                 state.load.queue_delay.expired += 1
+                catch_up_soon(state, message)
                 return [Send(peer, m.Refused(message.id, m.RefusedReason.EXPIRED, EXPIRED))]
             if state.topology is None or self._replaced():
-                text = self._replaced() or "no ring here yet"
-                return [Send(peer, m.Refused(message.id, m.RefusedReason.NOT_READY, text))]
+                return [Send(peer, _of_no_member(state, peer, message, self._replaced()))]
             if has_to_wait(state, message):
                 return park(state, self.parked, peer, message)
             if is_outdated(state, message):
                 state.counters["stale_requests"] += 1
+                catch_up_soon(state, message)
                 return [Send(peer, m.Refresh(message.id, state.epoch))]
             if state.unprepared and not state.unprepared.isdisjoint(partitions_of(state, message)):
                 text = "this member has not begun to copy the partition yet"
                 return e.refuse(peer, getattr(message, "id", 0), m.RefusedReason.NOT_READY, text)
+            if state.doubt.partitions:
+                refusal = abstain(state, peer, message, partitions_of(state, message))
+                if refusal is not None:
+                    return refusal
             return handler(state, peer, message)
 
         return serve

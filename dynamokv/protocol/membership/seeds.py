@@ -8,12 +8,25 @@ Rules:
     - The founder is the least address of the least seed. Both are compared as text, and the seed as
       it was configured, so that lists agree while their names are looked up.
     - How many processes a shared name will have is unknown. Started at the same time, each may see
-      only itself. So they found a ring only with ``expect_members``.
+      only itself, and a name server may list some of them late. Without ``expect_members``, the
+      founder therefore waits until the list has settled.
 """
 
 from __future__ import annotations
 
+from typing import Final
+
 from dynamokv.protocol.process_state import ProcessState
+
+CALL_SECONDS: Final = 3.0
+"""Time for the members of an existing ring to call a seed that has started (``seed_check.py``)."""
+
+SETTLE_SECONDS: Final = 5.0
+"""How long an only or a shared seed stands for the same addresses before a ring is founded.
+Meanwhile, name servers list the processes that have started, and members call."""
+
+SILENT_SECONDS: Final = 20.0
+"""The same while some of the listed processes are silent: they may be a ring that restarts."""
 
 
 def addresses(state: ProcessState) -> dict[bytes, str]:
@@ -28,6 +41,20 @@ def founding_addresses(state: ProcessState) -> list[str]:
     the ring."""
     least = min(state.seeds, default="")
     return sorted(state.seeds[least]) if least else [state.settings.address]
+
+
+def is_only_seed(state: ProcessState) -> bool:
+    """Whether all hosts may have the same settings, with one seed."""
+    return state.settings.finds_address and len(state.seeds) == 1
+
+
+def settle_seconds(state: ProcessState, *, some_are_silent: bool) -> float:
+    """How long a founder waits after the last news of its seeds."""
+    if state.settings.expect_members is not None:
+        return 0.0
+    if is_only_seed(state) or shared_seed(state):
+        return SILENT_SECONDS if some_are_silent else SETTLE_SECONDS
+    return CALL_SECONDS if state.settings.finds_address else 0.0
 
 
 def shared_seed(state: ProcessState) -> str:

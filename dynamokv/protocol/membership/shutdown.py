@@ -7,6 +7,8 @@ Rules:
     - Requests that are refused get an answer, so that their senders ask another owner.
     - A member in memory tells the others that it will not return with its data.
     - No background work starts, because the clean-shutdown record describes the store's content.
+    - The topology is written once more. So a stopped member has it in its log as well as in a
+      table, and one damaged block cannot take it.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from typing import Any
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.membership.own_rows import topology_row
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_codec import encode
@@ -22,10 +25,10 @@ from dynamokv.wire import messages as m
 
 
 def begin(state: NodeState) -> list[Effect]:
-    """Start the shutdown. The empty write returns when every earlier write has succeeded or
-    failed."""
+    """Start the shutdown. Its write returns when every earlier one has succeeded or failed."""
     state.closing = True
-    return [*_farewell(state), e.Write(e.NO_ROWS, e.WriteCleanShutdown(), e.WriteCleanShutdown())]
+    rows = state.reader.stage([topology_row(state.topology)] if state.topology else [])
+    return [*_farewell(state), e.Write(rows, e.WriteCleanShutdown(), e.WriteCleanShutdown())]
 
 
 def _farewell(state: NodeState) -> list[Effect]:

@@ -110,6 +110,7 @@ def redeployed(expect_members: int | None, order: tuple[str, ...]) -> tuple[Clus
     return cluster, [members[name] for name in NAMES]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("expect_members", [None, 3])
 @pytest.mark.parametrize("order", [("n3", "n2", "n1"), ("n1", "n2", "n3"), ("n2", "n1", "n3")])
 @pytest.mark.unmeasured
@@ -228,6 +229,7 @@ def founded_behind_a_cut():
     return cluster, first, third
 
 
+@pytest.mark.slow
 def test_a_vote_outlives_a_restart_so_that_no_second_ring_is_founded():
     cluster, first, third = founded_behind_a_cut()
     members = [cluster.start(cluster.power_cut(third)), cluster.member("n2", **MOST)]
@@ -294,6 +296,7 @@ def test_only_votes_about_the_founder_travel_without_a_ring_tag(epoch):
         assert m.needs_no_ring(vote) == (epoch == 0)
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("seed", range(30))
 def test_one_ring_is_founded_whatever_is_cut_or_restarted(seed):

@@ -112,6 +112,7 @@ def test_a_newcomer_that_waits_for_its_sources_names_their_disks() -> None:
     assert "(its disk refuses writes)" in core_of(newcomer).why_not_ready()
 
 
+@pytest.mark.slow
 def test_a_newcomer_with_a_full_disk_does_not_hold_up_partitions() -> None:
     ring = ChangingRing(3)
     newcomer = ring.start("n4")

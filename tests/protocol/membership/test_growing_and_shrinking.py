@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from dynamokv.protocol.effects import Forward, Send
 from dynamokv.ring.record import MemberState
-from dynamokv.wire.messages import Management
+from dynamokv.wire.messages import GetRequest, Management, Refresh, Refused
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, record_of
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("seed", range(2))
 def test_a_ring_grows_from_one_to_six_and_shrinks_to_one(seed: int) -> None:
@@ -38,6 +40,7 @@ def test_two_newcomers_at_once() -> None:
     assert len({owner for owners in record.owners for owner in owners}) == 5
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_few_partitions_are_joint_at_once() -> None:
     """Requests for these need more replicas. A join made half of all requests expensive."""
@@ -62,6 +65,32 @@ def test_two_members_leave_at_once(count: int) -> None:
     ring.leave(ring.members[0], ring.members[2])
     ring.check()
     assert len(record_of(ring.members[0]).members) == count - 2
+
+
+def leave_and_keep_running(ring, leaving):
+    ring.members.remove(leaving)
+    ticket = ring.call(leaving, Management.LEAVE, leaving.address)
+    ring.until(lambda: ticket in leaving.replies)
+
+
+def test_a_member_that_has_left_forwards_its_calls_if_its_runtime_can() -> None:
+    ring = ChangingRing(2)
+    leaving = ring.members[1]
+    leave_and_keep_running(ring, leaving)
+    core, request = core_of(leaving), GetRequest(0, 0, 1000, 1, False, [b"key"])
+    assert "has left the ring" in core.request(7, request)[0].message.detail
+    core.forwards = True
+    assert core.request(8, request) == [Forward(8, request)]
+
+
+def test_a_member_that_has_left_tells_an_outdated_client_to_refresh() -> None:
+    ring = ChangingRing(2)
+    stays, leaving = ring.members
+    request = GetRequest(5, leaving.state.version, 1000, 1, False, [b"key"])
+    leave_and_keep_running(ring, leaving)
+    receive, client = core_of(leaving).receive, bytes(5)
+    assert receive(client, request) == [Send(client, Refresh(5, leaving.state.epoch))]
+    assert type(receive(stays.state.node_id, request)[0].message) is Refused
 
 
 def test_a_member_that_has_left_says_so_and_needs_an_empty_directory() -> None:

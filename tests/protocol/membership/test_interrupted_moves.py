@@ -49,6 +49,7 @@ def test_a_newcomer_that_is_killed_continues_when_it_is_back(phase: MovePhase) -
     assert core_of(again).state.counters["amnesia"] == 0, "it emptied nothing"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("phase", PHASES)
 def test_a_newcomer_that_never_returns_blocks_no_other_change(phase: MovePhase) -> None:
     """Its partitions waited for it, and so did a member that wanted to leave."""
@@ -79,6 +80,7 @@ def test_a_move_settles_without_a_next_owner_that_is_lost() -> None:
     ring.until(lambda: newcomer.ready)
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_a_newcomer_that_starts_again_without_its_data_takes_the_place() -> None:
     ring = ChangingRing(3)

@@ -16,7 +16,7 @@ from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason, Management
-from tests.protocol.joining import ROUTE, answered, request, seeking
+from tests.protocol.joining import ROUTE, answered, found_at_its_address, request, seeking
 from tests.protocol.membership.changing_ring import ChangingRing, core_of
 from tests.protocol.single_node import SingleNode, of, only, sent
 from tests.ring import rings
@@ -101,7 +101,9 @@ def test_another_process_at_the_old_address_proves_the_move() -> None:
     moved = request(OTHER, address="moved:1")
     lone.receive(ROUTE, moved)
     identify(lone, rings.node_id(9))
-    assert of(e.Connect, lone.receive(ROUTE, moved)) == [e.Connect(OTHER_ID, "moved:1")]
+    assert e.Connect(OTHER_ID, "moved:1") in lone.receive(ROUTE, moved)
+    assert wanted(lone) == set()
+    found_at_its_address(lone, moved)
     assert wanted(lone) == {OTHER_ID}
     assert answered(lone.receive(ROUTE, moved))[0] == JoinReason.BUSY
 
@@ -111,7 +113,7 @@ def test_a_copy_that_has_gone_again_leaves_the_member_its_address() -> None:
     lone = leading()
     moved = request(OTHER, address="moved:1")
     lone.step(e.PeerDown(OTHER_ID))
-    assert of(e.Connect, lone.receive(ROUTE, moved)) == [e.Connect(OTHER_ID, "moved:1")]
+    assert e.Connect(OTHER_ID, "moved:1") in lone.receive(ROUTE, moved)
     assert e.Connect(OTHER_ID, "moved:1") in lone.after(UPKEEP_SECONDS)
     assert e.Connect(OTHER_ID, rings.member(OTHER).address) in lone.after(CLAIM_SECONDS)
 
@@ -132,7 +134,8 @@ def test_a_new_id_at_the_address_of_a_member_waits_until_that_was_silent_for_lon
         assert reason == JoinReason.BUSY
         assert "replaces that member if it stays down" in text
         lone.wait(1.0)
-    assert of(e.Report, lone.receive(ROUTE, successor))
+    assert not of(e.Report, lone.receive(ROUTE, successor))
+    assert of(e.Report, found_at_its_address(lone, successor))
     assert wanted(lone) == {successor.node_id}
     third = next(number for number in range(3) if number not in (LEADER, OTHER))
     lone.step(e.PeerDown(rings.node_id(third)))
@@ -152,8 +155,9 @@ def test_a_request_that_is_not_repeated_is_forgotten() -> None:
 def test_the_second_id_of_a_process_takes_the_place_of_the_first() -> None:
     lone = leading()
     first, second = request(7), request(8, address=rings.member(7).address)
-    lone.receive(ROUTE, first)
-    lone.receive(ROUTE, second)
+    for asked in (first, second):
+        lone.receive(ROUTE, asked)
+        found_at_its_address(lone, asked)
     assert wanted(lone) == {second.node_id}
 
 
@@ -225,7 +229,8 @@ BAD: list[dict[str, Any]] = [{"weight": 0}, {"weight": 2**63}, {"address": ""}]
 def test_the_next_request_is_accepted(changes: dict[str, Any]) -> None:
     lone = SingleNode(1)
     assert answered(lone.receive(ROUTE, request(7, **changes)))[0] == JoinReason.MISMATCH
-    assert lone.receive(ROUTE, request(7)) == []
+    lone.receive(ROUTE, request(7))
+    found_at_its_address(lone, request(7))
     assert request(7).node_id in lone.node.life.changes.wanted
 
 
@@ -240,6 +245,7 @@ def test_a_founder_refuses_it_too(changes: dict[str, Any]) -> None:
 # places.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("left", range(3))
 @pytest.mark.unmeasured
 def test_a_recovery_gives_them_their_places(left: int) -> None:

@@ -17,7 +17,7 @@ from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason, Management
 from tests.protocol.joining import seeking
-from tests.protocol.membership.changing_ring import ChangingRing, record_of
+from tests.protocol.membership.changing_ring import ChangingRing, core_of, record_of
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
 from tests.protocol.single_node import Bench, SingleNode, failed, no_reply, only, reply, sent
 from tests.ring import rings
@@ -102,13 +102,52 @@ def test_a_refusal_reaches_the_caller() -> None:
     assert lone.receive(RING.voters[0], refusal) == [], "once"
 
 
-def test_a_call_that_was_cancelled_ends() -> None:
+def test_the_change_of_a_call_that_was_cancelled_continues() -> None:
     lone = follower()
     asked = only(m.ChangeRequest, manage(lone, Management.LEAVE, lone.me.hex()))
     lone.step(e.Forget(TICKET))
     lone.step(e.Forget(TICKET))
+    assert only(m.ChangeRequest, lone.after(UPKEEP_SECONDS)) == asked
+    lone.learn(RING.marked(lone.me, MemberState.LEAVING))
+    assert sent(m.ChangeRequest, lone.after(UPKEEP_SECONDS)) == {}
     assert asked.id not in lone.state.calls
-    assert sent(m.ChangeRequest, lone.after(UPKEEP_SECONDS * 2)) == {}
+
+
+def test_a_refusal_in_the_background_is_logged() -> None:
+    lone = follower()
+    asked = only(m.ChangeRequest, manage(lone, Management.LEAVE, lone.me.hex()))
+    lone.step(e.Forget(TICKET))
+    manage(lone, Management.LEAVE, lone.peers[0].hex(), ticket=TICKET + 1)
+    effects = lone.receive(RING.voters[0], m.JoinAnswer(asked.id, JoinReason.REFUSED, "no"))
+    assert [it.text for it in effects if type(it) is e.Report] == [
+        "a membership change that continued in the background is refused: no"
+    ]
+    assert asked.id not in lone.state.calls
+
+
+def test_a_request_that_arrives_twice_is_one_call() -> None:
+    lone = follower()
+    request = m.ManageRequest(7, 1, 9000, Management.LEAVE, [lone.me.hex()])
+    first, second = (only(m.ChangeRequest, lone.receive(b"client", request)) for _ in range(2))
+    assert (first.id in lone.state.calls, second.id in lone.state.calls) == (False, True)
+
+
+@pytest.mark.parametrize("returns", [False, True])
+def test_a_removal_that_found_too_few_voters_continues_unless_its_member_returns(returns) -> None:
+    ring = ChangingRing(3)
+    asked, voter, lost = ring.members
+    ring.kill(voter, lost)
+    ring.cluster.run(0.5)
+    request = m.ManageRequest(7, 1, 9000, Management.REMOVE, [lost.address])
+    asked.feed(e.Received(b"client", request))
+    core_of(asked).life.changes.wanted.clear()  # as if another member had led
+    if returns:
+        lost = ring.back(lost)
+        ring.cluster.run(2.0)
+        ring.kill(lost)
+    ring.back(voter)
+    ring.cluster.run(6.0)
+    assert asked.state.is_member(lost.state.node_id) == returns
 
 
 def test_a_member_that_has_left_serves_no_call() -> None:
@@ -268,3 +307,16 @@ def test_only_one_of_two_that_share_partitions_is_removed() -> None:
     ring.until(ring.settled)
     assert len(record_of(again).members) == 4
     ring.check()
+
+
+@pytest.mark.parametrize("wait", [True, False])
+def test_a_member_that_leaves_during_its_join_knows_that_it_has_left(wait: bool) -> None:
+    """It owned nothing, so one record removed it. It then reported that it was replaced, or asked
+    for a place again."""
+    ring = ChangingRing()
+    newcomer = ring.start("n4", wait=wait)
+    ring.cluster.run_until(lambda: newcomer.state.topology is not None)
+    assert ring.result(newcomer, ring.call(newcomer, Management.LEAVE, newcomer.address)) == {}
+    ring.cluster.run(2.0)
+    assert core_of(newcomer).life.left
+    assert len(record_of(ring.members[0]).members) == 3

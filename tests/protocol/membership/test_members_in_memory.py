@@ -30,6 +30,7 @@ def test_a_member_that_closes_is_replaced_within_seconds(number: int) -> None:
     ring.check()
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("number", range(3))
 def test_a_member_that_crashes_is_replaced_when_it_was_silent_for_a_while(number: int) -> None:
@@ -72,6 +73,7 @@ def test_visitors_come_and_go_beside_members_with_directories() -> None:
     ring.check()
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_a_member_that_was_cut_off_for_long_is_out() -> None:
     ring = ChangingRing(4, durable=False)

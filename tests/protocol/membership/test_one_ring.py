@@ -66,6 +66,7 @@ def test_the_least_address_is_found_by_comparing_text() -> None:
     assert topology.members[0].address == "n1:10000"
 
 
+@pytest.mark.slow
 def test_a_founder_without_data_waits_until_the_other_seeds_answer() -> None:
     cluster = plain_cluster()
     first, second, _ = cluster.ring(3)
@@ -99,6 +100,7 @@ SEEDS = ("n1:1", "n2:1", "n3:1")
 QUESTION = m.TopologyRequest(9, "test")
 
 
+@pytest.mark.slow
 def test_a_founder_without_data_is_told_of_the_ring_by_a_waiting_member() -> None:
     cluster = plain_cluster()
     first, second = (cluster.member(name, seeds=SEEDS, expect_members=2) for name in ("n1", "n2"))

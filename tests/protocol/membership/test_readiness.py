@@ -39,6 +39,13 @@ def test_a_founder_that_expects_more_than_there_are() -> None:
     assert "asked: no seed" in alone.node.why_not_ready()
 
 
+def test_a_founder_that_has_all_it_needs_asks_for_nothing() -> None:
+    bench = seeking()
+    bench.receive(LINK, m.JoinAnswer(0, JoinReason.NO_RING, "no ring here yet"))
+    bench.wait(FOUND_GRACE_SECONDS)
+    assert "founds the ring in some seconds" in bench.node.why_not_ready()
+
+
 def test_whoever_looks_for_the_founder() -> None:
     bench = seeking(founder=False)
     assert f"The seed with the lowest address, {THERE}, founds" in bench.node.why_not_ready()
@@ -138,3 +145,10 @@ def test_whom_a_member_told_to_wait() -> None:
 def test_a_client() -> None:
     said = Asking().client.why_not_ready()
     assert said.startswith(f"no member answered at {SEED.decode()}, ")
+
+
+def test_a_newcomer_whose_partitions_do_not_move_yet() -> None:
+    me = newcomer(3)
+    bench = Bench(me.node_id, ring_record(3, partitions=8).with_member(me), address=me.address)
+    bench.durable()
+    assert "when earlier changes are done" in bench.node.why_not_ready()

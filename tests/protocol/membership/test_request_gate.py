@@ -195,6 +195,7 @@ def keys_without(ring: ChangingRing, reader: Process, former: Process) -> list[s
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_a_read_that_began_before_it_heard_of_a_move_misses_no_write() -> None:
     """Its first question was lost. The second one went to a former owner, under the new version:

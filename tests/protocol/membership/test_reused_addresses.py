@@ -88,6 +88,7 @@ def wiped(ring: ChangingRing, number: int) -> Process:
     return ring.cluster.start(kill_and_wipe(ring.cluster, process))
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("number", range(3))
 def test_a_process_without_data_replaces_the_member_at_its_address(number: int) -> None:
@@ -102,6 +103,7 @@ def test_a_process_without_data_replaces_the_member_at_its_address(number: int) 
     ring.check()
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_all_members_can_lose_their_data_one_after_the_other() -> None:
     ring = ChangingRing(4)
@@ -193,6 +195,7 @@ def test_a_live_member_is_never_removed() -> None:
     assert core_of(other).ready
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_one_member_is_replaced_at_a_time() -> None:
     """Its successor copies from the others, one of which may still return with its data."""

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.membership.seeds import SETTLE_SECONDS, SILENT_SECONDS
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
@@ -23,6 +24,7 @@ from tests.support.data_loss import kill_and_wipe
 
 SERVICE = "service:1"
 THREE: dict[str, Any] = {"seeds": (SERVICE,), "expect_members": 3}
+SAME: dict[str, Any] = {"seeds": (SERVICE,), "finds_address": True}
 
 
 def tell(*addresses: str, to: list[Process]) -> None:
@@ -102,15 +104,68 @@ def test_a_process_finds_itself_behind_the_name_though_its_own_address_is_a_name
     assert bench.node.life.seeker.founder
 
 
-def test_without_expect_members_they_found_nothing_and_say_what_to_do() -> None:
+@pytest.mark.unmeasured
+@pytest.mark.parametrize("pause", [0.0, 3.0, 7.0])
+@pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
+def test_hosts_with_the_same_settings_found_one_ring(order: tuple[int, ...], pause: float) -> None:
+    """Each keeps the list that the name server had at its start, for a long time."""
     cluster = plain_cluster()
-    members = [cluster.member(name, seeds=(SERVICE,)) for name in ("n1", "n2", "n3")]
-    tell("n1:1", "n2:1", "n3:1", to=members)
-    cluster.run(20.0)
-    assert not any(member.ready for member in members)
-    for member in members:
-        assert f"{SERVICE} resolves to several processes" in member.core.why_not_ready()
-        assert "expect_members" in member.core.why_not_ready()
+    members: list[Process] = []
+    for number in order:
+        members.append(cluster.member(f"n{number + 1}", **SAME))
+        tell(*(member.address for member in members), to=members[-1:])
+        cluster.run(pause)
+    cluster.run(SETTLE_SECONDS + 5.0)
+    assert_one_ring(members)
+
+
+def test_a_founder_waits_until_the_list_has_settled() -> None:
+    bench = seeking(**SAME)
+    bench.step(e.SeedResolved(SERVICE, (HERE,)))
+    assert decided(bench.after(SETTLE_SECONDS - 1)) is None
+    assert "unless the seeds resolve to further" in bench.node.why_not_ready()
+    bench.step(e.SeedResolved(SERVICE, (HERE, THERE)))
+    bench.receive(LINK, m.JoinAnswer(0, m.JoinReason.NO_RING, ""))
+    assert decided(bench.after(SETTLE_SECONDS - 1)) is None
+    assert decided(bench.after(2.0))
+
+
+def test_a_founder_waits_longer_for_a_listed_process_that_is_silent() -> None:
+    bench = seeking(seeds=(SERVICE,))
+    bench.step(e.SeedResolved(SERVICE, (HERE, THERE, "z:1")))
+    bench.receive(LINK, m.JoinAnswer(0, m.JoinReason.NO_RING, ""))
+    assert decided(bench.after(SILENT_SECONDS - 1)) is None
+    assert decided(bench.after(2.0))
+
+
+@pytest.mark.parametrize("seed", ["n1:1", SERVICE])
+def test_an_empty_host_in_place_of_the_only_seed_joins_the_ring(seed: str) -> None:
+    """It knows nobody to ask, so the members call it."""
+    cluster, settings = plain_cluster(), SAME | {"seeds": (seed,)}
+    first, *others = members = [cluster.member(name, **settings) for name in ("n1", "n2", "n3")]
+    tell("n1:1", to=members * (seed == SERVICE))
+    cluster.run(SETTLE_SECONDS + 5.0)
+    assert_one_ring(members)
+    ring = first.state.topology.cluster_id
+    address = "n0:1" if seed == SERVICE else seed
+    members = [cluster.start(kill_and_wipe(cluster, first), address=address), *others]
+    tell(address, to=members * (seed == SERVICE))
+    cluster.run(SETTLE_SECONDS + 10.0)
+    assert {member.state.topology.cluster_id for member in members} == {ring}
+
+
+def test_empty_hosts_in_place_of_all_seeds_join_the_ring_of_the_other_hosts() -> None:
+    cluster, settings = plain_cluster(), SAME | {"seeds": ("n1:1", "n2:1")}
+    *seeds, other = members = [cluster.member(name, **settings) for name in ("n1", "n2", "n3")]
+    cluster.run(SETTLE_SECONDS + 5.0)
+    assert_one_ring(members)
+    machines = [kill_and_wipe(cluster, seed) for seed in seeds]
+    cluster.run(10.0)
+    empty = [*map(cluster.start, machines)]
+    cluster.run(SETTLE_SECONDS)
+    for host in empty:
+        topology = host.state.topology
+        assert topology is None or topology.cluster_id == other.state.topology.cluster_id
 
 
 def test_without_expect_members_a_process_joins_the_ring_that_is_there() -> None:

@@ -1,0 +1,95 @@
+"""Address checks: a process gets an address in the topology only if it answers there.
+
+A process that asks for a place has connected to the ring. That does not prove that members can
+connect to the address that it advertises. With a wrong one, it would hold up the moves of others,
+or take the place of a member, and miss every write.
+
+Rules:
+    - The leader connects to the address, and asks who is there. The request goes on as soon as the
+      process that made it answers.
+    - Nobody checks the founders of a ring, or a leader that has moved, and a firewall may come
+      later. So a member also warns if it reaches others, and none has ever reached it.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from dynamokv.classes import NamedTuple
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.effects import Effect, Origin, Send
+from dynamokv.protocol.membership.replies import no
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.messages import Identified, Identify, JoinReason, JoinRequest
+
+CHECK_SECONDS: Final = 5.0
+"""A check is forgotten if its request is not repeated for this long."""
+
+UNREACHED_SECONDS: Final = 10.0
+"""A member warns if the others have not connected to it for this long."""
+
+
+class _Check(NamedTuple):
+    """The last request for an address, when it was made, and whether its sender answers there."""
+
+    origin: Origin
+    request: JoinRequest
+    asked_at: float
+    passed: bool = False
+
+
+class AddressChecks:
+    """The checks of one member."""
+
+    def __init__(self, state: NodeState) -> None:
+        self.state = state
+        self._checks: dict[bytes, _Check] = {}
+        self._warn_at: float | None = None
+
+    def hold_back(self, origin: Origin, request: JoinRequest) -> list[Effect]:
+        """Tell a process to wait, and look for it at its address; nothing if it was found there."""
+        link = b"new " + request.address.encode()
+        last = self._checks.get(link)
+        passed = last is not None and last.passed and last.request.node_id == request.node_id
+        self._checks[link] = _Check(origin, request, self.state.clock.monotonic(), passed)
+        if passed:
+            return []
+        text = (
+            f"checking which process runs at {request.address}: members must reach this process "
+            "there, so check its advertise setting and the firewall"
+        )
+        effects = [*no(origin, JoinReason.BUSY, text), e.Connect(link, request.address)]
+        return effects if last is None or last.passed else effects + self.on_link_up(link)
+
+    def on_link_up(self, link: bytes) -> list[Effect]:
+        return [Send(link, Identify(0))] if link in self._checks else []
+
+    def on_identified(self, link: bytes, message: Identified) -> list[Effect]:
+        check = self._checks.get(link)
+        if check is None or check.passed or message.node_id != check.request.node_id:
+            return []
+        self._checks[link] = check._replace(passed=True)
+        return [e.Disconnect(link), e.Requeue(e.Received(check.origin.peer, check.request))]
+
+    def tick(self, now: float) -> list[Effect]:
+        """Forget the checks of processes that do not ask any more, and check the own address."""
+        ended = [link for link, it in self._checks.items() if now - it.asked_at >= CHECK_SECONDS]
+        open_links = [link for link in ended if not self._checks.pop(link).passed]
+        return [*map(e.Disconnect, open_links), *self._warn_if_unreached(now)]
+
+    def _warn_if_unreached(self, now: float) -> list[Effect]:
+        state = self.state
+        if state.greeted_by or state.up <= {state.node_id}:
+            self._warn_at = None
+            return []
+        if self._warn_at is None:
+            self._warn_at = now + UNREACHED_SECONDS
+        if now < self._warn_at:
+            return []
+        self._warn_at = math.inf
+        text = (
+            f"no other member has reached this one at {state.settings.address}, so it misses their "
+            "writes: check its advertise setting and the firewall"
+        )
+        return [e.Report("ring", "WARNING", text)]

@@ -1,0 +1,177 @@
+"""Automatic removal: under ``remove_after``, the leader gives up a member that stays away.
+
+The step is that of ``remove()``. This module only decides when it is safe without an operator.
+Every member counts the time, so that another leader can go on; the leader's setting applies.
+
+Rules:
+    - The time counts while this node runs and reaches most members, and restarts otherwise. A node
+      that was paused or cut off cannot tell who was away. It also restarts when the member returns.
+    - The failure detector has declared the member down. So no other member reaches it either.
+    - ``n`` members that can be reached stay in the ring.
+    - An acknowledged write is on a write quorum of members, some of which may hold it as a hint. So
+      fewer owners than that may be missing, in the whole ring and in each partition.
+    - An owner is missing if it is away, in doubt, has a full disk, or is lost and not replaced yet.
+      So is one that has just returned, because it may not have reported a doubt yet.
+    - Members in memory have a rule of their own (``changes``).
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from dynamokv.protocol.effects import Effect, Report
+from dynamokv.protocol.membership.alerts import why_undecidable
+from dynamokv.protocol.membership.lost_owners import without_quorum
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import MemberState, RingRecord, addresses_of
+from dynamokv.ring.record_plan import voters_of
+from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.wire.probes import State
+
+PAUSE_SECONDS: Final = 3.0
+PAUSE_SHARE: Final = 0.1
+"""A gap between two ticks is a pause if it is longer than both these seconds and this share of
+``remove_after``."""
+
+RETURN_SECONDS: Final = 3.0
+"""A member that has returned reports a doubt within this time."""
+
+
+class Removals:
+    """The members that are away, as one node sees them. Times are monotonic seconds."""
+
+    def __init__(self, state: NodeState) -> None:
+        self.state = state
+        self._ticked_at = state.clock.monotonic()
+        self._away_since: dict[NodeId, float] = {}
+        self._returned_at: dict[NodeId, float] = {}
+        self._logged: dict[NodeId, str] = {}
+
+    def on_return(self, peer: NodeId) -> list[Effect]:
+        """A member is up again, perhaps only between two ticks."""
+        self._away_since.pop(peer, None)
+        self._returned_at[peer] = self.state.clock.monotonic()
+        return []
+
+    def tick(self, now: float) -> list[Effect]:
+        """Note who is away, and log why a member stays although its time is over."""
+        state, record = self.state, self.state.topology
+        self._returned_at = {
+            peer: at for peer, at in self._returned_at.items() if now - at < RETURN_SECONDS
+        }
+        if record is None or not state.settings.remove_after:
+            return []
+        gone = sorted(self._away_since.keys() - state.member_ids)
+        texts = [
+            f"member {peer.hex()[:8]} was away, and has been removed from the ring" for peer in gone
+        ]
+        counts = self._reaches_most(record) and not self._was_paused(now)
+        since = self._away_since if counts else {}
+        self._away_since = {peer: since.get(peer, now) for peer in self._away(record)}
+        self._ticked_at = now
+        before, self._logged = self._logged, {}
+        for peer in self._away_since:
+            if not counts or self._seconds_left(peer, now) <= 0:
+                self._logged[peer] = why = self._obstacle(record, peer, now)
+                if why and why != before.get(peer) and state.detector is not None:
+                    texts.append(f"member {state.address_of(peer)} is away, and stays: {why}")
+        return [Report("ring", "WARNING", text) for text in texts]
+
+    def due(self, record: RingRecord, now: float) -> NodeId | None:
+        """A member to give up in the record that follows this one."""
+        if not self.state.settings.remove_after:
+            return None
+        overdue = (peer for peer in self._away(record) if self._seconds_left(peer, now) <= 0)
+        return next((peer for peer in overdue if not self._obstacle(record, peer, now)), None)
+
+    def status(self) -> dict[str, str]:
+        """By member in hex: why it has not been removed, though it is away."""
+        record, now = self.state.topology, self.state.clock.monotonic()
+        if record is None:
+            return {}
+        return {peer.hex(): self._why_it_stays(record, peer, now) for peer in self._away(record)}
+
+    def _why_it_stays(self, record: RingRecord, peer: NodeId, now: float) -> str:
+        if not self.state.settings.remove_after:
+            return "remove_after is not set: start the member, or remove() it"
+        if not self._reaches_most(record) or (left := self._seconds_left(peer, now)) <= 0:
+            return self._obstacle(record, peer, now) or "it is being removed"
+        return f"remove_after ends in {math.ceil(left):,} s"
+
+    def _obstacle(self, record: RingRecord, peer: NodeId, now: float) -> str:
+        """What forbids the removal, apart from the time; empty if this node may propose it."""
+        state, leader = self.state, self.state.leader()
+        if not self._reaches_most(record):
+            return "this member does not reach most of the ring, and may be cut off itself"
+        if undecided := why_undecidable(state):
+            return undecided
+        if few := too_few_without(state, record, peer):
+            return few
+        missing = self._missing(record, now)
+        if peer in missing and not _is_survived(record, missing):
+            others = sorted(m.address for m in record.members if m.node_id in missing - {peer})
+            if not others:
+                return "it holds the only copy of some keys: start it, or see recover()"
+            return (
+                "it may hold the last copy of acknowledged writes, while other members are away, "
+                f"in doubt, out of space or being replaced: {', '.join(others)}"
+            )
+        if not self._is_declared_down(peer):
+            return "other members may still reach it"
+        if leader is not None and leader != state.node_id:
+            return f"it waits for the leader, {state.address_of(leader)}, whose remove_after counts"
+        return ""
+
+    def _away(self, record: RingRecord) -> list[NodeId]:
+        return [
+            member.node_id
+            for member in record.members
+            if member.durable
+            and member.state is not MemberState.LOST
+            and member.node_id not in self.state.up
+        ]
+
+    def _seconds_left(self, peer: NodeId, now: float) -> float:
+        since = now if self._was_paused(now) else self._away_since.get(peer, now)
+        return since + self.state.settings.remove_after - now
+
+    def _was_paused(self, now: float) -> bool:
+        longest = max(PAUSE_SECONDS, PAUSE_SHARE * self.state.settings.remove_after)
+        return now - self._ticked_at > longest
+
+    def _reaches_most(self, record: RingRecord) -> bool:
+        members = addresses_of(record).keys()
+        return 2 * len(members & self.state.up) > len(members)
+
+    def _is_declared_down(self, peer: NodeId) -> bool:
+        detector = self.state.detector
+        known = detector.member_table.peers.get(peer) if detector is not None else None
+        return known is not None and known.update.state == State.DOWN
+
+    def _missing(self, record: RingRecord, now: float) -> set[NodeId]:
+        """The owners whose copies cannot be counted on."""
+        state = self.state
+        sound = (addresses_of(record).keys() & state.up) - state.full - state.peers_in_doubt
+        sound -= {peer for peer, at in self._returned_at.items() if now - at < RETURN_SECONDS}
+        if state.doubt.partitions:
+            sound.discard(state.node_id)
+        return {owner for owners in record.owners for owner in owners} - sound
+
+
+def _is_survived(record: RingRecord, missing: set[NodeId]) -> bool:
+    """Whether other members than these hold every write that a quorum has acknowledged."""
+    holders = replicas_needed(Consistency.QUORUM, record.n)
+    return len(missing) < holders and not without_quorum(record, missing)
+
+
+def too_few_without(state: NodeState, record: RingRecord, node_id: NodeId) -> str:
+    """Why the ring cannot spare this member; empty if ``n`` others stay, and can be reached."""
+    staying = {member.node_id for member in record.members if member.state is MemberState.UP}
+    others = staying.intersection(voters_of(record), state.up) - {node_id}
+    if len(others) >= record.n:
+        return ""
+    return (
+        f"the ring needs n={record.n} members, and only {len(others)} others are up and stay: add "
+        "a member"
+    )
