@@ -7,8 +7,8 @@ leave no marks, and an add that a removal has not seen wins over it.
 Rules:
     - An add has the dot of the version that first stored it, and a sibling has seen the adds that
       the context of its writer's read covers. So the only actors are the members.
-    - An add also has an id, which its writer chooses. A worker that has lost its member may repeat
-      a write, which then has two dots, and a removal may have seen only one of them. So a sibling
+    - An add also has an id, which its writer chooses. A write that is sent again while its first
+      copy is under way gets two dots, and a removal may have seen only one of them. So a sibling
       also lists the ids of the latest adds that it has seen.
     - An expired sibling contributes no items, but its removals still count. Otherwise they would be
       undone by a sibling that lives longer.

@@ -5,6 +5,10 @@ Rules:
       the seeds for the topology. If only some can be reached, it asks one of them. So it finds its
       ring even after every member has moved.
     - The client adopts a newer topology from any answer that carries one.
+    - A ring of the same name may be founded again, as after a restart in memory. The client follows
+      it only while no member of the old one is reachable: at once if the new ring has all their
+      addresses, and otherwise after a while. So it doubts its ring from the moment that all its
+      links have broken, or it meets another ring, until a process of its own ring answers.
     - A blocking call may send its request itself, if the case is plain (``Attempt``). Unless the
       answer is a success and comes soon, the core takes over, as if it had sent the request.
 """
@@ -15,6 +19,7 @@ from collections.abc import Callable
 from copy import copy
 from functools import partial
 from itertools import count
+from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
@@ -29,7 +34,7 @@ from dynamokv.protocol.feeds.relay import Relay
 from dynamokv.protocol.membership import seeds
 from dynamokv.protocol.membership.former_members import FormerMembers
 from dynamokv.protocol.process_state import ProcessState
-from dynamokv.ring.record import addresses_of
+from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
@@ -45,6 +50,9 @@ _SPECIAL: Final = FEED_REQUESTS | PAGE_REQUESTS
 
 LINK_SECONDS: Final = 1.0
 """How long a request waits for the first link to an owner. Later, the owner counts as down."""
+
+FOLLOW_SECONDS: Final = 5.0
+"""How long the members of the old ring may be silent before the client follows a new one."""
 
 _ATTEMPTED: Final = frozenset({m.GetRequest, m.PutRequest, m.AtomicRequest})
 
@@ -109,6 +117,10 @@ class ClientNode:
         self._asked_epoch = 0
         self._adopted: list[Any] = []
         self._former = FormerMembers(state)
+        self._doubts_since = inf
+        self._has_met_other_ring = False
+        # The members whose links have broken since a process of this ring has answered.
+        self._broken: set[bytes] = set()
         # The state with a topology that never changes, for other threads.
         self._snapshot = copy(state)
         self._attempt_ids = count(self.pending.last_id + _ATTEMPT_IDS)
@@ -212,21 +224,24 @@ class ClientNode:
         if type(message) is m.Features:
             return []
         if isinstance(message, (m.TopologyReply, m.Announce)):
-            return self._adopt(message.topology) + self.feeds.flush()
+            return self._on_topology(peer, message.topology) + self.feeds.flush()
         if type(message) is m.JoinAnswer:
             if message.reason != m.JoinReason.MISMATCH:
                 return []
+            if self.ready:
+                return self._on_stranger(peer)
             return [e.JoinFailed(message.reason, message.detail)]
         if type(message) is m.WrongCluster:
-            return self._on_peer_down(e.PeerDown(peer))
+            return self._on_stranger(peer)
         self.state.counters["unexpected_messages"] += 1
         return []
 
-    def _adopt(self, fields: list[Any]) -> list[Effect]:
+    def _on_topology(self, peer: bytes, fields: list[Any]) -> list[Effect]:
         state = self.state
         if fields == self._adopted:
             # Each member that a starting client asks sends the topology, and to decode it takes
             # longer than the rest of the start.
+            self._end_doubt()
             return []
         try:
             topology = decode(fields)
@@ -237,10 +252,40 @@ class ClientNode:
                     "ring", "ERROR", f"ignored a damaged topology record from a member: {error}"
                 )
             ]
-        if state.topology is not None and (
-            topology.cluster_id != state.topology.cluster_id or topology.epoch <= state.epoch
-        ):
+        if state.topology is not None and topology.cluster_id != state.topology.cluster_id:
+            return self._on_stranger(peer) + self._follow(topology, fields)
+        self._end_doubt()
+        return self._adopt(topology, fields) if topology.epoch > state.epoch else []
+
+    def _on_stranger(self, peer: bytes) -> list[Effect]:
+        """A process of another ring answers at the address of a member or a seed."""
+        self._has_met_other_ring = True
+        self._doubt()
+        return self._on_peer_down(e.PeerDown(peer))
+
+    def _doubt(self) -> None:
+        self._doubts_since = min(self._doubts_since, self.state.clock.monotonic())
+
+    def _end_doubt(self) -> None:
+        self._doubts_since, self._has_met_other_ring = inf, False
+        self._broken.clear()
+
+    def _follow(self, other: RingRecord, fields: list[Any]) -> list[Effect]:
+        """Change to another ring, if the old one is gone."""
+        state = self.state
+        is_displaced = {*addresses_of(state.topology).values()} <= {*addresses_of(other).values()}
+        has_waited = state.clock.monotonic() >= self._doubts_since + FOLLOW_SECONDS
+        if state.up or not (is_displaced or has_waited):
             return []
+        self._end_doubt()
+        text = (
+            f"the ring {other.cluster!r} was founded again, and this client follows it: the keys "
+            "and the locks of the old ring are gone"
+        )
+        return [e.NewRing(), e.Report("ring", "WARNING", text), *self._adopt(other, fields)]
+
+    def _adopt(self, topology: RingRecord, fields: list[Any]) -> list[Effect]:
+        state = self.state
         old, new = addresses_of(state.topology), addresses_of(topology)
         state.set_topology(topology)
         self._snapshot = copy(state)
@@ -271,6 +316,10 @@ class ClientNode:
     def _on_peer_down(self, event: e.PeerDown) -> list[Effect]:
         self.state.linked.discard(NodeId(event.peer))
         self.state.up.discard(NodeId(event.peer))
+        if self.state.is_member(event.peer):
+            self._broken.add(event.peer)
+        if self.state.up <= self._broken:
+            self._doubt()
         return self.pending.peer_down(event.peer) + self.feeds.on_peer_down(event.peer)
 
     def _members_for(self, name: bytes) -> list[NodeId]:
@@ -307,10 +356,14 @@ class ClientNode:
         up = [member for member in state.member_ids if member in state.up]
         self._asked_epoch = 0
         state.connecting = {peer: end for peer, end in state.connecting.items() if end > now}
-        self._next_topology_request = now + (limits.UPKEEP_SECONDS if up else limits.SEEK_SECONDS)
+        is_seeking = not up or self._doubts_since < inf
+        pause = limits.SEEK_SECONDS if is_seeking else limits.UPKEEP_SECONDS
+        self._next_topology_request = now + pause
         request = m.TopologyRequest(0, state.settings.cluster)
-        if not up:
-            effects += [Send(seed, request) for seed in self._seeds]
+        if self._has_met_other_ring:
+            effects += [e.AskAnyRing(peer, request) for peer in (*self._seeds, *state.member_ids)]
+        elif is_seeking:
+            effects += [Send(peer, request) for peer in (*self._seeds, *up)]
         elif len(up) < len(state.member_ids):
             # A member that cannot be reached may have moved. One that can be reached knows the new
             # address.

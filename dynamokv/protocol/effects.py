@@ -200,6 +200,12 @@ class ClaimStored(NamedTuple):
     answer: Message
 
 
+class OwnRowsStored(NamedTuple):
+    """This node's own rows in these quarantined ranges are durable again."""
+
+    lost: Sequence[Range]
+
+
 class HorizonsGone(NamedTuple):
     """The rows of doubtful horizons are deleted, up to this number of doubts."""
 
@@ -264,6 +270,7 @@ Event: TypeAlias = (
     | HintsRefused
     | ClaimStored
     | HorizonsGone
+    | OwnRowsStored
     | WriteBarrier
     | SeedResolved
     | Tick
@@ -300,6 +307,7 @@ After: TypeAlias = (
     | HintsRefused
     | ClaimStored
     | HorizonsGone
+    | OwnRowsStored
     | WriteBarrier
     | WriteCleanShutdown
 )
@@ -329,6 +337,13 @@ class Reply(NamedTuple):
     message: Message
 
 
+class Forward(NamedTuple):
+    """Let a client run this request of the application, and answer it: the member has left."""
+
+    ticket: int
+    request: Message
+
+
 class Connect(NamedTuple):
     """Keep a connection to this address, under this name."""
 
@@ -351,6 +366,17 @@ class Describe(NamedTuple):
 
 class Ready(NamedTuple):
     """This node is in the ring, and holds the data that it needs to serve."""
+
+
+class NewRing(NamedTuple):
+    """This client or worker belongs to another ring now. Nothing of the old one holds any more."""
+
+
+class AskAnyRing(NamedTuple):
+    """Send a message without the ring's tag, so that a process of another ring answers it too."""
+
+    peer: bytes
+    message: Message
 
 
 class JoinFailed(NamedTuple):
@@ -422,10 +448,13 @@ Effect: TypeAlias = (
     Send
     | Write
     | Reply
+    | Forward
     | Connect
     | Disconnect
     | Describe
     | Ready
+    | NewRing
+    | AskAnyRing
     | JoinFailed
     | Report
     | LiftQuarantine

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from dynamokv.protocol.channels.publisher import Publisher
 from dynamokv.protocol.effects import LOCAL, Effect, Origin
-from dynamokv.protocol.feeds.features import PeerFeatures
+from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.feeds.relay import Relay
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire import messages as m

@@ -20,7 +20,7 @@ from dynamokv.protocol.channels.owner import OwnedChannels
 from dynamokv.protocol.channels.publisher import MemberPublisher
 from dynamokv.protocol.channels.subscribers import SubscribedChannels
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
-from dynamokv.protocol.feeds.features import PeerFeatures, unsupported
+from dynamokv.protocol.features import PeerFeatures, unsupported
 from dynamokv.protocol.feeds.sessions import Sessions
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.watch.keys import WatchedKeys

@@ -31,6 +31,9 @@ from dynamokv.protocol.coordinator.pending import Operation, PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.touch import TouchOp
+from dynamokv.protocol.doubt.catching_up import CatchingUp
+from dynamokv.protocol.doubt.partitions import Cause
+from dynamokv.protocol.doubt.witnesses import Witnesses
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.feed_server import FeedServer
@@ -39,18 +42,19 @@ from dynamokv.protocol.membership import readiness, shutdown
 from dynamokv.protocol.membership.joining import on_seed_resolved
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.paxos import AcceptorState
-from dynamokv.protocol.membership.replies import identify, report_other_ring
-from dynamokv.protocol.membership.request_gate import RequestGate, take_due
+from dynamokv.protocol.membership.replies import identify
+from dynamokv.protocol.membership.request_gate import RequestGate, partitions_of, take_due
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.memory import brings_data
 from dynamokv.protocol.range_transfer.backpressure import adapt_rate, on_slow_down
 from dynamokv.protocol.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.range_transfer.streams import StreamReceiver
+from dynamokv.protocol.read_leases.dispatch import ReadLeases
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
 from dynamokv.protocol.tombstone_gc.collector import Collector
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire import blocks, rounds
+from dynamokv.wire import blocks, marks, rounds
 from dynamokv.wire import messages as m
 from dynamokv.wire.polls import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.probes import PROBES
@@ -80,6 +84,7 @@ class Node:
         why_not_ready: what this member waits for, for error texts.
         gate: holds back requests that name other owners.
         handover: what comes before a clean shutdown.
+        forwards: whether the runtime carries out ``Forward``.
     """
 
     def __init__(
@@ -114,14 +119,27 @@ class Node:
         streams.on_ended, streams.may_write = anti_entropy.on_stream_ended, lambda: life.identified
         anti_entropy.is_held_back = streams.holds_back
         streams.catch_up.on_ended = anti_entropy.look_again
+        self.catching_up = CatchingUp(state, collector.resync.is_open)
+        self.witnesses = Witnesses(state, self._on_loss, anti_entropy.look_again)
         for side in (self.stream_source, streams, streams.catch_up):
             state.topology_listeners.append(side.on_topology_changed)
+        self.read_leases = read_leases = ReadLeases(state, self._reschedule)
+        self.fast_path.messages |= read_leases.handlers
+        self._reads = read_leases.reads
+        for listener in (self.catching_up, self.witnesses, read_leases):
+            state.topology_listeners.append(listener.on_topology_changed)
         self._steady, self._next_upkeep = False, 0.0
+        self.forwards = False
         self._background_due: float | None = None
         self._handlers = self._event_handlers()
         self._messages = self._message_handlers()
         self.handover = Handover(
-            state, pending, shutdown.refuse, self.fast_path.messages, self._messages
+            state,
+            pending,
+            shutdown.refuse,
+            read_leases.close,
+            self.fast_path.messages,
+            self._messages,
         )
 
     def _event_handlers(self) -> dict[type[Any], Callable[[Any], list[Effect]]]:
@@ -129,6 +147,7 @@ class Node:
         return {
             e.Forget: lambda event: [
                 *pending.forget(event.ticket),
+                *state.answers.forget(event.ticket),
                 *life.manager.forget(event.ticket),
                 *self.scans.forget(event.ticket),
                 *self.feeds.publisher.forget(event.ticket),
@@ -142,6 +161,7 @@ class Node:
             e.BallotStored: life.ballots.on_ballot_stored,
             e.Voted: lambda event: life.on_vote_answer(state.node_id, event.answer),
             e.IdentityStored: life.on_identity_stored,
+            e.OwnRowsStored: life.own_rows.on_stored,
             e.CopiesStored: life.copies.on_stored,
             e.Manage: lambda event: life.manager.begin(
                 Origin(e.LOCAL, event.ticket), event.request
@@ -157,7 +177,9 @@ class Node:
             e.WriteBarrier: self.collector.on_write_barrier,
             e.SeedResolved: lambda event: on_seed_resolved(state, life.seeker, event),
             e.Tick: self._on_tick,
-            e.Stop: lambda _: self.streams.stop() + shutdown.begin(state),
+            e.Stop: lambda _: (
+                self.read_leases.close() + self.streams.stop() + shutdown.begin(state)
+            ),
             e.WriteCleanShutdown: life.identity.write_clean_shutdown,
         }
 
@@ -188,17 +210,24 @@ class Node:
             m.TopologyRequest: self._on_topology_request,
             m.TopologyReply: self._on_topology_reply,
             m.Features: self._on_features,
+            marks.Mark: self._on_mark,
+            marks.Marked: lambda peer, message: (
+                self.witnesses.on_marked(peer, message) + self.read_leases.on_witness(NodeId(peer))
+            ),
+            **self.read_leases.handlers,
             m.Poll: serve(lambda _, peer, poll: self.feeds.on_poll(Origin(peer, poll.id), poll)),
             m.Publish: serve(lambda _, peer, it: self.feeds.on_publish(Origin(peer, it.id), it)),
             m.JoinRequest: life.on_join_request,
             m.JoinAnswer: life.on_join_answer,
-            m.Identify: partial(identify, state),
+            m.Identify: lambda peer, message: (
+                identify(state, peer, message) + self.witnesses.on_link(NodeId(peer))
+            ),
             m.Identified: life.on_identified,
             rounds.Round: serve(lambda _, *told: collector.serve_round(*told)),
             rounds.Agreed: collector.on_agreed,
             rounds.Horizons: collector.gossip.on_horizons,
             m.WrongCluster: lambda peer, message: (
-                report_other_ring(state, peer, message) + self._on_peer_down(e.PeerDown(peer))
+                self._on_peer_down(e.PeerDown(peer)) + life.on_other_ring(peer, message)
             ),
             m.StatusRequest: lambda peer, message: [e.Describe(peer, message.id)],
             **dict.fromkeys(CALL_ANSWERS | REPLICA_ANSWERS, self._on_reply),
@@ -233,7 +262,11 @@ class Node:
         state.horizons.load(forgot=state.store_forgot, partitions=partitions)
         state.hybrid.pass_by(state.horizons.watermark)
         state.terms.load(state.hybrid.last, sure=state.was_clean)
-        return state.horizons.before(self.life.start())
+        state.doubt.load(partitions, damaged=state.store_damaged)
+        effects = state.horizons.before(self.life.start())
+        self.witnesses.start()
+        self.read_leases.start()
+        return effects + self.catching_up.tick(state.clock.monotonic())
 
     def step(self, event: Event) -> list[Effect]:
         if type(event) is e.Received:
@@ -252,6 +285,8 @@ class Node:
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """``step`` for a ``Request``, without the event object."""
         origin = _new(Origin, (e.LOCAL, ticket))
+        if type(message) in self._reads and (effects := self.read_leases.read(origin, message)):
+            return effects
         effects = self.fast_path.begin(origin, message) if self._steady else None
         if effects is None:
             effects = self._coordinate(origin, message)
@@ -265,6 +300,10 @@ class Node:
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
+        if type(message) in self._reads:
+            effects = self.read_leases.read(_new(Origin, (peer, message.id)), message)
+            if effects:
+                return effects
         if self._steady:
             serve = self.fast_path.messages.get(type(message))
             effects = serve(peer, message) if serve is not None else None
@@ -311,8 +350,9 @@ class Node:
         # Requests on the fast path leave the background deadlines as they are.
         self._background_due = None
         doubts = state.amnesia or state.unprepared or state.horizons.doubtful or self.gate.parked
+        abstains = state.doubt.partitions or self.witnesses.is_waiting
         settled = life.ready and life.identified and not (doubts or state.closing or life.replaced)
-        self._steady = settled and state.settings.fast_path
+        self._steady = settled and not abstains and state.settings.fast_path
         return effects
 
     def next_deadline(self) -> float:
@@ -333,8 +373,14 @@ class Node:
                 self.state.load.background_rate.due,
                 self.streams.due,
                 self.streams.catch_up.due,
+                self.catching_up.due,
+                self.witnesses.due,
+                self.read_leases.due,
             )
-        return min(self._background_due, self.pending.next_deadline())
+        return min(self._background_due, self.pending.next_deadline(), self.state.answers.due)
+
+    def _reschedule(self) -> None:
+        self._background_due = None
 
     def _on_tick(self, tick: e.Tick) -> list[Effect]:
         if self.state.closing:
@@ -345,11 +391,13 @@ class Node:
         effects += self.streams.tick(now) + self.streams.catch_up.tick(now)
         effects += self.anti_entropy.tick(now) + self.hint_delivery.tick(now)
         effects += self.collector.tick(now) + self.life.change(now) + self.scans.tick(now)
+        effects += self.witnesses.end_grace(now) + self.catching_up.tick(now)
+        effects += self.witnesses.announce_doubt() + self.read_leases.tick(now)
         if now < self._next_upkeep:
             return effects
         self._next_upkeep = now + (limits.UPKEEP_SECONDS if self.ready else limits.SEEK_SECONDS)
         self.gate.expire(now)
-        return effects + self.life.tick(now)
+        return effects + self.life.tick(now) + self.witnesses.tick()
 
     # --- requests of the application and of clients -----------------------------------------------
 
@@ -362,6 +410,8 @@ class Node:
     def _coordinate(self, origin: Origin, request: Any) -> list[Effect]:
         state = self.state
         if self.life.replaced or state.closing:
+            if self.life.left and self.forwards and origin.peer == e.LOCAL:
+                return [e.Forward(origin.id, request)]
             text = self.life.replaced or m.CLOSING
             failed = m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text)
             return [e.answer(origin, failed)]
@@ -384,9 +434,15 @@ class Node:
         kind: Any = _OPERATIONS[type(request)]
         if kind is PutOp and origin.peer == e.LOCAL:
             owns = state.node_id in state.locate(request.names[0])[1]
-            if not (state.writable and owns):
+            if state.doubt.covers(partitions_of(state, request)) or not (state.writable and owns):
                 deadline = now + request.budget_ms / 1000
                 return self.pending.start(ForwardOp(new_id(), origin, request, deadline), now)
+        if kind is TouchOp and not state.owns(request.name):
+            # Only an owner knows who holds read leases.
+            deadline = now + request.budget_ms / 1000
+            return self.pending.start(ForwardOp(new_id(), origin, request, deadline), now)
+        if kind is PutOp:
+            self.witnesses.distrust_actor()
         if kind is PutOp and state.memory_full and brings_data(request):
             failed = m.Failed.because(origin.id, *state.overloaded(state.memory_full))
             return [e.answer(origin, failed)]
@@ -401,6 +457,16 @@ class Node:
         # The engine's error text must fit into the answer to a client.
         reason = event.reason[: limits.TEXT_BYTES_MAX // 2]
         return counted + self.pending.fail(event.id, self.state.node_id, reason, untouched=False)
+
+    def _on_loss(self, cause: Cause) -> list[Effect]:
+        """A witness remembers more of this member than its store does."""
+        state = self.state
+        state.doubt.begin(range(len(state.owners)), cause)
+        state.take_new_actor(regained=True)
+        state.terms.doubt(state.hybrid.last)
+        state.copies.clear()
+        self.anti_entropy.schedule_doubted()
+        return self.pending.restart_coordinated()
 
     # --- watches and channels ---------------------------------------------------------------------
 
@@ -419,13 +485,17 @@ class Node:
         return self.life.on_topology_request(peer, message)
 
     def _on_topology_reply(self, peer: bytes, message: m.TopologyReply) -> list[Effect]:
-        if message.id == ASKS_FEATURES:
-            self.feeds.features.on_answer(peer, 0)
-        return self.life.adopt(message.topology, peer)
+        effects = self._on_features(peer, m.Features(0)) if message.id == ASKS_FEATURES else []
+        return effects + self.life.adopt(message.topology, peer)
 
     def _on_features(self, peer: bytes, message: m.Features) -> list[Effect]:
         self.feeds.features.on_answer(peer, message.level)
-        return []
+        effects = self.witnesses.on_features(NodeId(peer), message.level)
+        return effects + self.read_leases.on_features(NodeId(peer), message.level)
+
+    def _on_mark(self, peer: bytes, message: marks.Mark) -> list[Effect]:
+        self.read_leases.on_run(NodeId(peer), message.run)
+        return self.witnesses.on_mark(peer, message)
 
     # --- messages ---------------------------------------------------------------------------------
 
@@ -436,6 +506,8 @@ class Node:
         if handler is None:
             self.state.counters["unexpected_messages"] += 1
             return []
+        if self.state.unheard and self.witnesses.holds_back(peer, message):
+            return []
         return handler(peer, message)
 
     def _on_reply(self, peer: bytes, message: Any) -> list[Effect]:
@@ -444,9 +516,10 @@ class Node:
             return answered(peer, message)
         if message.id in self.feeds.publisher.calls:
             return self.feeds.publisher.receive(peer, message)
+        effects = self.read_leases.on_reply(peer, message)
         if type(message) is m.Refused:
-            return self.pending.fail(message.id, peer, message.detail, untouched=True)
-        return self.pending.reply(message.id, peer, message)
+            return effects + self.pending.fail(message.id, peer, message.detail, untouched=True)
+        return effects + self.pending.reply(message.id, peer, message)
 
     def _on_refresh(self, peer: bytes, message: m.Refresh) -> list[Effect]:
         if message.id in self.feeds.publisher.calls:
@@ -464,17 +537,21 @@ class Node:
             return self.life.on_link_up(peer)
         # Addresses are reused: the executor drops the link if another process answers.
         greeting = [Send(peer, m.Identify(0)), Send(peer, m.KnownEpoch(state.epoch))]
-        return [*greeting, *self.collector.gossip.greet(peer), *self.reach.on_link(peer, up=True)]
+        effects = [*greeting, *self.collector.gossip.greet(peer)]
+        return effects + self.reach.on_link(peer, up=True) + self.witnesses.on_peer_up(peer)
 
     def _on_peer_down(self, event: e.PeerDown) -> list[Effect]:
         peer = NodeId(event.peer)
         effects = self.reach.on_link(peer, up=False)
         self.state.load.queue_delay.forget(peer)
+        self.life.seed_check.on_link_down(peer)
         self.anti_entropy.on_peer_down(peer)
         self.streams.on_peer_down(peer)
         self.hint_delivery.on_peer_lost(peer)
         self.feeds.on_peer_down(peer)
         self.collector.resync.on_peer_down(peer)
+        self.witnesses.on_peer_down(peer)
+        self.read_leases.on_peer_down(peer)
         return effects + self.pending.peer_down(peer)
 
     def _on_undelivered(self, event: e.Undelivered) -> list[Effect]:

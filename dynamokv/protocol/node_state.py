@@ -15,16 +15,21 @@ from dynamokv import limits
 from dynamokv.causality.hlc import HybridClock, wall_ms_of
 from dynamokv.causality.vector_clock import Context, dominates
 from dynamokv.errors import StorageError
-from dynamokv.ports import Clock, Reader, Rng
+from dynamokv.ports import Clock, CopyTable, Reader, Rng
 from dynamokv.protocol.anti_entropy.trees import MerkleTrees
 from dynamokv.protocol.atomic.late_attempts import LateAttempts
 from dynamokv.protocol.atomic.leases import LeaseTimers
 from dynamokv.protocol.atomic.terms import Terms
+from dynamokv.protocol.doubt.marks import MarkTable
+from dynamokv.protocol.doubt.partitions import Cause, PartitionsInDoubt
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.failure_detector.detector import FailureDetector
 from dynamokv.protocol.hinted_handoff.hint_store import HintStore
 from dynamokv.protocol.identity import new_actor
 from dynamokv.protocol.process_state import ProcessState, Settings
+from dynamokv.protocol.read_leases.answers import HeldAnswers
+from dynamokv.protocol.read_leases.copies import Copies
+from dynamokv.protocol.read_leases.grants import Grants
 from dynamokv.protocol.tombstone_gc.horizons import Horizons, KeptOut, has_ended
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Actor, NodeId
@@ -51,6 +56,11 @@ class NodeState(ProcessState):
 
     Attributes:
         store_forgot: the store found data missing when it was opened, and that is not handled yet.
+        store_damaged: it may have lost synced writes, and does not know of which keys.
+        doubt: the partitions for which this member counts in no quorum (``doubt/``).
+        peers_in_doubt: members that have said that they have such partitions.
+        unheard: witnesses that have not said yet what they remember of this member's earlier runs.
+        in_grace: this member has just started, and waits for all of them.
         was_clean: the last run ended cleanly, or there was none. Otherwise its last writes may be
             lost.
         stored_epoch: the latest epoch whose record is durable here, and with it all writes that
@@ -61,6 +71,8 @@ class NodeState(ProcessState):
         amnesia: a new actor id was taken and is not durable yet.
         lacks_writes: it was taken because the store lacks a write, and that is not reported yet.
         closing: a clean shutdown is in progress, and nothing new is accepted.
+        grants, copies, answers: the read leases that it has granted, what it may show under those
+            that it holds, and the answers that wait for holders (``read_leases/``).
         calls: handlers of answers, by message id; requests have their own table.
         subscriptions: to channels, of the processes that this member serves.
         watched: the rows whose changes the runtime reports, each with those who watch it.
@@ -80,12 +92,20 @@ class NodeState(ProcessState):
         hybrid: HybridClock,
         forgot: bool = False,
         was_clean: bool = True,
+        damaged: bool = False,
+        table: CopyTable | None = None,
     ) -> None:
         super().__init__(settings, clock, rng, node_id)
         self.actor = actor
         self.reader = reader
         self.hybrid = hybrid
         self.store_forgot, self.was_clean = forgot, was_clean
+        self.store_damaged = damaged
+        self.doubt = PartitionsInDoubt(reader)
+        self.marks = MarkTable(reader)
+        self.peers_in_doubt: set[NodeId] = set()
+        self.unheard: set[NodeId] = set()
+        self.in_grace = False
         self.stored_epoch = 0
         self.doubted: dict[NodeId, None] = {}
         self.detector: FailureDetector | None = None
@@ -97,6 +117,9 @@ class NodeState(ProcessState):
         self.terms = Terms(reader)
         self.leases = LeaseTimers(clock)
         self.late_attempts = LateAttempts()
+        self.grants = Grants(self)
+        self.copies = Copies(self, reader, table)
+        self.answers = HeldAnswers(self, self.grants, self.copies)
         self.calls: dict[int, Answered] = {}
         self.subscriptions = 0
         self.watched: dict[bytes, dict[Any, None]] = {}
@@ -168,9 +191,10 @@ class NodeState(ProcessState):
 
     def read_here(self, name: bytes) -> bytes | None:
         """The record in the own replica, ``b""`` for none. ``None`` if this node does not own the
-        key, or cannot read it. Any thread may call."""
+        key, cannot read it, or is in doubt or may soon be. Any thread may call."""
         key, owners = self.locate(name)
-        if self.node_id not in owners:
+        # In this order, because a doubt begins before the grace period ends.
+        if self.node_id not in owners or self.in_grace or self.doubt.partitions:
             return None
         try:
             return self.reader.visible(key) or b""
@@ -182,7 +206,8 @@ class NodeState(ProcessState):
         """The record that a write builds on; ``None`` if there is none, or it is damaged.
 
         A write may go on without a damaged record. It then has a new actor id, whose context does
-        not cover the lost versions. On the other owners, these stay as siblings.
+        not cover the lost versions. On the other owners, these stay as siblings. The key is
+        readable again then, though it may be out of date, so its partition is in doubt.
         """
         try:
             return self.reader.newest(key)
@@ -191,8 +216,8 @@ class NodeState(ProcessState):
             self.damaged_read([partition])
             self.take_new_actor()
             self.horizons.doubt(partition)
-            if row_keys.is_atomic_row(key):
-                self.trees.unreadable.overwritten[partition] = set()
+            if self.other_owners(partition):
+                self.doubt.begin([partition], Cause.DAMAGE)
             return None
 
     def damaged_read(self, partitions: Iterable[int]) -> None:

@@ -48,7 +48,8 @@ class Ownership:
     def set_topology(self, topology: RingRecord) -> frozenset[int]:
         """Make this topology the current one. Returns the partitions whose owners or moves have
         changed."""
-        before = self._stages if self.topology is not None else []
+        is_same_ring = self.topology is not None and self.topology.cluster_id == topology.cluster_id
+        before = self._stages if is_same_ring else []
         self.topology = topology
         self.epoch = topology.epoch
         self.version = max(topology.versions)
@@ -112,6 +113,12 @@ class Ownership:
     def owners_of(self, partition: int) -> tuple[NodeId, ...]:
         """The owners of a partition, the first owner first; empty if there is no such partition."""
         return self.owners[partition] if partition < len(self.owners) else NO_OWNERS
+
+    def other_owners(self, partition: int) -> list[NodeId]:
+        """The owners with which this node can compare a partition; none if it has no copy."""
+        if partition >= len(self.owners) or not self.holds(partition):
+            return []
+        return [o for o in self.owners[partition] if o != self.node_id and o in self.member_ids]
 
     def holders(self, partition: int) -> tuple[NodeId, ...]:
         """The members that take the writes of a partition: its owners, and in a joint move the next

@@ -28,16 +28,24 @@ class Settings(NamedTuple):
 
     cluster: str = "dynamokv"
     address: str = ""
+    finds_address: bool = False  # it was given no address, so all hosts may have these settings
     zone: str = ""
     weight: int = 1
     durable: bool = True
+    has_witnesses: bool = True
     replace: str = ""
     wait: bool = True
+    remove_after: float = 0.0  # never
+    leave_on_exit: bool = False
     seeds: tuple[str, ...] = ()
     partitions: int = limits.PARTITIONS_DEFAULT
     n: int = 3
     expect_members: int | None = None
     hedge_after: float = 0.03
+    request_timeout: float = 5.0
+    read_lease: float = 0.0
+    lease_reads_min: int = 16  # the surplus of reads over writes at which a member asks for leases
+    lease_time_scale: float = 1.0  # shortens the pauses and the idle time of leases, in simulations
     sibling_cap: int = limits.SIBLINGS_MAX
     in_flight_max: int = limits.IN_FLIGHT_MAX
     in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
@@ -53,12 +61,18 @@ class Settings(NamedTuple):
     tombstone_grace: float = limits.TOMBSTONE_GRACE_SECONDS
     fast_path: bool = True
 
+    @property
+    def rejoins(self) -> bool:
+        """Whether a member that has lost its place joins again as a new one."""
+        return bool(self.remove_after) or self.leave_on_exit
+
 
 class NotAsked(Enum):
     """Why a peer cannot be sent a request now; the value is for error texts."""
 
     DOWN = "down"
     NO_CREDIT = "not asked: too many requests to it are unanswered"
+    IN_DOUBT = "in doubt: it may have lost writes, and has yet to catch up with the other owners"
 
 
 class ProcessState(Ownership):

@@ -7,12 +7,9 @@ Rules:
     - While no member runs, requests wait for the next one, until their time is over.
     - A request that was under way when the member was lost is sent again. Reads, and requests for
       atomic keys, can be repeated as they are.
-    - A write may have been applied. So the worker first reads the keys, and repeats only the writes
-      that are not there. It recognises its own by value, expiry and time, since both processes have
-      one clock. Another write of the same key, made at the moment of the loss, may then come before
-      this one.
-    - A write whose member was lost never fails as "not applied", whatever the next member says. A
-      read that does not show it proves nothing: it may be on one replica only.
+    - A put may have been applied. The worker looks it up (``lost_write.py``), and repeats only the
+      names that it has not written. If that cannot be known, the put ends as ``INDETERMINATE``.
+    - A write whose member was lost never fails as "not applied", whatever the next member says.
     - A member that closes answers what it has begun, and refuses the rest, which waits.
     - The runtime may send a request past this core, and passes it in as ``Lost`` if no answer
       comes. Such a request must not overtake one that was sent from here and is not waited for: a
@@ -22,12 +19,11 @@ Rules:
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from math import inf
 from typing import Any, Final
 
-from dynamokv.causality.hlc import wall_ms_of
-from dynamokv.causality.vector_clock import Version
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.channels.publisher import WorkerPublisher
@@ -35,12 +31,11 @@ from dynamokv.protocol.effects import Effect, Event, Send
 from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.feeds.page_forward import understood
 from dynamokv.protocol.feeds.relay import Relay
+from dynamokv.protocol.lost_write import Lookup, Next
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record_codec import decode
-from dynamokv.types import Consistency, NodeId
+from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.context import token_of
 from dynamokv.wire.schema import CALL_ANSWERS, code_if_applied, code_without_answer, is_write
 
 MEMBER: Final = b"member"
@@ -49,16 +44,22 @@ MEMBER: Final = b"member"
 PAUSE_SECONDS: Final = 0.1
 """Time until a request is sent again that a new member could not serve yet."""
 
+RECEIPTS_MAX: Final = 64
+"""Contexts of acknowledged writes that are kept: enough to have one of each coordinator."""
+
 _LATE: Final = "the shared member did not answer in time"
+_LOST: Final = "the connection to the shared member was lost during the request"
+_UNKNOWN: Final = f"{_LOST}, and the key does not show whether the write was applied"
 
 _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
 
 
 class Lost(NamedTuple):
     """A request that a member may have applied, and has not answered. Its budget is the time that
-    is left, and ``began_ms`` the wall-clock time at which it was made."""
+    is left. ``began`` and ``began_ms`` are the monotonic and the wall-clock time of its call."""
 
     request: Any
+    began: float
     began_ms: int
 
 
@@ -67,26 +68,29 @@ class _Call:
 
     Attributes:
         sent: the member has it.
-        began_ms: the wall-clock time at which it was made.
+        began, began_ms: the monotonic and the wall-clock time at which it was made.
         lost: a member was lost while it had it, so it may have been applied.
         is_uncertain: it is a write that was lost at least once.
-        checks: the keys of a write are being read, to see whether it was applied.
+        lookup: finds out whether a lost put was applied.
         shown: by position, the contexts of the names whose write was found.
         regroup: the answer that its names have other owners. It waits for the new topology.
     """
 
     __slots__ = (
-        *("began_ms", "checks", "deadline", "is_uncertain", "lost", "regroup"),
+        *("began", "began_ms", "deadline", "is_uncertain", "lookup", "lost", "regroup"),
         *("request", "sent", "shown", "ticket"),
     )
 
-    def __init__(self, ticket: int, request: Any, deadline: float, began_ms: int) -> None:
+    def __init__(
+        self, ticket: int, request: Any, began: float, began_ms: int, deadline: float
+    ) -> None:
         self.ticket = ticket
-        self.began_ms = began_ms
+        self.began, self.began_ms = began, began_ms
+        self.lookup: Lookup | None = None
         self.regroup: m.Failed | None = None
         self.request = request
         self.deadline = deadline
-        self.sent = self.lost = self.is_uncertain = self.checks = False
+        self.sent = self.lost = self.is_uncertain = False
         self.shown: dict[int, bytes] = {}
 
 
@@ -121,6 +125,7 @@ class WorkerNode:
         self._unread_id = 0
         self._calls: dict[int, _Call] = {}
         self._next_deadline = inf
+        self._receipts: deque[tuple[float, bytes]] = deque(maxlen=RECEIPTS_MAX)
         self._feeds = FeedClient(
             state,
             Relay(state, self._new_id, lambda _: [MEMBER] * self.linked, why_absent),
@@ -133,6 +138,10 @@ class WorkerNode:
     def may_be_bypassed(self) -> bool:
         """Whether a request may be sent to the member past this core now."""
         return self.linked and not self._unread_id
+
+    def note_receipt(self, done: m.PutDone) -> None:
+        """Remember a write, to tell it later from a lost one. Any thread may call."""
+        self._receipts.append((self.state.clock.monotonic(), done.contexts[-1]))
 
     def start(self) -> list[Effect]:
         return [e.Connect(MEMBER, self._address)]
@@ -167,11 +176,11 @@ class WorkerNode:
         """``step`` for a ``Request``, without the event object."""
         if type(message) in FEED_REQUESTS:
             return self._feeds.begin(ticket, message)
-        is_lost = type(message) is Lost
-        request, began_ms = message if is_lost else (message, self.state.clock.wall_ms())
-        deadline = self._now() + request.budget_ms / 1000
+        is_lost, now = type(message) is Lost, self._now()
+        request, began, at_ms = message if is_lost else (message, now, self.state.clock.wall_ms())
+        deadline = now + request.budget_ms / 1000
         self._last_id = id = self._last_id + 1
-        self._calls[id] = call = _Call(ticket, request, deadline, began_ms)
+        self._calls[id] = call = _Call(ticket, request, began, at_ms, deadline)
         self._next_deadline = min(self._next_deadline, deadline)
         if is_lost:
             call.lost, call.is_uncertain = True, is_write(request)
@@ -205,28 +214,28 @@ class WorkerNode:
     def _send(self, id: int, call: _Call) -> list[Effect]:
         """Send a request, or find out first whether it was applied."""
         left_ms = max(1, round((call.deadline - self._now()) * 1000))
-        request: Any = call.request
+        request: Any = _rest_of(call) if call.shown else call.request
         call.sent = True
         if call.lost and type(request) is m.AtomicBatch:
             # Each of its calls is repeated by itself, under its own token.
-            failed = m.Failed.because(
-                0,
-                m.FailedCode.REPEAT,
-                "the connection to the shared member was lost during the request",
-            )
-            return self._reply(id, call, failed)
+            return self._reply(id, call, m.Failed.because(0, m.FailedCode.REPEAT, _LOST))
         if call.lost and type(request) is m.AtomicRequest:
             request = request._replace(again=is_write(request))
         elif call.lost and type(request) is m.PutRequest:
-            call.checks = True
-            level = Consistency.QUORUM
-            request = m.GetRequest(0, 0, 0, level, True, request.names)
+            call.lookup = call.lookup or self._look_up(call, request)
+            request = call.lookup.question(left_ms)
+            left_ms = request.budget_ms
         request = type(request)(id, self.state.version, left_ms, *request[3:])
         if type(request) is m.ReadPage:
             features = self._feeds.features
             known = understood(request, features.levels.get(MEMBER, 0))
             return [*features.ask([MEMBER], self._now()), Send(MEMBER, known)]
         return [Send(MEMBER, request)]
+
+    def _look_up(self, call: _Call, put: m.PutRequest) -> Lookup:
+        # A copy, because other threads append.
+        earlier = [context for at, context in self._receipts.copy() if at <= call.began]
+        return Lookup(self.state, put, call.began, call.began_ms, self.member, earlier)
 
     def _on_answer(self, message: Any) -> list[Effect]:
         if message.id > self._unread_id:
@@ -235,18 +244,14 @@ class WorkerNode:
         if call is None:
             self.state.counters["late_replies"] += 1
             return []
+        if call.lookup is not None:
+            return self._on_looked_up(call, call.lookup, message)
         if call.lost and type(message) is m.Failed and message.code in _NOT_YET:
             # A member that has just begun may not reach the others yet.
-            call.sent = call.checks = False
-            self._next_deadline = min(self._next_deadline, self._now() + PAUSE_SECONDS)
-            return []
-        if call.checks:
-            call.checks = False
-            if type(message) is m.GetDone:
-                return self._on_shown(message.id, call, message)
-            message = message._replace(code=m.FailedCode.INDETERMINATE)
-        elif type(message) is m.PutDone and call.shown:
-            message = _with(message, call.shown)
+            return self._pause(call)
+        if type(message) is m.PutDone:
+            self.note_receipt(message)
+            message = _with(message, call.shown) if call.shown else message
         elif type(message) is m.Failed and message.code == m.FailedCode.REGROUP:
             # The caller groups the names again, for which it needs the new topology.
             call.regroup = message
@@ -255,51 +260,38 @@ class WorkerNode:
         is_behind = getattr(message, "epoch", 0) > self.state.epoch
         return [*answered, self.ask_topology()] if is_behind else answered
 
-    def _on_shown(self, id: int, call: _Call, found: m.GetDone) -> list[Effect]:
-        """Repeat the writes whose result the ring does not show."""
-        request, wall_ms = call.request, self.state.clock.wall_ms()
-        if len(found.records) < len(request.names):
-            failed = m.Failed.because(
-                0,
-                m.FailedCode.INDETERMINATE,
-                "the connection to the shared member was lost during the request",
-            )
-            return self._reply(id, call, failed)
-        missing = []
-        for at, (record, seal) in enumerate(zip(found.records, found.seals, strict=True)):
-            versions = records.newest_first(record) if record else []
-            is_there = any(_is_of(call, at, version, wall_ms) for version in versions)
-            if is_there and len(versions) == 1:
-                call.shown[at] = token_of(record, seal)
-            elif is_there and request.contexts:
-                # That of the record would cover siblings which the caller has not seen.
-                call.shown[at] = request.contexts[at]
-            else:
-                missing.append(at)
-        if not missing:
-            done = m.PutDone(0, found.epoch, found.needed, found.replicas, False, [], [], [])
-            return self._reply(id, call, _with(done, call.shown))
-        call.lost = False
-        contexts = [request.contexts[at] for at in missing] if request.contexts else []
-        call.request = request._replace(
-            names=[request.names[at] for at in missing],
-            values=[request.values[at] for at in missing],
-            contexts=contexts,
-        )
-        return self._send(id, call)
+    def _on_looked_up(self, call: _Call, lookup: Lookup, answer: Any) -> list[Effect]:
+        """Go on with the lookup of a put, or repeat the names that it has not written."""
+        step = lookup.on_answer(answer)
+        if step is Next.PAUSE:
+            return self._pause(call)
+        if step is Next.GIVE_UP:
+            failed = m.Failed.because(0, m.FailedCode.INDETERMINATE, _UNKNOWN)
+            return self._reply(answer.id, call, failed)
+        if step is Next.FINISH:
+            rest = _rest(call)
+            call.shown |= {rest[at]: context for at, context in lookup.found.items()}
+            call.lost, call.lookup = False, None
+            if not _rest(call):
+                done = answer._replace(contexts=[], hinted=[])
+                return self._reply(answer.id, call, _with(done, call.shown))
+        call.sent = False
+        return self._send(answer.id, call) if self.linked else []
+
+    def _pause(self, call: _Call) -> list[Effect]:
+        call.sent = False
+        self._next_deadline = min(self._next_deadline, self._now() + PAUSE_SECONDS)
+        return []
 
     def _on_topology(self, message: m.TopologyReply) -> list[Effect]:
         state = self.state
         topology = decode(message.topology)
-        if (
-            state.topology is None
-            or topology.epoch > state.epoch
-            or (topology.cluster_id != state.topology.cluster_id)
-        ):
+        is_new = state.topology is not None and topology.cluster_id != state.topology.cluster_id
+        if is_new or topology.epoch > state.epoch:
             state.set_topology(topology)
             # The member reaches the others for this worker.
             state.linked = set(state.member_ids)
-        effects: list[Effect] = []
+        effects: list[Effect] = [e.NewRing()] if is_new else []
         for id, call in [*self._calls.items()]:
             if call.regroup is not None:
                 effects += self._reply(id, call, call.regroup)
@@ -322,8 +314,8 @@ class WorkerNode:
         for call in self._calls.values():
             call.lost = call.lost or call.sent
             call.is_uncertain |= call.lost and is_write(call.request)
-            call.sent = call.checks = False
-            call.regroup = None
+            call.sent = False
+            call.lookup = call.regroup = None
         self._on_lost()
         return self._feeds.on_peer_down(MEMBER)
 
@@ -332,7 +324,7 @@ class WorkerNode:
             return self._feeds.on_undelivered(MEMBER, message)
         call = self._calls.get(getattr(message, "id", 0))
         if call is not None:
-            call.sent = call.checks = False
+            call.sent = False
         return []
 
     def _expire(self) -> list[Effect]:
@@ -347,6 +339,7 @@ class WorkerNode:
                 if not call.sent and not call.lost:
                     code = m.FailedCode.UNAVAILABLE
                 text = _LATE if self.linked else self._why_absent()
+                text = text if call.lookup is None else _UNKNOWN
                 effects += self._reply(id, call, m.Failed(0, code, 1, 0, [], text))
         deadlines = [call.deadline for call in self._calls.values()]
         self._next_deadline = min(deadlines, default=inf)
@@ -366,16 +359,19 @@ class WorkerNode:
         return Send(MEMBER, m.TopologyRequest(0, self.state.settings.cluster))
 
 
-def _is_of(call: _Call, at: int, version: Version, wall_ms: int) -> bool:
-    """Whether this call has written this version of its name."""
-    request = call.request
-    if request.delete != version.tombstone or wall_ms_of(version.dot.time) < call.began_ms:
-        return False
-    if request.ttl_ms:
-        expires = range(call.began_ms + request.ttl_ms, wall_ms + request.ttl_ms + 1)
-        return version.expires_ms in expires and version.value == request.values[at]
-    value = b"" if request.delete else request.values[at]
-    return version.expires_ms == request.expires_ms and version.value == value
+def _rest(call: _Call) -> list[int]:
+    """The positions of the names of a put that were not found to be written."""
+    return [at for at in range(len(call.request.names)) if at not in call.shown]
+
+
+def _rest_of(call: _Call) -> m.PutRequest:
+    put: m.PutRequest = call.request
+    rest = _rest(call)
+    return put._replace(
+        names=[put.names[at] for at in rest],
+        values=[put.values[at] for at in rest],
+        contexts=[put.contexts[at] for at in rest] if put.contexts else [],
+    )
 
 
 def _with(done: m.PutDone, shown: dict[int, bytes]) -> m.PutDone:

@@ -175,6 +175,7 @@ class History:
             self.check()
 
 
+@pytest.mark.slow
 def test_sets_match_explicit_histories():
     happened = Counter()
     for seed in range(80):

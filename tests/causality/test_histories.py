@@ -125,6 +125,7 @@ def records_agree(one: KeyState, other: KeyState) -> None:
     assert (found is held) == (joined == one)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", range(SLICES))
 def test_campaign(number: int) -> None:
     """Many short histories, each with its own number of replicas and its own mix of operations."""

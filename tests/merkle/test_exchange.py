@@ -60,6 +60,7 @@ def assert_equal(one: Store, other: Store, contents: dict[bytes, bytes]) -> None
     assert one.tree == other.tree == Store(contents).tree
 
 
+@pytest.mark.slow
 @given(CONTENTS, CONTENTS, CONTENTS, PAGES | st.none())
 def test_both_end_with_the_union(
     shared: dict[bytes, bytes],
@@ -78,6 +79,7 @@ def test_both_end_with_the_union(
     assert {*fetched, *pushed} == differing
 
 
+@pytest.mark.slow
 @given(CONTENTS, CONTENTS)
 def test_it_does_not_matter_who_asks(ours: dict[bytes, bytes], theirs: dict[bytes, bytes]) -> None:
     one, other, third, fourth = Store(ours), Store(theirs), Store(theirs), Store(ours)
@@ -87,6 +89,7 @@ def test_it_does_not_matter_who_asks(ours: dict[bytes, bytes], theirs: dict[byte
     assert [sorted(keys) for keys in forth.repaired] == [sorted(k) for k in back.repaired[::-1]]
 
 
+@pytest.mark.slow
 @given(CONTENTS, CONTENTS, CONTENTS, PAGES, WEATHERS)
 def test_messages_get_lost_come_twice_and_in_any_order(
     shared: dict[bytes, bytes],
@@ -101,6 +104,7 @@ def test_messages_get_lost_come_twice_and_in_any_order(
     assert_equal(one, other, contents)
 
 
+@pytest.mark.slow
 @given(CONTENTS, CONTENTS, WRITES, PAGES, WEATHERS)
 def test_writes_go_on_meanwhile(
     ours: dict[bytes, bytes],
@@ -129,6 +133,7 @@ def test_writes_go_on_meanwhile(
     assert_equal(one, other, contents)
 
 
+@pytest.mark.slow
 @given(CONTENTS, CONTENTS, st.integers(0, 40), PAGES)
 def test_one_that_was_dropped_leaves_nothing_behind(
     ours: dict[bytes, bytes], theirs: dict[bytes, bytes], steps: int, pages: tuple[int, int, int]
@@ -266,6 +271,7 @@ class Million(Store):
         return b"user%07d" % number
 
 
+@pytest.mark.slow
 def test_one_differing_key_in_a_million_moves_less_than_64_kib() -> None:
     one, other = Million(), Million()
     digest = digest_of(b"same")

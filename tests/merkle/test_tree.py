@@ -74,6 +74,7 @@ def test_trees_differ_exactly_when_contents_differ(
     assert (ours.encode() == theirs.encode()) is same
 
 
+@pytest.mark.slow
 @given(CONTENTS, CONTENTS)
 def test_exactly_the_leaves_of_differing_keys_differ(
     one: dict[bytes, int], other: dict[bytes, int]

@@ -59,8 +59,8 @@ class Store(CommitQueue):
         rows: what is applied, and so visible.
     """
 
-    def __init__(self) -> None:
-        self.disk = Disk()
+    def __init__(self, disk: Disk | None = None) -> None:
+        self.disk = disk or Disk()
         self.rows = self.disk.rows
         self._job: Job | None = None
         super().__init__(self.disk, Durability.FSYNC)

@@ -39,6 +39,12 @@ def request(number: int = 2, **changes: Any) -> m.JoinRequest:
     return asked._replace(**changes)
 
 
+def found_at_its_address(leader: Bench, asked: m.JoinRequest) -> list[Effect]:
+    """The process that has asked answers the leader's check of its address."""
+    link = b"new " + asked.address.encode()
+    return leader.receive(link, m.Identified(0, asked.node_id, 0))
+
+
 def answered(effects: list[Effect]) -> tuple[JoinReason, str]:
     message = only(m.JoinAnswer, effects)
     assert message.id == 9

@@ -72,7 +72,7 @@ class _Processes:
     # --- processes --------------------------------------------------------------------------------
 
     def do_ring(self, count: str, n: str = "3") -> None:
-        members = self.cluster.ring(int(count), n=int(n))
+        members = self.cluster.ring(int(count), n=int(n), has_witnesses=False)
         self.processes.update({member.name: member for member in members})
         for member in members:
             # Should it come back, it finds its way by what is on its disk.
@@ -84,7 +84,7 @@ class _Processes:
         given = {key: int(value) if value.isdecimal() else value for key, value in settings.items()}
         listed = tuple(seeds.split(",")) if seeds else ()
         machine = self.cluster.machine(name)
-        self._start(machine, **given, seeds=listed, expect_members=int(expect))
+        self._start(machine, **given, has_witnesses=False, seeds=listed, expect_members=int(expect))
 
     def do_client(self, name: str, *seeds: str) -> None:
         self.processes[name] = self.cluster.client(name, *seeds)

@@ -19,6 +19,7 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
+from dynamokv.testing.simulation.table import DictTable
 from dynamokv.types import Actor, Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -72,15 +73,19 @@ class Bench:
         self.me = node_id
         self.schedule = Schedule()
         self.store = store or Store()
+        # Most tests play the peers by hand, and have no use for their marks.
+        settings.setdefault("has_witnesses", False)
+        clock = NodeClock(self.schedule)
         self.state = NodeState(
             node_id=node_id,
             actor=ACTOR,
             settings=Settings(**{"cluster": "test", "partitions": 8, **settings}),
             reader=self.store,
-            clock=NodeClock(self.schedule),
+            clock=clock,
             rng=Random(0),
             hybrid=HybridClock(last=0, drift_max_ms=CLOCK_DRIFT_MAX_MS),
             forgot=forgot,
+            table=DictTable(clock),
         )
         self.store.change_listener = self.state.trees
         self.store.watched = self.state.watched

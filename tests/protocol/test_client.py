@@ -1,4 +1,4 @@
-"""A client: it finds its ring, keeps finding it, and never takes another for it."""
+"""A client: it finds its ring, keeps finding it, and follows another only if its own is gone."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from dynamokv.limits import CLOSE_SECONDS_MAX, SEEK_SECONDS, UPKEEP_SECONDS
 from dynamokv.protocol import client
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.client import LINK_SECONDS
+from dynamokv.protocol.client import FOLLOW_SECONDS, LINK_SECONDS
 from dynamokv.protocol.membership.former_members import LINGER_SECONDS
 from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.ring.record_codec import decode
@@ -30,7 +30,8 @@ from tests.protocol.single_node import (
     reply,
     sent,
 )
-from tests.ring.records import ids, newcomer, owned_by, renewed
+from tests.ring.records import ids, newcomer, owned_by, renewed, ring_record
+from tests.support.data_loss import kill_and_wipe
 
 # --- finding the ring -----------------------------------------------------------------------------
 
@@ -130,6 +131,52 @@ def test_an_older_one_and_another_rings_are_not_taken() -> None:
     ):
         assert asking.learn(topology) == []
         assert asking.epoch() == 5
+
+
+def test_it_follows_another_ring_once_its_own_has_been_silent_for_a_while() -> None:
+    asking = Asking()
+    asking.learn(replace(RING, epoch=5))
+    other = replace(ring_record(1, partitions=4), cluster_id=ClusterId(bytes(16)))
+    for member in MEMBERS[1:]:
+        asking.receive(member, m.WrongCluster("test"))
+    question = m.TopologyRequest(0, "test")
+    asked = [e.AskAnyRing(peer, question) for peer in (SEED, OTHER_SEED, *MEMBERS)]
+    assert asking.after(FOLLOW_SECONDS) == asked
+    assert asking.learn(other) == [], "a member is still connected"
+    asking.learn(replace(RING, epoch=5))
+    asking.step(e.PeerDown(MEMBERS[0]))
+    assert asking.learn(other) == [], "it has answered a moment ago"
+    asking.after(FOLLOW_SECONDS)
+    assert asking.learn(other)[0] == e.NewRing()
+    assert asking.client.state.topology.cluster_id == other.cluster_id
+
+
+def test_it_asks_who_is_there_when_its_links_return() -> None:
+    asking = Asking()
+    for event in (*map(e.PeerDown, MEMBERS), *map(e.PeerUp, MEMBERS)):
+        asking.step(event)
+    assert set(sent(m.TopologyRequest, asking.after(UPKEEP_SECONDS))) >= set(MEMBERS)
+    asking.learn(RING)
+    assert asking.after(UPKEEP_SECONDS) == []
+
+
+def test_a_ring_of_another_name_at_a_members_address_is_only_avoided() -> None:
+    asking = Asking()
+    assert asking.receive(MEMBERS[0], m.JoinAnswer(0, m.JoinReason.MISMATCH, "other")) == []
+    assert asking.client.state.up == set(MEMBERS[1:])
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_it_follows_a_ring_at_the_same_addresses_at_once(count: int) -> None:
+    cluster = plain_cluster()
+    members = cluster.ring(count)
+    follower = cluster.client("c", "n1:1")
+    cluster.run(1.0)
+    assert type(cluster.ask(follower, put_request())) is m.PutDone
+    members = [*map(cluster.start, [kill_and_wipe(cluster, member) for member in members])]
+    cluster.run(FOLLOW_SECONDS - 1)
+    assert follower.state.topology.cluster_id == members[0].state.topology.cluster_id
+    assert cluster.ask(follower, get_request()).records == [b""]
 
 
 def test_a_topology_that_it_has_is_not_decoded_again(monkeypatch: pytest.MonkeyPatch) -> None:

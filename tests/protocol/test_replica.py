@@ -365,6 +365,7 @@ def outcome(serve: Callable[..., list[e.Effect]], case: dict[str, Any]) -> tuple
     return effects, state.hybrid.last, state.actor, state.amnesia, +state.counters
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 @pytest.mark.unmeasured
 def test_a_usual_write_is_taken_in_as_any_other(seed: int) -> None:

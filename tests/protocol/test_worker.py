@@ -1,5 +1,5 @@
 """A worker of a shared member: what it asks, what it keeps while no member runs, and what it
-repeats when one was lost."""
+repeats when one was lost. Lost puts are in ``test_lost_write.py``."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.process_state import ProcessState, Settings
@@ -16,22 +15,16 @@ from dynamokv.protocol.worker import MEMBER, Lost, WorkerNode
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Action
-from dynamokv.wire.context import token_of
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import FailedCode
 from tests.protocol.atomic.requests import increment, read
 from tests.protocol.single_client import shown
 from tests.protocol.single_node import (
-    ACTOR,
-    ELSE,
-    NOW,
     get_request,
     no_reply,
     of,
     put_request,
-    record,
     reply,
 )
 from tests.ring.records import renewed, ring_record
@@ -39,7 +32,6 @@ from tests.ring.records import renewed, ring_record
 RING = ring_record(3, partitions=8)
 A, B = name_of(b"", b"a"), name_of(b"", b"b")
 SEAL = bytes(range(16))
-DONE = m.PutDone(0, 1, 2, [b"x" * 16], False, [], [b"context"], [])
 
 
 class Worker:
@@ -195,64 +187,6 @@ def test_reads_and_atomic_calls_are_repeated_as_they_are() -> None:
     assert reply(effects).code == FailedCode.REPEAT
 
 
-def lost_write(request: m.PutRequest) -> tuple[Worker, m.GetRequest]:
-    """A write whose member was lost, and the question that the next one gets."""
-    worker = Worker()
-    worker.ask(request)
-    worker.lose()
-    question = sent(worker.link())
-    assert type(question) is m.GetRequest
-    assert question.names == request.names
-    return worker, question
-
-
-def test_a_write_that_was_applied_is_not_repeated() -> None:
-    worker, question = lost_write(put_request(names=[A], values=[b"value"]))
-    held = record((ACTOR, NOW, b"value"))
-    done = reply(worker.receive(found(question.id, held)))
-    assert (done.contexts, done.errors, done.replicas) == ([token_of(held, SEAL)], [], [b"x" * 16])
-
-
-def test_a_write_that_was_not_applied_is_repeated() -> None:
-    worker, question = lost_write(put_request(names=[A], values=[b"value"], contexts=[b"seen"]))
-    again = sent(worker.receive(found(question.id, record((ACTOR, 5, b"another")))))
-    assert (again.names, again.values, again.contexts) == ([A], [b"value"], [b"seen"])
-    assert reply(worker.receive(DONE._replace(id=again.id))) == DONE._replace(id=7)
-
-
-def test_of_a_batch_only_what_is_missing_is_repeated() -> None:
-    worker, question = lost_write(put_request(names=[A, B], values=[b"1", b"2"]))
-    held = record((ACTOR, NOW, b"1"))
-    again = sent(worker.receive(found(question.id, held, b"")))
-    assert (again.names, again.values) == ([B], [b"2"])
-    done = reply(worker.receive(DONE._replace(id=again.id, errors=[1])))
-    assert (done.contexts, done.errors) == ([token_of(held, SEAL), b"context"], [0, 1])
-
-
-def test_a_delete_was_applied_if_nothing_is_there() -> None:
-    worker, question = lost_write(put_request(names=[A], values=[b""], delete=True))
-    again = sent(worker.receive(found(question.id, record((ACTOR, 5, b"value")))))
-    assert again.delete
-    worker.lose()
-    question = sent(worker.link())
-    version = Version(Dot(ACTOR, NOW), b"", tombstone=True)
-    gone = records.encode(KeyState((version,), {ACTOR: NOW}))
-    assert type(reply(worker.receive(found(question.id, gone)))) is m.PutDone
-
-
-@pytest.mark.parametrize(
-    "answer",
-    [
-        m.Failed(0, FailedCode.REGROUP, 0, 0, [], ""),
-        m.Failed(0, FailedCode.OVERLOADED, 0, 0, [], ""),
-        found(0),
-    ],
-)
-def test_a_write_that_cannot_be_looked_up_stays_uncertain(answer: Any) -> None:
-    worker, question = lost_write(put_request(names=[A], values=[b"value"]))
-    assert reply(worker.receive(answer._replace(id=question.id))).code == FailedCode.INDETERMINATE
-
-
 TOUCH = m.Touch(0, 0, 5000, 0, 1000, A)
 
 
@@ -272,21 +206,6 @@ def test_the_next_member_cannot_deny_a_write_that_the_lost_one_had(request_, ref
     worker.lose()
     again = sent(worker.link())
     assert reply(worker.receive(m.Failed(again.id, refusal, 0, 0, [], ""))).code == code
-
-
-@pytest.mark.parametrize("refusal", [FailedCode.UNAVAILABLE, FailedCode.OVERLOADED])
-def test_a_lost_put_stays_uncertain_though_a_read_did_not_show_it(refusal) -> None:
-    worker, question = lost_write(put_request(names=[A], values=[b"value"]))
-    again = sent(worker.receive(found(question.id, b"")))
-    answer = m.Failed(again.id, refusal, 0, 0, [], "")
-    assert reply(worker.receive(answer)).code == FailedCode.INDETERMINATE
-
-
-def test_a_lost_put_stays_uncertain_if_it_cannot_be_sent_again() -> None:
-    worker, question = lost_write(put_request(names=[A], values=[b"value"]))
-    again = sent(worker.receive(found(question.id, b"")))
-    worker.receive(m.Refused(again.id, m.RefusedReason.NOT_READY, m.CLOSING))
-    assert reply(worker.after(6)).code == FailedCode.INDETERMINATE
 
 
 def test_a_caller_that_has_to_group_its_names_again_gets_the_topology_first() -> None:
@@ -317,38 +236,12 @@ def test_an_answer_of_a_newer_ring_makes_it_ask_for_the_topology() -> None:
     assert reply(effects).epoch == 99
 
 
-def test_an_equal_value_of_an_earlier_write_is_not_taken_for_this_one() -> None:
-    """It may expire at another time, or be a sibling that this write replaces."""
-    earlier = NOW - (1 << 40)
-    worker, question = lost_write(put_request(names=[A], values=[b"value"], contexts=[b"seen"]))
-    held = record((ACTOR, earlier, b"value"), (ELSE, earlier, b"another"))
-    assert type(sent(worker.receive(found(question.id, held)))) is m.PutRequest
-
-
-def test_the_expiry_tells_a_write_from_another_one() -> None:
-    request = put_request(names=[A], values=[b"value"], ttl_ms=5000)
-    worker, question = lost_write(request)
-    lasting = record((ACTOR, NOW, b"value"))
-    assert type(sent(worker.receive(found(question.id, lasting)))) is m.PutRequest
-    worker, question = lost_write(request)
-    version = Version(Dot(ACTOR, NOW), b"value", expires_ms=START_MS + 5000)
-    expiring = records.encode(KeyState((version,), {ACTOR: NOW}))
-    assert type(reply(worker.receive(found(question.id, expiring)))) is m.PutDone
-
-
-def test_a_write_beside_siblings_returns_the_context_that_it_had() -> None:
-    """That of the record would replace siblings which its caller has never seen."""
-    held = record((ACTOR, NOW, b"value"), (ELSE, NOW, b"another"))
-    worker, question = lost_write(put_request(names=[A], values=[b"value"], contexts=[b"seen"]))
-    assert reply(worker.receive(found(question.id, held))).contexts == [b"seen"]
-    worker, question = lost_write(put_request(names=[A], values=[b"value"]))
-    assert type(sent(worker.receive(found(question.id, held)))) is m.PutRequest
-
-
 def test_a_member_that_has_just_begun_is_asked_again() -> None:
     """It may not reach the other owners yet."""
-    worker, question = lost_write(put_request(names=[A], values=[b"value"]))
-    unavailable = m.Failed(question.id, FailedCode.UNAVAILABLE, 2, 1, [], "")
+    worker = Worker()
+    worker.ask(get_request(A))
+    worker.lose()
+    unavailable = m.Failed(sent(worker.link()).id, FailedCode.UNAVAILABLE, 2, 1, [], "")
     assert worker.receive(unavailable) == []
     assert worker.node.next_deadline() < worker.node.state.clock.monotonic() + 1
     assert sent(worker.after(0.2)).names == [A]
@@ -356,18 +249,9 @@ def test_a_member_that_has_just_begun_is_asked_again() -> None:
     assert worker.after(0.2) == []
 
 
-def test_a_lost_write_of_the_runtime_is_looked_for_before_it_is_repeated() -> None:
-    worker = Worker()
-    check = sent(worker.ask(Lost(put_request(), START_MS)))
-    assert type(check) is m.GetRequest
-    repeated = sent(worker.receive(found(check.id, b"")))
-    failed = m.Failed.because(repeated.id, FailedCode.OVERLOADED, "full")
-    assert reply(worker.receive(failed)).code == FailedCode.INDETERMINATE
-
-
 def test_a_lost_request_without_time_left_fails_and_is_not_sent() -> None:
     worker = Worker()
-    assert worker.ask(Lost(get_request(A)._replace(budget_ms=0), START_MS)) == []
+    assert worker.ask(Lost(get_request(A)._replace(budget_ms=0), 0.0, START_MS)) == []
     assert reply(worker.after(0)).code == FailedCode.READ_FAILED
     assert worker.node.may_be_bypassed
 

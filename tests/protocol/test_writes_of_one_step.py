@@ -2,9 +2,9 @@
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.atomic.operation import RIVAL_SECONDS
-from dynamokv.protocol.atomic.replica import latest
 from dynamokv.wire import atomic
 from dynamokv.wire.atomic import Outbid
+from dynamokv.wire.registers import latest
 from tests.protocol.atomic.coordinating import OTHER, Coordinator, claim_in
 from tests.protocol.atomic.requests import increment
 from tests.protocol.fakes import Store

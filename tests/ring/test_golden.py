@@ -58,6 +58,7 @@ def test_placement(topology: Topology, expected: str) -> None:
     assert digest(place(topology)) == expected
 
 
+@pytest.mark.slow
 def test_processes_agree() -> None:
     """Whatever their salt for the built-in hash is."""
     code = (

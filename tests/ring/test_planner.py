@@ -97,6 +97,7 @@ def test_a_new_ring_gets_all_its_owners_in_one_step(zones: str) -> None:
     assert plan(ring, owners, 3, moves_max=ALL) == []
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_each_join_from_1_to_100_members_moves_the_newcomers_share_and_no_more() -> None:
     """Also the first owners stay even: each coordinates a third of its partitions."""
@@ -284,6 +285,7 @@ def test_visitors_own_copies_only_while_there_are_fewer_than_n_others() -> None:
     check(members(5), owners, 3)
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_others_own_all_whatever_visitors_come_and_go_in_their_zones() -> None:
     random = Random(1)
@@ -375,6 +377,7 @@ def change(ring: list[Candidate], number: int, zones: str, random: Random) -> st
     return event
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_random_histories_keep_all_rules() -> None:
     """A join copies the newcomer's share: at most 1.3 times as much, and on average no more."""

@@ -16,10 +16,10 @@ from typing import Final
 from dynamokv.errors import StorageError
 from dynamokv.protocol.atomic.decision import Uncertain
 from dynamokv.protocol.atomic.operation import AtomicSteps, is_suspect, own_term, settle
-from dynamokv.protocol.atomic.replica import agrees, awaits_repair, latest
+from dynamokv.protocol.atomic.replica import agrees, awaits_repair
 from dynamokv.protocol.atomic.survey import Surveys
-from dynamokv.protocol.coordinator.quorum import Verdict, lacks_copy
-from dynamokv.protocol.effects import Effect, Origin, Send, Write, WriteFailed, Written, answer
+from dynamokv.protocol.coordinator.quorum import Verdict, why_not_here
+from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.types import NodeId
@@ -39,6 +39,8 @@ from dynamokv.wire.atomic import (
 )
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import FailedCode, Message
+from dynamokv.wire.registers import latest
+from dynamokv.wire.schema import is_write
 
 UNREADABLE: Final = "the coordinator cannot read its copy of a key"
 
@@ -51,7 +53,10 @@ class AtomicBatchOp(AtomicSteps):
         terms: by row.
         records, registers: by row, as this node held them at the beginning.
         outcomes: of the calls; None until they are decided.
+        changed: by row, the records that are proposed.
     """
+
+    request: AtomicBatch
 
     def __init__(
         self,
@@ -61,8 +66,7 @@ class AtomicBatchOp(AtomicSteps):
         new_id: Callable[[], int],
         surveys: Surveys,
     ) -> None:
-        super().__init__(origin, now + request.budget_ms / 1000, new_id, surveys)
-        self.request = request
+        super().__init__(origin, request, now, new_id, surveys)
         self.owners = NO_OWNERS
         self.keys: list[bytes] = []
         self.calls: list[AtomicRequest] = []
@@ -70,6 +74,7 @@ class AtomicBatchOp(AtomicSteps):
         self.records: dict[bytes, bytes] = {}
         self.registers: dict[bytes, Register | None] = {}
         self.outcomes: list[bytes] | None = None
+        self.changed: dict[bytes, bytes] = {}
 
     def start(self, state: NodeState) -> list[Effect]:
         """Begin. Under another topology, the sender begins again."""
@@ -77,7 +82,7 @@ class AtomicBatchOp(AtomicSteps):
             return self._repeat("the owners of the keys changed during the request")
         self.epoch = state.epoch
         self.keys, owners = state.locate_all(self.request.names)
-        if owners is None or state.node_id not in owners or lacks_copy(state, self.keys):
+        if owners is None or state.node_id not in owners or why_not_here(state, self.keys):
             return self._repeat("the keys have other owners now")
         self.owners = owners
         try:
@@ -131,7 +136,7 @@ class AtomicBatchOp(AtomicSteps):
         if verdict is Verdict.PENDING or state.node_id not in self.quorum.yes:
             return []
         if self.outcomes is not None:
-            return self._finish()
+            return self._finish(state)
         surveys = self._begin_surveys()
         return self._decide(state, sure=True) + surveys
 
@@ -162,6 +167,9 @@ class AtomicBatchOp(AtomicSteps):
         others = state.read_order(others, self.id, state.clock.monotonic())
         claims = [Send(owner, message) for owner in others]
         needed = max(0, self.quorum.missing((), others))
+        if needed and state.grants.leases and not is_write(self.request):
+            # The answer needs the holders of read leases.
+            needed = len(others)
         self.spare = claims[needed:]
         self.turn = state.clock.monotonic() + state.load.hedging.delay
         return [*claims[:needed], *self._settle(state)]
@@ -203,8 +211,8 @@ class AtomicBatchOp(AtomicSteps):
                 if record != self.records[key]:
                     changed[key] = record
             outcomes.append(encode_outcome(*outcome))
-        self.outcomes = outcomes
-        return self._propose(state, changed) if changed else self._finish()
+        self.outcomes, self.changed = outcomes, changed
+        return self._propose(state, changed) if changed else self._finish(state)
 
     def _propose(self, state: NodeState, changed: dict[bytes, bytes]) -> list[Effect]:
         """Write the records locally, and ask the other owners to accept them."""
@@ -218,16 +226,21 @@ class AtomicBatchOp(AtomicSteps):
             state.hints.unhinted.update(map(partition_of, keys))
         terms = [self.terms[key] for key in keys]
         message = ProposeAll(*self._head(state), terms, keys, list(changed.values()))
-        rows = state.reader.stage(changed.items())
-        write = Write(rows, Written(self.id), WriteFailed(self.id, ""))
-        return [write, *[Send(owner, message) for owner in others]]
+        return self._write_and_send(state, changed.items(), message, others)
 
     # --- the end ----------------------------------------------------------------------------------
 
-    def _finish(self) -> list[Effect]:
-        self.done = True
+    def _finish(self, state: NodeState) -> list[Effect]:
         assert self.outcomes is not None
-        return [answer(self.origin, AtomicBatchDone(self.origin.id, self.outcomes))]
+        return self._answer_all(state, AtomicBatchDone(self.origin.id, self.outcomes))
+
+    def _answer_all(self, state: NodeState, done: Message) -> list[Effect]:
+        """Answer with the records of the calls that were served."""
+        assert self.outcomes is not None
+        changed, calls = self.changed, zip(self.keys, self.outcomes, strict=True)
+        shown = {key: changed.get(key) or self.records[key] for key, it in calls if it != ALONE}
+        is_covered = not changed or len(changed) == len(shown)
+        return self._answer(state, done, shown, is_covered=is_covered)
 
     def _repeat(self, reason: str) -> list[Effect]:
         """Ask the sender to repeat each call by itself."""

@@ -39,6 +39,8 @@ _HARMLESS: Final = (Action.READ, Action.TOUCH)
 
 _NOTHING: Final = Register(b"", 0, 0, 0, b"", b"")
 
+_new: Final = tuple.__new__
+
 
 class Outcome(NamedTuple):
     """The fields of ``AtomicDone``, without the id."""
@@ -85,21 +87,19 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
         if request.again and _began_ms(request, wall_ms) <= register.crowded_ms:
             raise Uncertain
     held = register._replace(content=b"", expires_ms=0) if ended else register
-    shown = Outcome(
-        bool(held.content), held.version if held.content else 0, held.content, held.expires_ms
-    )
     # Without a value, what is written ends the expired one for every clock.
-    unchanged = Decision(shown, held if ended else None)
+    unchanged = held if ended else None
     if request.action == Action.READ or (request.action == Action.TOUCH and not held.content):
-        return unchanged
+        return Decision(_shown(held, applied=bool(held.content)), unchanged)
     until_ms = wall_ms + request.ttl_ms if request.ttl_ms else 0
     if request.action == Action.TOUCH:
-        return Decision(shown._replace(expires_ms=until_ms), held._replace(expires_ms=until_ms))
+        touched = held._replace(expires_ms=until_ms)
+        return Decision(_shown(touched, applied=True), touched)
     content, number = request.content, 0
-    if not _fits(request, shown):
-        refused = shown._replace(applied=False)
+    if not _fits(request, held):
+        refused = _shown(held, applied=False)
         if not request.again:
-            return unchanged._replace(outcome=refused)
+            return Decision(refused, unchanged)
         return Decision(refused, _remember(held, request.token, version, REFUSED, wall_ms))
     if request.action == Action.INCREMENT:
         try:
@@ -112,9 +112,9 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
     expires_ms = until_ms if content else 0
     if held.content and request.keeps_expiry:
         expires_ms = held.expires_ms
-    after = _remember(held, request.token, version, number, wall_ms)
-    after = after._replace(version=version, expires_ms=expires_ms, content=content)
-    return Decision(Outcome(True, version, content, expires_ms), after)
+    term, _, _, crowded_ms, applied, _ = _remember(held, request.token, version, number, wall_ms)
+    after = _new(Register, (term, version, expires_ms, crowded_ms, applied, content))
+    return _new(Decision, (_new(Outcome, (True, version, content, expires_ms)), after))
 
 
 def may_be_forgotten(
@@ -132,11 +132,15 @@ def _began_ms(request: AtomicRequest, wall_ms: int) -> int:
     return atomic.date_of(request.token) or max(0, wall_ms - KEPT_MS) + 1
 
 
-def _fits(request: AtomicRequest, held: Outcome) -> bool:
+def _shown(held: Register, *, applied: bool) -> Outcome:
+    return Outcome(applied, held.version if held.content else 0, held.content, held.expires_ms)
+
+
+def _fits(request: AtomicRequest, held: Register) -> bool:
     """Whether the condition of a write or an increment holds. A delete needs a value."""
     if request.action == Action.INCREMENT:
         return request.expected != atomic.ANY_VALUE or bool(held.content)
-    has_version = request.expected in (atomic.ANY_VERSION, held.version)
+    has_version = request.expected in (atomic.ANY_VERSION, held.version if held.content else 0)
     return has_version and bool(request.content or held.content)
 
 

@@ -24,10 +24,11 @@ from dynamokv.protocol.effects import LOCAL, Effect, Origin, answer
 from dynamokv.protocol.membership.request_gate import Handler
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.memory import brings_data
+from dynamokv.protocol.read_leases.replies import only_reads
 from dynamokv.wire.atomic import (
-    Action,
     AtomicBatch,
-    AtomicRequest,
+    AtomicBatchDone,
+    AtomicDone,
     Claim,
     ClaimAll,
     Claimed,
@@ -54,13 +55,6 @@ SEEN_MAX: Final = 4096
 """Requests of others that a coordinator recognises if they arrive twice."""
 
 
-def _only_reads(request: AtomicRequest | AtomicBatch) -> bool:
-    """Whether any owner may serve the request. A retried read has already failed locally."""
-    if isinstance(request, AtomicRequest):
-        return request.action == Action.READ and not request.again
-    return all(call[0] == Action.READ for call in request.calls)
-
-
 def _leads(state: NodeState, name: bytes) -> bool:
     """Whether this node is the owner that coordinates a key, and can do so."""
     is_first = first_up(state, name) == state.node_id
@@ -85,7 +79,7 @@ class AtomicCoordinator:
         batched = type(request) is AtomicBatch
         if origin.peer != LOCAL and not self._is_new((origin.peer, origin.id, request.epoch)):
             return []
-        if origin.peer == LOCAL and _only_reads(request) and state.owns(request.names[0]):
+        if origin.peer == LOCAL and only_reads(request) and state.owns(request.names[0]):
             operation = AtomicReadsOp(origin, request, now, new_id, self._surveys)
         elif origin.peer == LOCAL and not _leads(state, request.names[0]):
             if batched:
@@ -124,5 +118,5 @@ class AtomicCoordinator:
         return {
             **dict.fromkeys(REQUESTS, serve_current(state, begin)),
             **{kind: serve_current(state, serve) for kind, serve in QUESTIONS.items()},
-            **dict.fromkeys((Claimed, Outbid, Siblings), answer),
+            **dict.fromkeys((Claimed, Outbid, Siblings, AtomicDone, AtomicBatchDone), answer),
         }

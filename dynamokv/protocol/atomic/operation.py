@@ -6,16 +6,17 @@ answers; batches (``batch.py``) use it too.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Iterable
+from itertools import filterfalse
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
-from dynamokv.causality.vector_clock import Dot, KeyState, Version, update
 from dynamokv.errors import StorageError
+from dynamokv.ports import Row
 from dynamokv.protocol.atomic import leases
 from dynamokv.protocol.atomic.decision import Outcome, Uncertain, decide, may_be_forgotten
-from dynamokv.protocol.atomic.replica import awaits_repair, latest, promised_for, serve_claim
+from dynamokv.protocol.atomic.replica import awaits_repair, promised_for, serve_claim
 from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, lacks_copy, quorum_of
 from dynamokv.protocol.effects import (
@@ -29,6 +30,7 @@ from dynamokv.protocol.effects import (
 )
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
+from dynamokv.protocol.read_leases.answers import Shown
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import (
@@ -43,7 +45,13 @@ from dynamokv.wire.atomic import (
 )
 from dynamokv.wire.keys import is_lease_row, partition_of
 from dynamokv.wire.messages import Failed, FailedCode, Message
-from dynamokv.wire.schema import is_repeated_write
+from dynamokv.wire.registers import latest
+from dynamokv.wire.schema import is_repeated_write, is_write
+
+_new: Final = tuple.__new__
+
+_NOBODY: Final = Quorum(NO_OWNERS, 0)
+"""The quorum between two steps. No answer changes it."""
 
 
 def own_term(state: NodeState, key: bytes) -> bytes:
@@ -65,16 +73,18 @@ class AtomicSteps:
     is_light = True
 
     def __init__(
-        self, origin: Origin, deadline: float, new_id: Callable[[], int], surveys: Surveys
+        self, origin: Origin, request: Any, now: float, new_id: Callable[[], int], surveys: Surveys
     ) -> None:
         self.id = new_id()
         self._new_id = new_id
         self._surveys = surveys
         self.origin = origin
-        self.deadline = self.turn = deadline
+        self.request = request
+        self.began = now
+        self.deadline = self.turn = now + request.budget_ms / 1000
         self.replied = self.done = self.proposed = False
         self.epoch = 0
-        self.quorum = Quorum(NO_OWNERS, 0)
+        self.quorum = _NOBODY
         self.spare: list[Send] = []
 
     def waits_for(self, peer: bytes) -> bool:
@@ -89,21 +99,55 @@ class AtomicSteps:
             self.id = self._new_id()
         self.spare = []
         self.quorum = quorum = quorum_of(Consistency.QUORUM, owners)
-        others = [owner for owner in quorum.owners if owner != state.node_id]
-        for owner in others:
+        others = []
+        for owner in quorum.owners:
+            if owner == state.node_id:
+                continue
             if why_not := state.why_not(owner):
                 quorum.leave_out(owner, why_not)
-        return [owner for owner in others if owner not in quorum.failed]
+            else:
+                others.append(owner)
+        return others
 
     def _head(self, state: NodeState) -> tuple[int, int, int]:
         """The first fields of a message to an owner."""
         budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
         return self.id, state.version, budget_ms
 
+    def _write_and_send(
+        self, state: NodeState, rows: Iterable[Row], proposal: Message, others: list[NodeId]
+    ) -> list[Effect]:
+        """Store the rows of a proposal, and send it to the other owners."""
+        outcomes = _new(Written, (self.id,)), _new(WriteFailed, (self.id, ""))
+        effects: list[Effect] = [_new(Write, (state.reader.stage(rows), *outcomes, False))]
+        for owner in others:
+            effects.append(_new(Send, (owner, proposal)))
+        return effects + state.grants.notices(others) if state.grants.leases else effects
+
     def _ask_others(self) -> list[Effect]:
         """Send the claim to the owners that were not needed so far."""
         claims, self.spare = self.spare, []
         return [*claims]
+
+    def _answer(
+        self, state: NodeState, done: Message, shown: dict[bytes, bytes], *, is_covered: bool
+    ) -> list[Effect]:
+        """Answer once the holders of read leases have these records. ``is_covered``: an owner that
+        has agreed to the present step has them all."""
+        self.done = True
+        if not (state.grants.leases or state.copies.partitions):
+            return [answer(self.origin, done)]
+        keys = [*filterfalse(is_lease_row, shown)]
+        if not keys:
+            return [answer(self.origin, done)]
+        quorum, asked = self.quorum, self.quorum.owners
+        if quorum.failed or self.spare:
+            unasked = [*quorum.failed, *[claim.peer for claim in self.spare]]
+            asked = [owner for owner in asked if owner not in unasked]
+        has_them = (quorum.yes, asked) if is_covered else ((state.node_id,), ())
+        found, reads = [*map(shown.__getitem__, keys)], not is_write(self.request)
+        what = Shown(keys, found, *has_them, is_read=reads, is_new=self.proposed)
+        return state.answers.answer(self, done, what)
 
 
 RIVAL_SECONDS: Final = 0.02
@@ -118,7 +162,7 @@ MAYBE_APPLIED: Final = (
 def first_up(state: NodeState, name: bytes) -> NodeId | None:
     """The owner that coordinates the requests for an atomic key."""
     owners = state.owners[partition_of(state.locate(name)[0])]
-    return next((owner for owner in owners if owner in state.up), None)
+    return next(filter(state.up.__contains__, owners), None)
 
 
 def settle(
@@ -144,26 +188,28 @@ def settle(
             return outcome, b""
     context = records.context_of(record) if record else {}
     state.hybrid.observe(max(context.values(), default=0), wall_ms)
-    dot = Dot(state.actor, state.mint(context))
+    time = state.mint(context)
     # A clock that is far behind does not follow the last version, but the next one must.
-    version = dot.time if register is None or dot.time > register.version else register.version + 1
+    version = time if register is None or time > register.version else register.version + 1
     outcome, change = decide(register, request, version, wall_ms)
     if change is None:
         if register is None or known:
             return outcome, b""
         change = register
-    change = change._replace(term=term)
+    change = _new(Register, (term, *change[1:]))
     # Without a value, it is collected like a tombstone.
     expires_ms = change.expires_ms if change.content else wall_ms
     if is_lease:
         state.leases.start(key, change, change.expires_ms - wall_ms)
         if change.expires_ms:
-            expires_ms = leases.kept_until_ms(change, dot.time, state.hybrid.drift_max_ms)
-    if expires_ms and version > dot.time:
+            expires_ms = leases.kept_until_ms(change, time, state.hybrid.drift_max_ms)
+    if expires_ms and version > time:
         # Versions after its collection are above the horizon, and so above this one.
         expires_ms = max(expires_ms, wall_ms_of(version) + 1)
-    written = Version(dot, change.encode(), False, expires_ms)
-    return outcome, records.encode(update(KeyState((), context), None, written))
+    written = records.encode_over(
+        record, state.actor, time, change.encode(), tombstone=False, expires_ms=expires_ms
+    )
+    return outcome, written
 
 
 def is_suspect(
@@ -201,6 +247,8 @@ class AtomicOp(AtomicSteps):
         waits: another coordinator was faster; the request begins again at ``turn``.
     """
 
+    request: AtomicRequest
+
     def __init__(
         self,
         origin: Origin,
@@ -209,8 +257,7 @@ class AtomicOp(AtomicSteps):
         new_id: Callable[[], int],
         surveys: Surveys,
     ) -> None:
-        super().__init__(origin, now + request.budget_ms / 1000, new_id, surveys)
-        self.request = request
+        super().__init__(origin, request, now, new_id, surveys)
         self.key = self.term = self.record = b""
         self.found: list[bytes] = []
         self.outcome: Outcome | None = None
@@ -236,7 +283,7 @@ class AtomicOp(AtomicSteps):
         known = register is not None and register.term == self.term
         is_new = not record and self._surveys.is_new(self.key, self.term)
         if (known or is_new) and self.request.action != Action.READ:
-            return self._decide(state, record, sure=False)
+            return self._decide(state, record, register, sure=False)
         return self._claim(state, record)
 
     # --- what comes back --------------------------------------------------------------------------
@@ -281,7 +328,10 @@ class AtomicOp(AtomicSteps):
         if verdict is Verdict.PENDING or state.node_id not in self.quorum.yes:
             return []
         if self.outcome is not None:
-            return self._finish(self.outcome)
+            return self._finish(state, self.outcome, is_covered=True)
+        if self.epoch != state.epoch and self.term != own_term(state, self.key):
+            # The partition may have moved, and this node may have deleted its copy.
+            return self.start(state)
         record = self._read(state)
         if record is None:
             return self._fail("the coordinator cannot read its copy of the key")
@@ -290,7 +340,7 @@ class AtomicOp(AtomicSteps):
             survey = self._surveys.begin(self.key, self.term, self.quorum.yes)
         for found in self.found:
             record = records.join_records(record or None, found) if found else record
-        return self._decide(state, record, sure=True) + survey
+        return self._decide(state, record, latest(record), sure=True) + survey
 
     # --- the two steps ----------------------------------------------------------------------------
 
@@ -308,6 +358,9 @@ class AtomicOp(AtomicSteps):
         if state.terms.stored.get(partition_of(self.key)) != self.term:
             # An owner can read the partition only if it has promised the term.
             missing = len(others)
+        elif state.grants.leases and self.request.action == Action.READ:
+            # The answer needs the holders of read leases.
+            missing = len(others)
         self.spare = [Send(owner, message) for owner in others[missing:]]
         self.turn = state.clock.monotonic() + state.load.hedging.delay
         effects: list[Effect] = [Send(owner, message) for owner in others[:missing]]
@@ -318,9 +371,10 @@ class AtomicOp(AtomicSteps):
                 effects.append(effect)
         return effects
 
-    def _decide(self, state: NodeState, record: bytes, *, sure: bool) -> list[Effect]:
+    def _decide(
+        self, state: NodeState, record: bytes, register: Register | None, *, sure: bool
+    ) -> list[Effect]:
         """Decide about the request. ``sure``: ``record`` covers what a majority holds."""
-        register = latest(record)
         if register is not None and register.term > self.term:
             return self._give_way(state, register.term)
         token, late = self.request.token, state.late_attempts
@@ -344,7 +398,7 @@ class AtomicOp(AtomicSteps):
         if not sure:
             return self._claim(state, record)
         if register is None or (record == self.record and not self.found):
-            return self._finish(outcome)
+            return self._finish(state, outcome, is_covered=record == self.record and not self.found)
         return self._propose(state, outcome, record)
 
     def _propose(self, state: NodeState, outcome: Outcome, record: bytes) -> list[Effect]:
@@ -358,10 +412,8 @@ class AtomicOp(AtomicSteps):
         self.proposed = True
         if self.quorum.failed:
             state.hints.unhinted.add(partition_of(self.key))
-        message = Propose(*self._head(state), self.term, [self.key], [record])
-        rows = state.reader.stage([(self.key, record)])
-        write = Write(rows, Written(self.id), WriteFailed(self.id, ""))
-        return [write, *[Send(owner, message) for owner in others]]
+        message = _new(Propose, (*self._head(state), self.term, [self.key], [record]))
+        return self._write_and_send(state, [(self.key, record)], message, others)
 
     def _read(self, state: NodeState) -> bytes | None:
         """This node's own record, ``b""`` for none; None if it cannot be read."""
@@ -381,14 +433,14 @@ class AtomicOp(AtomicSteps):
         state.counters["atomic_outbid"] += 1
         if first_up(state, self.request.names[0]) != state.node_id:
             return self._end(FailedCode.REGROUP, "another owner coordinates the key now")
-        self.quorum = Quorum(NO_OWNERS, 0)
+        self.quorum = _NOBODY
         self.waits, self.id = True, self._new_id()
         self.turn = state.clock.monotonic() + state.rng.random() * RIVAL_SECONDS
         return []
 
-    def _finish(self, outcome: Outcome) -> list[Effect]:
-        self.done = True
-        return [answer(self.origin, AtomicDone(self.origin.id, *outcome))]
+    def _finish(self, state: NodeState, outcome: Outcome, *, is_covered: bool) -> list[Effect]:
+        done = _new(AtomicDone, (self.origin.id, *outcome))
+        return self._answer(state, done, {self.key: self.record}, is_covered=is_covered)
 
     def _fail(self, reason: str) -> list[Effect]:
         """End without a majority."""

@@ -20,7 +20,6 @@ from typing import Any, Final
 
 from dynamokv.protocol.atomic.batch import AtomicBatchOp
 from dynamokv.protocol.atomic.decision import decide
-from dynamokv.protocol.atomic.replica import latest
 from dynamokv.protocol.effects import Effect, answer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import record as records
@@ -36,6 +35,7 @@ from dynamokv.wire.atomic import (
 )
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import FailedCode
+from dynamokv.wire.registers import latest
 
 _READ: Final = AtomicRequest(0, 0, 0, [], Action.READ, b"", ANY_VERSION, 0, False, NO_TOKEN, False)
 
@@ -62,8 +62,10 @@ class AtomicReadsOp(AtomicBatchOp):
         return self._claim(state) if self.records else self._decide(state, sure=True)
 
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
-        """Ask the other owners as well. If that is in vain, the coordinator has to read."""
-        if not self.spare:
+        """Ask the other owners as well. If that is in vain, the coordinator has to read. Owners
+        that are only late get half of the time, because it would wait for them too."""
+        halfway = (self.began + self.deadline) / 2
+        if not self.spare and (self.quorum.failed or now >= halfway):
             return self._repeat("no majority of the owners confirmed the value before the timeout")
         self.turn = now + state.load.hedging.delay
         return self._ask_others()
@@ -76,11 +78,10 @@ class AtomicReadsOp(AtomicBatchOp):
             outcomes[key] = ALONE if change else encode_outcome(*outcome)
         self.outcomes = [outcomes.get(key, ALONE) for key in self.keys]
         if type(self.request) is AtomicBatch:
-            return self._finish()
+            return self._finish(state)
         if self.outcomes == [ALONE]:
             return self._repeat("only the key's coordinator can serve this read")
-        self.done = True
-        return [answer(self.origin, decode_outcome(self.origin.id, self.outcomes[0]))]
+        return self._answer_all(state, decode_outcome(self.origin.id, self.outcomes[0]))
 
     def _repeat(self, reason: str) -> list[Effect]:
         self.done = True

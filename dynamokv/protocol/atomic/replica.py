@@ -3,7 +3,6 @@ them."""
 
 from __future__ import annotations
 
-from contextlib import suppress
 from functools import partial
 from operator import lt
 from typing import Final
@@ -13,9 +12,9 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.atomic.leases import ttl_ms_of
 from dynamokv.protocol.effects import ClaimStored, Effect, Send, Write, refuse
+from dynamokv.protocol.membership.request_gate import catch_up_soon
 from dynamokv.protocol.node_state import Answered, NodeState
 from dynamokv.protocol.replica import DISK_REFUSED, serve_replicate
-from dynamokv.wire import atomic
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import (
     Claim,
@@ -24,31 +23,18 @@ from dynamokv.wire.atomic import (
     Outbid,
     Propose,
     ProposeAll,
-    Register,
     mark_of,
 )
 from dynamokv.wire.keys import is_lease_row, partition_of
 from dynamokv.wire.messages import Message, Refused, RefusedReason, Replicate, Same
+from dynamokv.wire.registers import latest
+
+_new: Final = tuple.__new__
 
 DIFFERS: Final = "this owner has promised another Paxos term, or holds another record"
 DAMAGED: Final = (
     "this owner's copy of the partition is damaged, and waits for repair from the other owners"
 )
-
-
-def latest(record: bytes) -> Register | None:
-    """The register that counts in a record; None if there is none."""
-    value = records.only_value(record)
-    if value is not None:
-        with suppress(ValueError):
-            return atomic.decode(value)
-        return None
-    found: list[tuple[bytes, int, Register]] = []
-    for version in records.decode(record).versions if record else ():
-        with suppress(ValueError):
-            register = atomic.decode(version.value)
-            found.append((register.term, version.dot.time, register))
-    return max(found)[2] if found else None
 
 
 def promised_for(state: NodeState, key: bytes) -> bytes:
@@ -59,13 +45,15 @@ def promised_for(state: NodeState, key: bytes) -> bytes:
 
 
 def awaits_repair(state: NodeState, key: bytes) -> bool:
-    """Whether the partition of a key is damaged here, and other owners have yet to restore it. The
-    repair begins now, unless it has."""
+    """Whether the partition of a key is damaged or in doubt here, and other owners have yet to
+    restore it. The repair begins now, unless it has."""
     partition, unreadable = partition_of(key), state.trees.unreadable
+    if partition in state.doubt.partitions:
+        return True
     if not unreadable.has_loss(partition) or len(state.owners[partition]) == 1:
         return False
     # Without a tree, the builder finds the damage, unless its quarantine is just being lifted.
-    if partition in state.trees.by_partition and partition not in unreadable.overwritten:
+    if partition in state.trees.by_partition:
         state.damaged_read([partition])
     return True
 
@@ -101,6 +89,7 @@ def serve_propose(state: NodeState, peer: bytes, message: Propose) -> list[Effec
     """Store the record, unless a higher term is promised."""
     promised = promised_for(state, message.keys[0])
     if message.term < promised:
+        catch_up_soon(state, message)
         return [Send(peer, Outbid(message.id, promised))]
     return _accept(state, peer, message)
 
@@ -161,6 +150,7 @@ def serve_claim_all(state: NodeState, peer: bytes, message: ClaimAll) -> list[Ef
 def serve_propose_all(state: NodeState, peer: bytes, message: ProposeAll) -> list[Effect]:
     """Store the records, unless a higher term is promised for any of them."""
     if any(map(lt, message.terms, map(partial(promised_for, state), message.keys))):
+        catch_up_soon(state, message)
         return refuse(peer, message.id, RefusedReason.DIFFERS, DIFFERS)
     return _accept(state, peer, message)
 
@@ -168,12 +158,14 @@ def serve_propose_all(state: NodeState, peer: bytes, message: ProposeAll) -> lis
 def _accept(state: NodeState, peer: bytes, message: Propose | ProposeAll) -> list[Effect]:
     """Store the records. Time the leases among them, because this node may coordinate them next."""
     id, epoch, budget_ms, _, keys, found = message
-    effects = serve_replicate(state, peer, Replicate(id, epoch, budget_ms, keys, found))
+    effects = serve_replicate(state, peer, _new(Replicate, (id, epoch, budget_ms, keys, found)))
     # Records that are written are valid.
     if effects and type(effects[0]) is Write:
         for key, record in effects[0].rows:
             if is_lease_row(key) and (register := latest(record or records.ABSENT)) is not None:
                 state.leases.start(key, register, ttl_ms_of(register))
+    else:
+        catch_up_soon(state, message)
     return effects
 
 

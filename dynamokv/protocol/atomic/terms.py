@@ -14,6 +14,8 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from dynamokv.errors import StorageError
 from dynamokv.ports import Reader, Row
 from dynamokv.types import Actor
@@ -60,6 +62,11 @@ class Terms:
         """This node has lost something that it may have accepted."""
         self._unknown = now
 
+    @property
+    def has_lost_promises(self) -> bool:
+        """Whether only ``rows`` keeps a later run from accepting a term that this one refuses."""
+        return bool(self._unknown)
+
     def promise(self, partition: int, term: bytes) -> list[Row]:
         """Promise a term that is not below the last one. Returns the row to write before that is
         answered; none if it is durable already."""
@@ -67,6 +74,13 @@ class Terms:
         if self.stored.get(partition) == term:
             return []
         return [(row_keys.term_row(partition), term)]
+
+    def rows(self, versions: Sequence[int]) -> list[Row]:
+        """The rows of all partitions, which have these versions. They also cover lost promises."""
+        return [
+            (row_keys.term_row(partition), self.promised_in(partition, version) or None)
+            for partition, version in enumerate(versions)
+        ]
 
     def own(self, partition: int, version: int, actor: Actor) -> bytes:
         """The term under which this node coordinates requests of a partition. A new one begins if

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
-from dynamokv.protocol.feeds.features import PeerFeatures, unsupported
+from dynamokv.protocol.features import PeerFeatures, unsupported
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m

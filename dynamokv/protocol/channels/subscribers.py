@@ -21,7 +21,7 @@ from typing import Final
 from dynamokv.protocol.channels.publisher import owners_in_order
 from dynamokv.protocol.channels.queues import QueuedSessions
 from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.feeds.features import PeerFeatures
+from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.feeds.owner_polls import OwnerPolls
 from dynamokv.protocol.feeds.sessions import Contents, Session
 from dynamokv.protocol.node_state import NodeState

@@ -28,6 +28,7 @@ from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.quorum import Quorum
 from dynamokv.protocol.effects import Effect, Origin
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.read_leases.answers import Shown
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import Consistency, NodeId
@@ -97,6 +98,8 @@ class FastGet(FastOperation):
         over."""
         if type(message) is not m.Same or peer != self.peer or self.raised != state.horizons.raised:
             return None
+        if state.copies.partitions:
+            state.copies.after_read(self.began, (self.key,), (self.record,))
         replicas: list[bytes] = [state.node_id, peer]
         seals = []
         if self.request.sealed:
@@ -155,7 +158,7 @@ class FastPut(FastOperation):
         effects: list[Effect] = [_new(e.Write, (rows, *outcomes, False))]
         for peer in others:
             effects.append(_new(e.Send, (peer, message)))
-        return effects
+        return effects + state.grants.notices(others) if state.grants.leases else effects
 
     def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect] | None:
         """The reply to the client once the quorum is reached; ``None`` if the full operation must
@@ -168,7 +171,11 @@ class FastPut(FastOperation):
             return []
         id, tokens = self.origin.id, [self.made.token]
         done = _new(m.PutDone, (id, self.epoch, MAJORITY, yes, False, [], tokens, []))
-        return [e.answer(self.origin, done)]
+        if not (state.grants.leases or state.copies.partitions):
+            return [e.answer(self.origin, done)]
+        record = self.made.record
+        shown = Shown((self.key,), (record,), yes, self.owners, is_new=records.is_single(record))
+        return state.answers.answer(self, done, shown)
 
     def full(self, state: NodeState, new_id: Callable[[], int]) -> PutOp:
         """Convert it into the full operation, in its current state."""
@@ -319,11 +326,13 @@ class FastPath:
             return None
         else:
             state.counters["late_replies"] += 1
+            if id in state.answers.held:
+                effects = state.answers.on_reply(peer, message)
         load, now = state.load, state.clock.monotonic()
         asked = load.credit.give_back(peer, id, now)
         if asked is not None:
             load.answer_times.answered(peer, type(message), now - asked, now)
-        if effects:
+        if operation is not None and (effects or id in state.answers.held):
             self.pending.end(id, now)
         return effects
 
@@ -334,9 +343,9 @@ class FastPath:
         if type(operation) is not FastPut:
             if operation is None or not operation.is_light:
                 return None
-            return self.pending.reply(id, state.node_id, m.Replicated(id))
+            return self.pending.reply(id, state.node_id, _new(m.Replicated, (id,)))
         effects = operation.on_reply(state, state.node_id, _new(m.Replicated, (id,)))
-        if effects:
+        if effects or id in state.answers.held:
             self.pending.end(id, state.clock.monotonic())
         return effects
 

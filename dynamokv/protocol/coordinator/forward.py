@@ -50,6 +50,7 @@ from dynamokv.wire.messages import (
     GetRequest,
     Message,
     PutRequest,
+    Touch,
 )
 from dynamokv.wire.schema import (
     CALL_ANSWERS,
@@ -93,7 +94,7 @@ class ForwardOp:
         has_lost_attempt: an owner may have carried it out, and its answer was lost or late.
     """
 
-    is_light = False
+    is_light = True
 
     refusal: Failed | None = None
     starts = 0
@@ -213,6 +214,8 @@ class ForwardOp:
 
     def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
         """The owners of the keys, or all members if any of them can coordinate the request."""
+        if type(self.request) is Touch:
+            return state.locate(self.request.name)[1]
         if type(self.request) in _FOR_ANY_MEMBER:
             return state.member_ids
         return state.locate_all(self.request.names)[1] or ()  # type: ignore[union-attr, arg-type]

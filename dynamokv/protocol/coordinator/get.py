@@ -22,20 +22,22 @@ Rules:
       would pass for deleted.
     - All requests of an attempt carry the version under which it chose its owners. Under a later
       one, an owner that has left since would answer, and count.
+    - A read that needs only this node's copy waits for the grace period after a start. That copy
+      may be an older one, and no witness has had the time to say so (``doubt/witnesses.py``).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, lacks_copy, quorum_of
+from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of, why_not_here
 from dynamokv.protocol.coordinator.read_repair import repair
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
-from dynamokv.protocol.process_state import NotAsked
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.context import seal_of
@@ -48,6 +50,11 @@ from dynamokv.wire.messages import (
     GetRequest,
     Message,
 )
+
+RETRY_SECONDS: Final = 0.01
+"""How often a read looks whether the grace period is over."""
+
+JUST_STARTED: Final = "just started: it waits for other members to confirm that its data is current"
 
 
 class GetOp:
@@ -63,9 +70,10 @@ class GetOp:
         spare: owners that may still be asked, the preferred ones first.
         mixed: the keys have different owners.
         version: of the requests of this attempt.
+        is_early: it waits for the end of the grace period.
     """
 
-    is_light = False
+    is_light = is_early = False
 
     def __init__(
         self,
@@ -79,6 +87,7 @@ class GetOp:
         self._new_id = new_id
         self.origin = origin
         self.request = request
+        self.began = now
         self.deadline = now + request.budget_ms / 1000
         self.turn = self.backoff = 0.0
         self.done = False
@@ -109,11 +118,16 @@ class GetOp:
         self.mixed = len(owner_sets) > 1
         self.quorum = quorum = quorum_of(self.request.level, *owner_sets)
         self.answers, self.waiting, self.local = {}, [], None
+        self.is_early = state.in_grace and quorum.needed == 1 and state.node_id in quorum.owners
+        if self.is_early:
+            quorum.fail(state.node_id, JUST_STARTED)
+            self.turn = state.clock.monotonic() + RETRY_SECONDS
+            return []
         spare: list[NodeId] = []
         for owner in quorum.owners:
             if owner == state.node_id:
-                if lacks_copy(state, self.keys):
-                    quorum.leave_out(owner, NotAsked.DOWN)
+                if why_not := why_not_here(state, self.keys):
+                    quorum.leave_out(owner, why_not)
                 else:
                     self._read_here(state)
             elif why_not := state.why_not(owner):
@@ -197,6 +211,9 @@ class GetOp:
             return []
         self.waiting.remove(owner)
         risen = self.local is not None and self.raised != state.horizons.raised
+        if risen and self.version != state.version:
+            # The partition may have moved, and this node may have deleted its copy.
+            return self.start(state)
         if risen and not self._reread_local(state):
             return self._replace(
                 state,
@@ -237,6 +254,8 @@ class GetOp:
         the next hedge. At the deadline: fail, or repair with the answers so far if the client has
         its reply."""
         if now < self.deadline:
+            if self.is_early:
+                return self.start(state)
             self.backoff *= 2
             self.turn = now + self.backoff * (1 + state.rng.random())
             state.doubted.update(dict.fromkeys(self.waiting))
@@ -307,6 +326,8 @@ class GetOp:
         if self.origin.peer != LOCAL:
             joined = records.fitting(joined)
         self.replied = True
+        if state.copies.partitions and self.quorum.is_majority:
+            state.copies.after_read(self.began, self.keys, joined)
         context_key = state.topology.context_key
         seals = []
         if self.request.sealed:

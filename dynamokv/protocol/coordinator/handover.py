@@ -30,6 +30,7 @@ class Handover:
 
     Args:
         refuse: tells a sender that its request was not started.
+        return_leases: closes the table of copies, and returns the read leases.
         handlers: those of the node's messages, by their types.
     """
 
@@ -38,23 +39,26 @@ class Handover:
         state: NodeState,
         pending: PendingRequests[NodeState],
         refuse: Handler,
+        return_leases: Callable[[], list[Effect]],
         *handlers: dict[type[Any], Any],
     ) -> None:
         self._state = state
         self._pending = pending
         self._refuse = refuse
+        self._return_leases = return_leases
         self._handlers = handlers
         self._looks_due = 0
 
     def begin(self) -> list[Effect]:
         """Refuse new requests, and say so. A lone member has no other to hand over to."""
+        returned = self._return_leases()
         if not self._state.member_ids_up() - {self._state.node_id}:
-            return []
+            return returned
         self._looks_due = QUIET_LOOKS
         for handlers in self._handlers:
             handlers.update(dict.fromkeys(HANDED_OVER, self._decline))
         notice = m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING)
-        return [Send(peer, notice) for peer in self._state.load.queue_delay.senders]
+        return returned + [Send(peer, notice) for peer in self._state.load.queue_delay.senders]
 
     def look(self) -> bool:
         """Whether no client asks any more, and each has its answer. Call it again and again, with a
@@ -62,7 +66,8 @@ class Handover:
         if self._looks_due:
             self._looks_due -= 1
             return False
-        operations = self._pending.operations.values()
+        held = [it.operation for it in self._state.answers.held.values()]
+        operations = [*self._pending.operations.values(), *held]
         return all(o.origin.peer == e.LOCAL or getattr(o, "replied", False) for o in operations)
 
     def _decline(self, peer: bytes, request: Any) -> list[Effect]:

@@ -223,6 +223,15 @@ class PendingRequests(Generic[State]):
                     heapq.heappush(self._timers, (operation.turn, id))
         return effects
 
+    def restart_coordinated(self) -> list[Effect]:
+        """Restart the requests that this node coordinates, because its copy no longer counts."""
+        state, effects = self.state, list[Effect]()
+        for operation in self._all():
+            if not isinstance(operation, ForwardOp):
+                id, now = operation.id, state.clock.monotonic()
+                effects += self._went_on(id, operation, operation.start(state), now)
+        return effects
+
     def on_topology_changed(self, _: frozenset[int]) -> None:
         """Restart the reads and writes that wait for members that have left."""
         state = self.state

@@ -19,6 +19,9 @@ Rules:
       write could become its sibling. It has a new request id, so that earlier answers do not count
       for it. If the keys have different owners now, each owner gets its keys, and all groups of
       owners have to reach the level.
+    - A write that quorum reads have to see also waits for the holders of read leases
+      (``read_leases/answers.py``). A coordinator that is no owner any more does not know them, and
+      needs all owners.
 
 A put without a context must replace all that was acknowledged before it began, whichever owner
 coordinated that. This node may lack such a write. Quorums overlap, so one of the owners that
@@ -48,7 +51,14 @@ from dynamokv.causality.vector_clock import (
 )
 from dynamokv.ports import Row
 from dynamokv.protocol.coordinator.new_versions import NewVersion, make, make_again, make_plain
-from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, is_for, lacks_copy, quorum_of
+from dynamokv.protocol.coordinator.quorum import (
+    Quorum,
+    Verdict,
+    is_for,
+    lacks_copy,
+    meets_quorum_reads,
+    quorum_of,
+)
 from dynamokv.protocol.effects import (
     Effect,
     Origin,
@@ -62,8 +72,10 @@ from dynamokv.protocol.hinted_handoff.delivery import fallback_replicas
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.protocol.process_state import NotAsked
+from dynamokv.protocol.read_leases.answers import Shown
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import record as records
+from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import (
     FailedCode,
     Hint,
@@ -85,7 +97,9 @@ class PutOp:
         missed: by position in ``records``, the contexts that owners showed and the record does not
             cover.
         made_again: the put was reissued.
+        has_siblings: an owner has shown versions beside the records.
         stored: the local write is durable.
+        abstains: this node is in doubt, so it stores the records, but does not count.
         fallback_replicas: by fallback replica, the owner that it stores the records for.
         unreachable: the owners that were not asked.
         spare: hints for lost owners, which are not sent as long as the others answer.
@@ -93,7 +107,7 @@ class PutOp:
         parts: by owner, which records are for it, if the keys have different owners.
     """
 
-    is_light = False
+    is_light = abstains = has_siblings = False
 
     def __init__(
         self,
@@ -107,6 +121,7 @@ class PutOp:
         self._new_id = new_id
         self.origin = origin
         self.request = request
+        self.began = now
         self.deadline = self.turn = now + request.budget_ms / 1000
         self.replied = self.done = False
         self.epoch = 0
@@ -175,6 +190,7 @@ class PutOp:
             return self._end(
                 FailedCode.INDETERMINATE, "the ring's topology changed too often during the request"
             )
+        self.abstains = state.doubt.covers(map(partition_of, self.keys))
         # This node's own copy counts as that of any other owner: for the attempt that asked for it.
         rows: list[Row] = []
         for key, record in zip(self.keys, self.records, strict=True):
@@ -204,7 +220,8 @@ class PutOp:
         """Write ``rows`` locally, and send the records to the other owners. Without ``rows``,
         create the records first."""
         self.epoch = state.epoch
-        self.quorum = quorum = quorum_of(self.request.level, *owner_sets)
+        level = self._level(state, owner_sets)
+        self.quorum = quorum = quorum_of(level, *owner_sets)
         others: list[NodeId] = []
         self.unreachable = {}
         unreachable = self.unreachable
@@ -232,7 +249,7 @@ class PutOp:
                 return self._end(*quorum.why_not(state))
             rows = self._mint(state, keys)
             if not rows:
-                return self._finish()
+                return self._finish(state)
         self.parts = {}
         if len(owner_sets) > 1:
             self.parts = {
@@ -246,6 +263,8 @@ class PutOp:
         elif state.node_id in quorum.owners:
             written = state.reader.stage([*rows, *self._add_hints(state, unreachable)])
             effects.append(Write(written, Written(self.id), WriteFailed(self.id, "")))
+            if self.abstains:
+                quorum.leave_out(state.node_id, NotAsked.IN_DOUBT)
         else:
             self.stored = True
         budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
@@ -258,7 +277,15 @@ class PutOp:
             hint = Send(peer, Hint(*message[:3], owner, self.keys, self.records))
             can_wait = not state.is_member(owner) and quorum.can_spare(unreachable)
             (self.spare if can_wait else effects).append(hint)
-        return effects
+        return effects + state.grants.notices(others) if state.grants.leases else effects
+
+    def _level(self, state: NodeState, owner_sets: tuple[tuple[NodeId, ...], ...]) -> int:
+        """The level of an attempt. A former owner does not know who holds read leases."""
+        has_left = not all(state.node_id in owners for owners in owner_sets)
+        if has_left and meets_quorum_reads(self.request.level, *owner_sets):
+            self.sloppy = False
+            return Consistency.ALL
+        return self.request.level
 
     def _part(self, owner: NodeId) -> tuple[list[bytes], list[bytes]]:
         if not self.parts:
@@ -270,11 +297,14 @@ class PutOp:
         """Count an acknowledgement. This node's own durable write arrives here as well."""
         if peer == state.node_id:
             self.stored = True
+            if self.abstains:
+                return self._settle(state)
         elif peer in self.unreachable:
             # It has restarted at the address of another member, and got that member's hint or part.
             return []
         owner = self.fallback_replicas.get(NodeId(peer))
         if owner is None:
+            self.has_siblings |= type(message) is Siblings
             if type(message) is Siblings and not self.made_again:
                 try:
                     self._note(self.parts.get(NodeId(peer)), message.contexts)
@@ -409,10 +439,10 @@ class PutOp:
         if verdict is Verdict.WON and self.stored:
             if self.missed and not self.made_again and not self.quorum.sloppy:
                 return self._make_again(state)
-            return self._finish()
+            return self._finish(state)
         return []
 
-    def _finish(self) -> list[Effect]:
+    def _finish(self, state: NodeState) -> list[Effect]:
         self.done = True
         quorum = self.quorum
         done = PutDone(
@@ -425,7 +455,24 @@ class PutOp:
             self.contexts,
             self.errors,
         )
-        return [answer(self.origin, done)]
+        if not (state.grants.leases or state.copies.partitions) or quorum.sloppy:
+            return [answer(self.origin, done)]
+        if not meets_quorum_reads(self.request.level, *state.owner_sets(self.keys)):
+            return [answer(self.origin, done)]
+        return state.answers.answer(self, done, self._shown())
+
+    def _shown(self) -> Shown:
+        quorum = self.quorum
+        stored = [owner for owner in quorum.yes if owner not in quorum.fallbacks]
+        asked = [o for o in quorum.owners if o not in quorum.failed and o not in self.unreachable]
+        # An owner reports siblings only beside a single version, and only a new one.
+        is_new = (
+            self.starts == 1
+            and quorum.is_majority
+            and not self.has_siblings
+            and all(map(records.is_single, self.records))
+        )
+        return Shown(self.keys, self.records, stored, asked, is_new=is_new)
 
     def _end(self, code: FailedCode, detail: str) -> list[Effect]:
         self.done = True

@@ -129,6 +129,11 @@ class Quorum:
             return _LOST
         return _PENDING if len(self.owners) >= self.needed else _LOST
 
+    @property
+    def is_majority(self) -> bool:
+        """Whether it needs more than half of the owners."""
+        return 2 * self.needed > len(self.groups[0][0] if self.groups else self.owners)
+
     def missing(self, asked: Sequence[NodeId], others: Sequence[NodeId]) -> int:
         """How many of the other owners have to be asked, in their order, if those that were asked
         already answer."""
@@ -198,6 +203,18 @@ def lacks_copy(state: NodeState, keys: Iterable[bytes]) -> bool:
     """Whether this node counts for one of these keys, but still has to delete what an earlier copy
     has left. It can neither show nor take a record then."""
     return bool(state.unprepared) and not state.unprepared.isdisjoint(map(partition_of, keys))
+
+
+def why_not_here(state: NodeState, keys: Sequence[bytes]) -> NotAsked | None:
+    """Why this node's own copy of these keys does not count for a read; ``None`` if it does."""
+    if state.doubt.covers(map(partition_of, keys)):
+        return NotAsked.IN_DOUBT
+    return NotAsked.DOWN if lacks_copy(state, keys) else None
+
+
+def meets_quorum_reads(level: int, *owner_sets: tuple[NodeId, ...]) -> bool:
+    """Whether a read at ``QUORUM`` has to see a write at this level."""
+    return any(2 * replicas_needed(level, len(owners)) >= len(owners) for owners in owner_sets)
 
 
 def quorum_of(level: int, *owner_sets: tuple[NodeId, ...]) -> Quorum:

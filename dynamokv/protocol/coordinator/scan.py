@@ -204,7 +204,7 @@ class Scans:
     def _reachable(self, page: _Page) -> list[NodeId]:
         """The owners that can be asked, the preferred ones first."""
         state, quorum, found = self._state, page.quorum, list[NodeId]()
-        cannot_read = state.unprepared.union(state.trees.unreadable)
+        cannot_read = state.unprepared.union(state.trees.unreadable, state.doubt.partitions)
         for owner in quorum.owners:
             why_not = state.why_not(owner)
             if owner == state.node_id:
@@ -241,8 +241,9 @@ class Scans:
     def _finish(self, page: _Page) -> list[Effect]:
         """All others have answered: reply."""
         state = self._state
-        if page.version != state.version:
-            # This node may own less than when it chose the owners.
+        is_in_doubt = state.node_id in page.waiting and state.doubt.covers(page.scan.partitions)
+        if page.version != state.version or is_in_doubt:
+            # This node may count for less than when it chose the owners.
             self._void(page)
             page.due = 0.0
             return []

@@ -8,7 +8,7 @@ Rules:
       Owners that hold the same version keep the later expiry (``causality.vector_clock``).
     - Values that have expired stay expired.
     - Only owners count, and no fallback replicas. Otherwise the next read may find the old expiry.
-    - Any member coordinates, because no version is made. A request may come twice.
+    - Any owner coordinates, also twice, because no version is made.
 """
 
 from __future__ import annotations

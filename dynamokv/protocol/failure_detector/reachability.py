@@ -63,7 +63,7 @@ def levels_in_reach(state: NodeState) -> list[int]:
     """The consistency levels at which reads and writes of every key find enough owners.
 
     A member that has been slow for a second counts as unavailable. Every new connection counts as
-    slow until the first probe is answered.
+    slow until the first probe is answered. A member in doubt does not count.
     """
     if state.topology is None:
         return []
@@ -73,7 +73,7 @@ def levels_in_reach(state: NodeState) -> list[int]:
         for peer in state.slow
         if now - member_status(state, peer).since >= limits.SLOW_MISSES_SECONDS
     }
-    answering = state.up - late
+    answering = state.up - late - state.peers_in_doubt
     groups = {group for partition in range(len(state.owners)) for group in state.groups(partition)}
 
     def is_in_reach(level: int) -> bool:

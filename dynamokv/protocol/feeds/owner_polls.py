@@ -18,7 +18,7 @@ from math import inf
 from typing import Any, Final, Protocol
 
 from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.feeds.features import PeerFeatures
+from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.feeds.poller import Poller
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.effects import Effect, Origin, Send
-from dynamokv.protocol.feeds.features import PeerFeatures
+from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import ReadPage, Scan, scan_of

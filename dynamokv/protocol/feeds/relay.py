@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import Effect, Reply, Send
-from dynamokv.protocol.feeds.features import PeerFeatures, unsupported
+from dynamokv.protocol.features import PeerFeatures, unsupported
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire.messages import Failed, FailedCode, Refused, TopologyReply
 from dynamokv.wire.polls import ASKS_FEATURES, Features, News, Poll

@@ -16,6 +16,7 @@ Rules:
     - Time in which a copy waits for its turn does not count against an owner. So each step of a
       first exchange is progress for all copies. Repeated exchanges are not, because they may fail
       forever.
+    - A copy that is in doubt is not done. It may lack what this node has acknowledged as an owner.
     - A copy is reported as complete when it is on the disk, whatever the durability.
     - Reports are repeated until the topology changes, because they may be lost. They name the
       version that they are about.
@@ -73,6 +74,7 @@ class PartitionCopies:
         sends_until: until then, this node counts as the source of a stream.
         began: when they began, in the same seconds.
         rows_before, bytes_before: what had been fetched by then.
+        steps: grows while comparisons with owners advance, also if they bring no rows.
     """
 
     def __init__(self, state: NodeState) -> None:
@@ -84,7 +86,7 @@ class PartitionCopies:
         self.began = state.clock.monotonic()
         self.rows_before = self.bytes_before = 0
         self._stored: dict[int, int] = {}
-        self._steps = self._progress = 0
+        self.steps = self._progress = 0
         self._report_at = 0.0
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
@@ -120,7 +122,7 @@ class PartitionCopies:
         copy = self.moving.get(partition)
         if copy is None:
             return False
-        self._steps += peer not in copy.equal
+        self.steps += peer not in copy.equal
         copy.equal.add(peer)
         copy.since = self.due = self.state.clock.monotonic()
         return not self._needs_all(partition, copy) and self._is_proved(partition, copy)
@@ -129,7 +131,7 @@ class PartitionCopies:
         """An exchange has gone on, waits for the background rate, or has ended."""
         copy = self.moving.get(partition)
         if copy is not None and peer not in copy.tried:
-            self._steps += not is_stalled
+            self.steps += not is_stalled
             if is_over:
                 copy.tried.add(peer)
 
@@ -181,7 +183,7 @@ class PartitionCopies:
 
     def _note_progress(self, now: float) -> None:
         """As long as rows arrive or exchanges go on, no owner is skipped."""
-        progress = self._steps + self.state.counters["repaired_by_exchange_fetched"]
+        progress = self.steps + self.state.counters["repaired_by_exchange_fetched"]
         if progress != self._progress:
             self._progress = progress
             for copy in self.moving.values():
@@ -210,6 +212,8 @@ class PartitionCopies:
         assert topology is not None
         if not (copy.equal or copy.joint) or not state.holds(partition):
             return False
+        if partition in state.doubt.partitions:
+            return False
         owners = topology.owners[partition]
         # An owner with a full disk cannot store the move, so it answers no comparison.
         sources = set(state.member_ids) - state.full - {state.node_id}
@@ -233,5 +237,6 @@ class PartitionCopies:
         owners, needed = state.owners[partition], 1
         if copy.joint:
             quorum = replicas_needed(Consistency.QUORUM, len(owners))
-            needed = len(owners) - quorum + 1 - (state.node_id in owners)
+            is_source = state.node_id in owners and not state.grants.outdated
+            needed = len(owners) - quorum + 1 - is_source
         return len(copy.equal & state.horizons.heard) >= needed

@@ -64,9 +64,16 @@ class Leftovers:
                     state.copying[partition] = began
                 self._left.add(partition)
         except StorageError:
-            # Copies of unknown moves begin again.
+            # Copies of unknown moves begin again, and any partition may have been left before.
             state.counters["damaged_reads"] += 1
             state.copying.clear()
+            state.take_new_actor(regained=True)
+
+    def rows(self, partitions: int) -> list[Row]:
+        """The copy rows of all partitions, given their number."""
+        copying = self.state.copying
+        known = {p: _COPY.pack(COPY_VERSION, copying.get(p, 0)) for p in self._left}
+        return [(row_keys.copy_row(p), known.get(p)) for p in range(partitions)]
 
     def delete_some(self, began: dict[int, int]) -> list[Effect]:
         """Delete the next rows, and begin the copies of partitions that have none any more.
@@ -85,7 +92,7 @@ class Leftovers:
             try:
                 page = self._page(partition, left)
             except StorageError:
-                # Try again after the others. An unreadable block is deleted with its file.
+                # Try again after the others. Its quarantine is lifted (``own_rows.py``).
                 state.counters["damaged_reads"] += 1
                 self._later(partition)
                 left -= limits.TREE_BEGIN_ROWS
@@ -111,6 +118,8 @@ class Leftovers:
                 state.trees.begin_empty(partition)
             elif partition not in self._left:
                 continue
+            else:
+                state.copying.pop(partition, None)
             self._left.add(partition)
             number = _COPY.pack(COPY_VERSION, began.get(partition, 0))
             rows.append((row_keys.copy_row(partition), number))

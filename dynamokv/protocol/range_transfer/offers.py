@@ -23,7 +23,7 @@ PATIENCE_SECONDS: Final = limits.EXCHANGE_RETRY_SECONDS * limits.EXCHANGE_TRIES
 
 
 class Features(Protocol):
-    """What is known of the releases of members: ``feeds.features``."""
+    """What is known of the releases of members: ``features.py``."""
 
     @property
     def levels(self) -> Mapping[bytes, int]: ...

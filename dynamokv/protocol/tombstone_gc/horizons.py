@@ -142,6 +142,16 @@ class Horizons:
                 _, self.adopted[partition], self.collected[partition] = _HORIZON.unpack(value)
                 self._highest = max(self._highest, self.adopted[partition])
 
+    def rows(self, partitions: int) -> list[Row]:
+        """The horizon rows of all partitions, given their number, and the watermark row."""
+        rows = [
+            _row(partition, self.adopted, self.collected)
+            if partition in self.adopted
+            else (row_keys.horizon_row(partition), None)
+            for partition in range(partitions)
+        ]
+        return rows + self.promise(self.watermark)
+
     # --- refusing old writes ----------------------------------------------------------------------
 
     def admit(self, key: bytes, incoming: bytes, ours: Context) -> bytes | KeptOut:

@@ -126,6 +126,10 @@ class Resync:
             self._next()
         return []
 
+    def is_open(self, partition: int) -> bool:
+        """Whether a partition is queued or in progress."""
+        return partition in self._waiting or (self.due < math.inf and partition == self._partition)
+
     def awaits(self, id: int) -> bool:
         """Whether the message with this id is outstanding."""
         return id != 0 and id == self.asked

@@ -28,7 +28,7 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.protocol.coordinator.read_repair import repair
 from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.feeds.features import PeerFeatures
+from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.feeds.owner_polls import OwnerPolls
 from dynamokv.protocol.feeds.sessions import Contents, Session, Sessions, is_full
 from dynamokv.protocol.node_state import NodeState
@@ -49,6 +49,7 @@ from dynamokv.wire import record as records
 from dynamokv.wire.context import seal_of
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.polls import Feed, News, Poll
+from dynamokv.wire.record import digest
 
 WATCHED_BYTES_MAX: Final = 256 * limits.MiB
 """A member keeps the state of each key that it watches. Above this sum it takes no more keys."""
@@ -262,6 +263,9 @@ class WatchedKeys(Sessions[Watch]):
             return
         self._bytes += len(record) - len(watch.record or b"")
         watch.record, watch.confirmed = record, confirmed
+        if self.state.copies.partitions:
+            # A get that follows must not show less, though the write may not have ended yet.
+            self.state.copies.drop_others([watch.key], [digest(record)])
         if self._unsettled.pop(watch, None):
             self._unsettle(watch)  # a key that makes progress needs no repair yet
         for session, handles in watch.subscribers.items():

@@ -5,7 +5,7 @@ Rules:
     - Only durable records are reported. Every applied batch counts, so writes that arrive by
       repair, by hints or with a moving partition are reported too.
     - A session ends when any partition has new owners, as other requests are refused then.
-    - A copy that cannot be read is not reported, and confirms nothing until it can.
+    - A copy that cannot be read, or is in doubt, is not reported, and confirms nothing meanwhile.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class WatchedReplicas(Sessions[bytes]):
 
     def _read(self, key: bytes) -> bytes | None:
         state, partition = self.state, partition_of(key)
-        if partition in state.unprepared:
+        if partition in state.unprepared or partition in state.doubt.partitions:
             return None
         try:
             return state.reader.visible(key) or records.ABSENT

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.atomic.replica import latest
 from dynamokv.protocol.effects import Effect
 from dynamokv.types import Actor
 from dynamokv.wire import messages as m
@@ -18,6 +17,7 @@ from dynamokv.wire.atomic import (
     Register,
 )
 from dynamokv.wire.keys import atomic_name, partition_of
+from dynamokv.wire.registers import latest
 from tests.protocol.atomic.requests import write
 from tests.protocol.single_node import ELSE, NOW, SingleNode, record, reply, sent
 

@@ -1,5 +1,7 @@
 """A first attempt that arrives after its repetition was applied and crowded out."""
 
+import pytest
+
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.atomic import late_attempts
 from dynamokv.protocol.atomic.decision import REQUESTS_KEPT
@@ -29,6 +31,7 @@ def test_a_call_that_waited_at_a_frozen_member_is_not_applied_as_new():
     assert reply(effects).code == FailedCode.REGROUP
 
 
+@pytest.mark.slow
 def test_a_caller_whose_clock_is_behind_is_served_after_a_takeover():
     for lost in range(3):
         with Ring(3) as ring:

@@ -88,6 +88,7 @@ def test_the_only_member_knows_after_a_restart_when_a_lease_ends():
         assert take(ring[0])
 
 
+@pytest.mark.slow
 def test_collection_waits_for_the_clock_of_the_coordinator():
     """The horizon of the others was ahead of the expiry at once."""
     with Ring(3, tombstone_grace=0.1) as ring:
@@ -110,6 +111,7 @@ def test_a_lease_whose_holder_is_gone_is_collected():
         assert [state.reader.newest(state.locate(NAME)[0]) for state in states] == [None] * 3
 
 
+@pytest.mark.slow
 def test_tokens_grow_when_the_coordinator_is_far_behind():
     """It did not adopt a version more than ``max_clock_drift`` ahead, and made a lower one."""
     with Ring(3) as ring:

@@ -11,7 +11,6 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.atomic import dispatch
 from dynamokv.protocol.atomic.decision import REQUESTS_KEPT
 from dynamokv.protocol.atomic.operation import RIVAL_SECONDS
-from dynamokv.protocol.atomic.replica import latest
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -26,6 +25,7 @@ from dynamokv.wire.atomic import (
 )
 from dynamokv.wire.keys import atomic_name, partition_of
 from dynamokv.wire.messages import FailedCode, RefusedReason
+from dynamokv.wire.registers import latest
 from tests.protocol.atomic.coordinating import OTHER, Coordinator, claim_in, done_in, elsewhere
 from tests.protocol.atomic.requests import atomic_request, delete, increment, read, write
 from tests.protocol.membership.changing_ring import SECONDS, ChangingRing
@@ -414,6 +414,7 @@ def test_one_that_lost_the_key_hands_the_request_back() -> None:
         assert failed(effects) == code
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_writes_go_on_while_a_second_member_copies_its_share() -> None:
     """It was the first owner of some keys before it had all its partitions, and refused to
@@ -431,3 +432,15 @@ def test_writes_go_on_while_a_second_member_copies_its_share() -> None:
         ring.cluster.run(0.005)
     assert newcomer.ready
     assert early
+
+
+@pytest.mark.parametrize("request_", [read(), write(expected=1)], ids=["read", "refused write"])
+def test_a_coordinator_that_has_left_during_its_claim_does_not_answer_from_its_store(request_):
+    """It had deleted its copy of the partition, and told the caller that the key had no value."""
+    lone = Coordinator()
+    lone.put()
+    lone.ask(request_)
+    claim = lone.claim()
+    lone.learn(owned_by(lone.topology, *lone.peers))
+    del lone.store.rows[lone.key]
+    assert failed(lone.agree(claim.id)) == m.FailedCode.REGROUP

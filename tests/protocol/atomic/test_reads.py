@@ -149,9 +149,15 @@ def test_a_silent_owner_is_not_waited_for() -> None:
     ((first, claim),) = sent(ClaimAll, one.read_alone()).items()
     one.receive(first, m.Refused(claim.id, m.RefusedReason.DIFFERS, ""))
     assert failed(one.after(one.state.load.hedging.delay)) == FailedCode.REPEAT
-    one.read_alone()
-    assert no_reply(one.after(one.state.load.hedging.delay))
-    assert failed(one.after(one.state.load.hedging.delay)) == FailedCode.REPEAT
+
+
+def test_owners_that_are_all_late_get_half_of_the_time() -> None:
+    """A distant ring would otherwise leave every read to the coordinator."""
+    one = Reader()
+    one.read()
+    for _ in range(3):
+        assert no_reply(one.after(one.state.load.hedging.delay))
+    assert failed(one.after(0.5)) == FailedCode.REPEAT
 
 
 def test_the_keys_move_during_a_read() -> None:
@@ -230,7 +236,7 @@ def test_an_owner_that_could_not_read_a_row_confirms_nothing() -> None:
     one.receive(one.peers[1], m.Replicate(0, one.state.version, 1_000, [one.key], [older]))
     one.durable()
     one.state.trees.unreadable.clear()
-    one.state.trees.unreadable.overwritten.clear()
+    one.state.doubt.partitions.clear()
     assert sent(ClaimAll, one.read_alone()) == {}
 
 

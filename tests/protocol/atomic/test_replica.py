@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
+
+import pytest
 
 from dynamokv.protocol.effects import Effect, Write
 from dynamokv.types import Actor
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import Claim, Claimed, Outbid, Propose
-from dynamokv.wire.keys import atomic_name
+from dynamokv.wire.atomic import Claim, Claimed, Outbid, Propose, ProposeAll
+from dynamokv.wire.keys import atomic_name, partition_of
 from dynamokv.wire.messages import RefusedReason
 from tests.protocol.single_node import ELSE, NOW, SingleNode, of, only, record, sent
+from tests.ring.records import ring_record
 
 LOW, TERM, HIGH = (atomic.term_of(1, number, Actor(b"another1")) for number in (1, 2, 3))
 VALUE = record((ELSE, NOW, b"value"))
@@ -74,3 +78,38 @@ def test_an_owner_that_cannot_read_shows_nothing() -> None:
     one.store.disk.quarantines = False
     one.store.disk.damaged.add(one.key)
     assert only(m.Refused, one.claim()).reason == RefusedReason.STORAGE
+
+
+def compares_soon(one: Owner) -> bool:
+    """Whether the partition of the key is scheduled for anti-entropy."""
+    return one.state.hints.unhinted == {partition_of(one.key)}
+
+
+@pytest.mark.parametrize("batched", [False, True])
+def test_an_owner_that_refuses_a_proposal_catches_up_soon(batched: bool) -> None:
+    """The others may decide it. This owner then stayed behind until the slow round came by."""
+    one = Owner()
+    one.claim(HIGH)
+    one.claim(LOW)
+    assert not compares_soon(one)
+    if batched:
+        one.receive(one.peers[0], ProposeAll(8, 1, 1_000, [TERM], [one.key], [VALUE]))
+    else:
+        one.propose()
+    assert compares_soon(one)
+
+
+def test_a_proposal_from_before_a_move_is_caught_up_with_too() -> None:
+    ring = ring_record(3, partitions=8)
+    one = Owner(topology=replace(ring, epoch=2, versions=(2,) * 8))
+    assert only(m.Refresh, one.receive(one.peers[0], Claim(7, 1, 1_000, TERM, [one.key], [0])))
+    assert not compares_soon(one)
+    assert only(m.Refresh, one.receive(one.peers[0], Propose(8, 1, 9, TERM, [one.key], [VALUE])))
+    assert compares_soon(one)
+
+
+def test_so_is_one_that_the_store_does_not_take() -> None:
+    one = Owner()
+    one.state.horizons.fence(partition_of(one.key), NOW + 1, one.peers[0])
+    assert only(m.Refused, one.propose())
+    assert compares_soon(one)

@@ -31,7 +31,7 @@ from tests.protocol.single_node import (
     sent,
 )
 from tests.ring import rings
-from tests.ring.records import renewed
+from tests.ring.records import owned_by, renewed
 
 ONE, ALL = Consistency.ONE, Consistency.ALL
 MINE = record((ELSE, NOW - 9, b"mine"))
@@ -400,3 +400,16 @@ def test_an_owner_with_a_lost_answer_is_asked_before_a_slow_one() -> None:
     lone.after(1.0 + ANSWER_LOST_SECONDS)
     lone.state.slow = {other}
     assert set(sent(m.Fetch, lone.get(name, ticket=2))) == {lost[0], answering[0][0]}
+
+
+def test_a_coordinator_that_has_left_during_a_read_does_not_read_its_copy_again() -> None:
+    """It had deleted its copy, and took the other owner's "same" for "absent"."""
+    lone = SingleNode()
+    lone.hold(record((ELSE, NOW, b"value")))
+    ((peer, fetch),) = sent(m.Fetch, lone.get()).items()
+    lone.learn(owned_by(lone.topology, *lone.peers))
+    del lone.store.rows[lone.row]
+    lone.state.horizons.raised += 1
+    effects = lone.receive(peer, m.Same(fetch.id))
+    assert no_reply(effects)
+    assert set(sent(m.Fetch, effects)) == set(lone.peers)

@@ -126,6 +126,7 @@ def test_requests_expire_in_the_order_of_their_deadlines() -> None:
     assert [slow.done for slow in made] == [True, True, True]
 
 
+@pytest.mark.slow
 def test_timers_of_what_is_done_do_not_pile_up() -> None:
     lone = SingleNode()
     pending = lone.node.pending

@@ -128,7 +128,8 @@ def test_two_members_that_are_never_of_one_mind_do_not_play_for_ever() -> None:
 
 
 def test_a_write_that_moved_away_from_its_coordinator_goes_on() -> None:
-    """Its record is minted, so the new owners get it; this node waits for them alone."""
+    """Its record is minted, so the new owners get it; this node waits for all of them, because it
+    does not know which ones hold read leases."""
     lone = SingleNode(5)
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
@@ -139,8 +140,8 @@ def test_a_write_that_moved_away_from_its_coordinator_goes_on() -> None:
     assert set(sent(m.Replicate, effects)) == set(owners)
     assert rows_of(lone, effects) == []
     id = request_id(effects)
-    assert no_reply(acknowledge(lone, owners[0], id))
-    assert reply(acknowledge(lone, owners[1], id)).replicas == [*owners[:2]]
+    assert no_reply(acknowledge(lone, owners[0], id) + acknowledge(lone, owners[1], id))
+    assert reply(acknowledge(lone, owners[2], id)).replicas == [*owners]
 
 
 @pytest.mark.parametrize("returns", [False, True], ids=["it has left", "it has no copy yet"])
@@ -153,10 +154,12 @@ def test_a_write_that_moved_away_from_its_coordinator_is_not_made_again(returns:
     moved = owned_by(lone.state.topology, *ids(1, 2, 3))
     if returns:
         moved = joint_with(moved, *ids(0, 1, 2))
-    id = request_id(lone.refresh(lone.peers[0], id, moved))
-    acknowledge(lone, node_id(1), id)
-    effects = lone.receive(node_id(2), m.Siblings(id, [records.context_bytes(ELSEWHERE)]))
-    assert not sent(m.Replicate, effects)
+    effects = lone.refresh(lone.peers[0], id, moved)
+    id = request_id(effects)
+    later = acknowledge(lone, node_id(1), id) + acknowledge(lone, node_id(3), id)
+    later += lone.receive(node_id(2), m.Siblings(id, [records.context_bytes(ELSEWHERE)]))
+    assert not sent(m.Replicate, later)
+    effects += later
     assert failed(effects) == FailedCode.INDETERMINATE
 
 
@@ -212,9 +215,7 @@ def test_a_next_owner_without_a_copy_takes_no_write() -> None:
     without = owned_by(lone.state.topology, *ids(1, 2, 3))
     effects = lone.refresh(lone.peers[0], id, joint_with(without, *ids(0, 1, 2)))
     assert (rows_of(lone, effects), set(sent(m.Replicate, effects))) == ([], set(ids(1, 2, 3)))
-    id = request_id(effects)
-    assert no_reply(acknowledge(lone, node_id(1), id) + lone.durable())
-    assert reply(acknowledge(lone, node_id(2), id)).replicas == [*ids(1, 2)]
+    assert failed(effects) == FailedCode.INDETERMINATE
     refused = lone.receive(
         node_id(1), m.Replicate(7, lone.state.version, 5_000, [lone.row], [ELSEWHERE])
     )
@@ -265,8 +266,8 @@ def test_names_that_a_new_topology_parts_go_to_the_owners_of_each() -> None:
 
 def test_all_groups_of_owners_have_to_reach_the_level() -> None:
     parted = Parted()
-    lone, (one, two, three, _) = parted.lone, ids(1, 2, 3, 4)
-    assert no_reply(lone.durable())
+    lone, (one, two, three, four) = parted.lone, ids(1, 2, 3, 4)
+    assert no_reply(lone.durable() + acknowledge(lone, four, parted.id))
     assert no_reply(acknowledge(lone, one, parted.id) + acknowledge(lone, two, parted.id))
     done = reply(acknowledge(lone, three, parted.id))
     assert (len(done.contexts), done.errors) == (len(NAMES), [])
@@ -275,8 +276,9 @@ def test_all_groups_of_owners_have_to_reach_the_level() -> None:
 def test_siblings_are_those_of_the_part_that_an_owner_got() -> None:
     """They were taken for those of the first names."""
     parted = Parted()
-    lone, (one, two, three, _) = parted.lone, ids(1, 2, 3, 4)
+    lone, (one, two, three, four) = parted.lone, ids(1, 2, 3, 4)
     lone.durable()
+    acknowledge(lone, four, parted.id)
     keys = parted.parts[two].keys
     contexts = [b""] * (len(keys) - 1) + [records.context_bytes(ELSEWHERE)]
     lone.receive(two, m.Siblings(parted.id, contexts))

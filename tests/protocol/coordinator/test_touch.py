@@ -150,23 +150,15 @@ def test_siblings_that_an_owner_shows_are_not_replaced() -> None:
     assert sent(m.Replicate, effects) == {}
 
 
-def test_a_member_without_a_copy_coordinates_as_well() -> None:
+def test_a_member_without_a_copy_passes_a_touch_on_to_an_owner() -> None:
+    """It does not know who holds read leases."""
     lone = SingleNode(
         5, topology=owned_by(with_all_voters(ring_record(5, partitions=8)), *ids(1, 2, 3))
     )
-    (one, fetch), (other, _) = sent(m.Fetch, touch(lone)).items()
-    lone.receive(one, m.Fetched(fetch.id, [expiring(SOON)]))
-    effects = lone.receive(other, m.Fetched(fetch.id, [b""]))
-    written = sent_for(effects)
-    assert set(written) == set(ids(1, 2, 3))
-    answers = [lone.receive(peer, m.Replicated(it.id)) for peer, it in written.items()]
-    assert [len(of(e.Reply, effects)) for effects in answers] == [0, 1, 0]
-
-
-def sent_for(effects: list[Effect]) -> dict[bytes, Any]:
-    """The writes that are answered; a read repair is not."""
-    found = [(it.peer, it.message) for it in of(e.Send, effects)]
-    return {peer: it for peer, it in found if type(it) is m.Replicate and it.id}
+    ((owner, passed),) = sent(m.Touch, touch(lone)).items()
+    assert owner in ids(1, 2, 3)
+    done = m.GetDone(passed.id, 1, 2, [*ids(1, 2)], [b""], [])
+    assert reply(lone.receive(owner, done)).replicas == done.replicas
 
 
 def test_a_client_is_answered_by_its_route() -> None:

@@ -37,6 +37,7 @@ def settled(count: int, **options: object) -> Net:
 # --- a host that holds the GIL --------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [2, 3, 10, 50])
 def test_a_held_gil_is_routed_around_and_forgotten_on_return(count: int) -> None:
     """Row 49 of the failure catalogue."""
@@ -78,6 +79,7 @@ def test_who_doubts_a_member_knows_within_one_answer_time() -> None:
     assert net.all_up()
 
 
+@pytest.mark.slow
 def test_who_is_silent_is_looked_at_again_before_its_turn() -> None:
     net = settled(30, links=False)
     for other in range(1, 6):
@@ -111,6 +113,7 @@ def test_one_stall_is_no_reason_to_call_oneself_slow() -> None:
     assert net.lives[1].member_table.own.state == State.ALIVE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("links", [True, False])
 def test_a_stalled_member_suspects_no_other(links: bool) -> None:
     """Row 48 of the failure catalogue."""
@@ -135,6 +138,7 @@ def test_a_stalled_member_suspects_no_other(links: bool) -> None:
 # --- death and return -----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [2, 3, 10, 50])
 def test_a_dead_process_is_avoided_at_once_and_declared_soon(count: int) -> None:
     net = settled(count)
@@ -231,6 +235,7 @@ def test_a_full_restart_converges_within_ten_periods(seed: int, links: bool) -> 
 # --- bad networks ---------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("links", [True, False])
 def test_message_loss_alone_declares_no_member_down(links: bool) -> None:
     net = Net(10, links=links, loss=0.3)
@@ -276,6 +281,7 @@ def test_a_link_of_another_member_keeps_a_held_gil_from_being_declared_down() ->
     assert net.total("declared_down") == 0
 
 
+@pytest.mark.slow
 def test_the_deaf_distrusts_itself() -> None:
     net = settled(10, links=False)
     start = net.now
@@ -345,6 +351,7 @@ def test_no_incarnation_keeps_a_member_out() -> None:
 # --- bounds ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_messages_and_their_rate_are_bounded() -> None:
     members = 30
     net = settled(members)
@@ -375,6 +382,7 @@ def test_messages_and_their_rate_are_bounded() -> None:
     assert sum(net.bytes.values()) <= members * 20.0 * 500
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_run() -> None:
     def run(seed: int) -> list[object]:
         net = Net(8, seed=seed, loss=0.2)

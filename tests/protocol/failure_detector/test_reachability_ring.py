@@ -34,6 +34,7 @@ def total(members: list[Process], counter: str) -> int:
     return sum(member.state.counters[counter] for member in members)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_without_faults_no_member_is_suspected(seed: int) -> None:
     cluster = Cluster(seed, memory=True)
@@ -44,6 +45,7 @@ def test_without_faults_no_member_is_suspected(seed: int) -> None:
     assert total(members, "suspicions") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_a_full_restart_converges_within_ten_rounds(seed: int) -> None:
     """Row 42 of the failure catalogue: no member stays down because of an earlier incarnation."""
@@ -70,6 +72,7 @@ def test_a_rolling_restart_after_400_days_is_one_like_any_other() -> None:
     assert total(members, "frames_rejected") == 0
 
 
+@pytest.mark.slow
 def test_a_member_that_stalls_repeatedly_suspects_no_other() -> None:
     """Row 48: a slow observer tells no member that others are slow, let alone down."""
     cluster = Cluster(2, memory=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.feeds.features import ASK_AGAIN_SECONDS
+from dynamokv.protocol.features import ASK_AGAIN_SECONDS
 from dynamokv.protocol.feeds.page_forward import FEATURES_SECONDS
 from dynamokv.wire import messages as m
 from dynamokv.wire.pages import Content

@@ -3,7 +3,7 @@
 import pytest
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.feeds.features import PeerFeatures
+from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.worker import MEMBER
 from dynamokv.wire import messages as m
 from dynamokv.wire.polls import ASKS_FEATURES, Feed

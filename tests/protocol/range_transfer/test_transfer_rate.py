@@ -160,6 +160,7 @@ def rows(process: Process) -> int:
     return len(list(process.state.reader.scan(b"\0\0", b"\x80")))
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_pages_and_hints_take_turns() -> None:
     cluster = Cluster(0, memory=True, shuffled=False)

@@ -472,6 +472,7 @@ def all_deleted(ring: ChangingRing) -> bool:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_rounds_go_on_between_moves(seed: int) -> None:
     ring = ChangingRing(3, seed=seed, tombstone_grace=SHORT_GRACE)
@@ -494,6 +495,7 @@ def _put(key: str) -> m.PutRequest:
     return m.PutRequest(0, 0, 5000, 0, True, False, 0, [name_of(b"", key.encode())], [b"v"], [])
 
 
+@pytest.mark.slow
 def test_leftovers_of_a_partition_that_comes_back_hold_no_deleted_value() -> None:
     """A former owner had kept the values on a disk that could not be emptied before it was killed,
     while the others deleted them and collected the tombstones."""

@@ -64,6 +64,7 @@ class Restored:
         return [version.value for version in records.decode(record).versions] if record else []
 
 
+@pytest.mark.slow
 def test_owners_acknowledge_no_write_that_they_drop() -> None:
     ring = Restored(3)
     linked = ring.started.state.up
@@ -73,6 +74,7 @@ def test_owners_acknowledge_no_write_that_they_drop() -> None:
     assert [ring.shown(name) for name in acknowledged] == [[b"new"]] * len(acknowledged)
 
 
+@pytest.mark.slow
 def test_writes_succeed_once_the_horizon_is_known() -> None:
     ring = Restored(3)
     ring.cluster.run(3)
@@ -86,6 +88,7 @@ def test_writes_succeed_once_the_horizon_is_known() -> None:
 # deleted long ago. The member's own copies went when it was rebuilt.
 
 
+@pytest.mark.slow
 def test_acknowledged_writes_of_a_restored_member_stay() -> None:
     cluster = Cluster(seed=1, memory=True)
     members = cluster.ring(3, tombstone_grace=1.0)

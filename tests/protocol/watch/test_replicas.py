@@ -7,7 +7,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.feeds import sessions
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import name_of, partition_of
-from dynamokv.wire.polls import ASKS_FEATURES, Feed
+from dynamokv.wire.polls import ASKS_FEATURES, FEATURE_LEVEL, Feed
 from tests.protocol.single_node import CLIENT, ELSE, NAME, NOW, SingleNode, of, only, record, sent
 from tests.ring.records import renewed
 
@@ -43,7 +43,7 @@ def owner():
 
 def test_a_member_names_its_features():
     effects = SingleNode().receive(CLIENT, m.TopologyRequest(ASKS_FEATURES, "test"))
-    assert effects == [e.Send(CLIENT, m.Features(1))]
+    assert effects == [e.Send(CLIENT, m.Features(FEATURE_LEVEL))]
 
 
 def test_a_write_is_reported_once_it_is_durable(owner):

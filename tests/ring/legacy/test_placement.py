@@ -31,6 +31,7 @@ least maximum that is possible: 95 members that own 8 copies each own 760 of 768
 # --- load -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("family", range(2))
 def test_no_member_owns_more_than_a_tenth_above_the_mean(family: int) -> None:
     for count in range(3, 101, 1 + 3 * family):
@@ -42,6 +43,7 @@ def test_no_member_owns_more_than_a_tenth_above_the_mean(family: int) -> None:
         assert max(loads.values()) <= bound, f"{count} members"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("family", range(2))
 def test_at_the_default_no_member_owns_more_than_a_tenth_above_the_mean(family: int) -> None:
     partitions = limits.PARTITIONS_DEFAULT
@@ -68,6 +70,7 @@ def test_counts_that_divide_the_copies_evenly(count: int) -> None:
         assert set(loads.values()) == {COPIES // count}
 
 
+@pytest.mark.slow
 def test_primaries_are_spread_like_copies() -> None:
     for count in range(3, 101):
         placement = place(ring(count))
@@ -211,6 +214,7 @@ def members_strategy(limit: int) -> st.SearchStrategy[Topology]:
     )
 
 
+@pytest.mark.slow
 @settings(max_examples=150)
 @given(members_strategy(12))
 def test_owners_are_distinct_and_bounded(topology: Topology) -> None:
@@ -226,6 +230,7 @@ def test_owners_are_distinct_and_bounded(topology: Topology) -> None:
     assert all(firsts[node] <= ceil(loads[node] / replicas) for node in all_members)
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(members_strategy(9), st.randoms(use_true_random=False))
 def test_the_order_of_members_does_not_matter(topology: Topology, rng: Random) -> None:

@@ -1,4 +1,4 @@
-"""Which members understand polls. A ring is upgraded one member at a time, so some may not.
+"""The feature levels of members. A ring is upgraded one member at a time, so they may differ.
 
 A member is asked when it is first needed, and again after its connection broke: it may have been
 restarted with another release.
