@@ -15,6 +15,13 @@ from ipaddress import ip_address
 from typing import Final
 
 PORT_MAX: Final = 65_535
+DEFAULT_PORT: Final = 7401
+FREE_PORT: Final = "127.0.0.1:0"
+"""The address to bind for any free port, at which only this machine reaches a member."""
+
+AUTO: Final = "auto"
+"""The host in the address of a member that finds its own (``runtime/startup/own_address.py``)."""
+
 EVERYWHERE: Final = frozenset({"0.0.0.0", "::", "*"})
 """Hosts to bind that stand for all addresses of a machine. Peers cannot connect to them."""
 
@@ -24,6 +31,13 @@ _NUMBERS: Final = r"(\d+|0x[0-9a-f]+)(\.(\d+|0x[0-9a-f]+))*"
 """Resolvers read these as IPv4 addresses: ``0`` and ``0x0`` are 0.0.0.0."""
 
 _NAME: Final = r"\*|[\w-]+(\.[\w-]+)*"
+
+
+def with_port(text: str) -> str:
+    """The text with the default port, if it is a host alone. An IPv6 host needs its brackets. A
+    secret in the place of an address is no host: it would be logged, and sent to a name server."""
+    is_host = re.fullmatch(r"(?i)(?!dynamokv-secret-)[\w.-]*[a-z.][\w.-]*|\[.+\]", text)
+    return f"{text}:{DEFAULT_PORT}" if is_host else text
 
 
 def spelled(text: str, *, port_zero: bool = False, keep_localhost: bool = False) -> str:
@@ -71,6 +85,11 @@ def split_address(address: str) -> tuple[str, int]:
     """Host and port of an address, an IPv6 host without its brackets."""
     host, _, port = address.rpartition(":")
     return host.strip("[]"), int(port)
+
+
+def is_auto(address: str) -> bool:
+    """Whether a member with this ``address`` setting finds its own address."""
+    return split_address(address)[0] == AUTO
 
 
 def is_loopback(host: str) -> bool:

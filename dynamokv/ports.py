@@ -58,9 +58,11 @@ class Reader(Protocol):
 
     Attributes:
         can_stream: the store reads and takes in blocks (``wire.blocks``).
+        on_stage: if set, it gets the rows of each ``stage``.
     """
 
     can_stream: bool
+    on_stage: Callable[[Staged], None] | None
 
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
         """The last visible key with start <= key < end, of a store that can stream."""
@@ -109,6 +111,40 @@ class Reader(Protocol):
         ...
 
 
+class CopyReader(Protocol):
+    """A reader's view of a member's copies under read leases. Any thread may use it."""
+
+    def get(self, name: bytes) -> bytes | None:
+        """The copy of a key (``wire.read_leases``), if there is one, and the table is open."""
+        ...
+
+
+class CopyTable(CopyReader, Protocol):
+    """The copies of a member, which only its core changes. When a call returns, every reader sees
+    its effect. The table begins closed, and that of the member's earlier run is closed by then."""
+
+    @property
+    def hits(self) -> int:
+        """How many copies its readers have got, in all processes."""
+        ...
+
+    def put(self, name: bytes, copy: bytes) -> None:
+        """Add or replace a copy. This one or others may be left out, for lack of room."""
+        ...
+
+    def drop(self, name: bytes) -> bool:
+        """Remove a copy. Returns whether there was one."""
+        ...
+
+    def clear(self) -> None:
+        """Remove all copies."""
+        ...
+
+    def open_until(self, monotonic: float, wall_ms: int) -> None:
+        """Let copies be read while both clocks are before these times. They stay when it closes."""
+        ...
+
+
 Range: TypeAlias = tuple[bytes, bytes]
 """A range of keys: the first key, and the first one after the range."""
 
@@ -150,7 +186,9 @@ class StorageEngine(Protocol):
 
     Attributes:
         forgot: True if acknowledged writes may be missing, because a file was truncated, damaged or
-            quarantined when the engine was opened. The node then writes under a new actor.
+            quarantined when the engine was opened. The node then writes under a new actor. It also
+            counts in no quorum until it has caught up, unless the engine has an attribute
+            ``damaged`` that is False: it has lost only unsynced writes, or quarantines the keys.
         congested: True if the next ``apply`` may block, because of missing space or too much
             unfinished work. The node then calls ``apply`` off the event loop. An engine that never
             blocks returns False.

@@ -14,7 +14,14 @@ from pathlib import Path
 from typing import Any, Final, Literal, TypeVar
 
 from dynamokv import limits
-from dynamokv.addresses import is_loopback, is_only_for_binding
+from dynamokv.addresses import (
+    AUTO,
+    DEFAULT_PORT,
+    FREE_PORT,
+    is_auto,
+    is_loopback,
+    is_only_for_binding,
+)
 from dynamokv.addresses import split_address as split_address
 from dynamokv.classes import ByFields
 from dynamokv.config.parsing import (
@@ -26,6 +33,7 @@ from dynamokv.config.parsing import (
     durability,
     engine,
     flag,
+    have_ports,
     integer,
     member,
     name,
@@ -42,9 +50,11 @@ from dynamokv.config.parsing import (
     serializer,
     sharing,
     within,
+    zero_or,
 )
 from dynamokv.config.sources import Given, config_file, from_environment, from_file, refuse_unknown
 from dynamokv.errors import ConfigError
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.ports import Serializer, StorageEngine
 from dynamokv.security.secret import Secret, masked
 from dynamokv.types import Consistency, Durability, RateLimit
@@ -59,6 +69,10 @@ SWITCH_SECONDS: Final = 0.001
 _Config = TypeVar("_Config", "NodeConfig", "ClientConfig")
 
 
+class _NotGiven(str):
+    """The default address, which can be told from the same text as a setting."""
+
+
 @dataclass(frozen=True, kw_only=True, slots=True, eq=False, repr=False)
 class NodeConfig(ByFields):
     """The settings of a member.
@@ -69,18 +83,19 @@ class NodeConfig(ByFields):
     Raises ``ConfigError`` if a setting is invalid, or two settings contradict each other.
     """
 
-    address: str = "127.0.0.1:0"
-    """``host:port`` to bind. Port 0 picks a free port (see ``Node.address``). Use a fixed port if
-    this member is a seed."""
+    address: str = _NotGiven(FREE_PORT)
+    """``host:port`` to bind. The port is 7401 unless given, and port 0 picks a free one (see
+    ``Node.address``). With ``seeds`` and a secret, the default is ``auto``: the seed that is an
+    address of this host, or else the address from which this host reaches the seeds."""
 
     advertise: str | None = None
     """``host:port`` that peers connect to. Default: ``address``. Set it behind NAT, or when binding
     0.0.0.0."""
 
     seeds: tuple[str, ...] = ()
-    """Addresses of members to contact when joining. Use the same list on every member, in any
-    order. The seed that sorts first as a string founds the ring. Default: start a new ring with one
-    member."""
+    """Hosts of members to contact when joining, with port 7401 unless given. Use the same list on
+    every member, in any order. The seed that sorts first as a string founds the ring. Default:
+    start a new ring with one member."""
 
     data_dir: Path | None = None
     """Directory for the member's identity and data. Default: memory only, so each start creates a
@@ -142,6 +157,14 @@ class NodeConfig(ByFields):
     Reads are hedged sooner if the owners usually answer sooner. A higher value causes fewer extra
     reads. At most a tenth of the reads are hedged."""
 
+    read_lease: float = limits.READ_LEASE_SECONDS
+    """Term of the read leases, in seconds, under which a member answers reads from its own memory.
+    When a member dies, writes wait once for a little more than the term. Keep it above several
+    round trips between the members. 0 turns read leases off."""
+
+    read_table_bytes: int = limits.READ_TABLE_BYTES
+    """Bytes of memory for the values that a member reads under leases. Its workers share them."""
+
     partitions: int = limits.PARTITIONS_DEFAULT
     """Number of equal parts of the key space: a power of two, fixed when the ring is founded. Use
     more for rings that may exceed 100 members."""
@@ -163,6 +186,16 @@ class NodeConfig(ByFields):
     wait: bool = True
     """Whether ``join`` waits until a new member has copied its share of the data. If false, the
     member serves calls immediately, using the current owners until the copy is complete."""
+
+    remove_after: float | None = None
+    """Seconds after which the ring removes a member that stays away, if no acknowledged write can
+    be lost and ``n`` members remain. If that member returns, it sets its old data aside and joins
+    as a new one. Give all members the same value, longer than a reboot takes. Default: never."""
+
+    leave_on_exit: bool = False
+    """If true, the member hands over its data and leaves the ring when its application shuts down,
+    which then takes up to 20 seconds longer. It stays if only workers are replaced, or if fewer
+    than ``n`` members would remain. At its next start, it joins as a new member."""
 
     sibling_cap: int = limits.SIBLINGS_MAX
     """Maximum number of siblings (concurrent values) of one key. A put with an outdated context
@@ -247,7 +280,10 @@ class NodeConfig(ByFields):
     member and client of a ring must use the same serializer."""
 
     def __post_init__(self) -> None:
+        address, seeds = self.address, _listed(self, "seeds")
         sources = _parse_fields(self, _NODE_PARSERS)
+        if type(address) is _NotGiven:
+            object.__setattr__(self, "address", _default_address(self, have_ports(seeds)))
         for names, text in (*_secret_conflicts(self), *_member_conflicts(self)):
             raise ConfigError(_prefix(sources, names) + text)
 
@@ -385,6 +421,7 @@ def setting(name: str, source: str | Path | None = None) -> Any:
     try:
         return None if given is None else (_NODE_PARSERS | _CLIENT_PARSERS)[name](given.value)
     except ValueError as error:
+        raise_interrupt(error)
         assert given is not None
         raise ConfigError(masked(f"{given.source}: {name} {error}")) from None
 
@@ -397,9 +434,15 @@ def ring_addresses(source: str | Path | None = None) -> tuple[str, ...]:
     found = list(setting("seeds", source) or ())
     if own := setting("advertise", source) or setting("address", source):
         host, port = split_address(own)
-        if port and not is_only_for_binding(host):
+        if port and not is_auto(own) and not is_only_for_binding(host):
             found.insert(0, own)
     return tuple(dict.fromkeys(found))
+
+
+def client_of(member: NodeConfig) -> ClientConfig:
+    """The settings of a client of a member's ring. Raises ``ConfigError`` if it has no seeds."""
+    names = [field.name for field in fields(ClientConfig) if field.name != "nodes"]
+    return ClientConfig(nodes=member.seeds, **{name: getattr(member, name) for name in names})
 
 
 def _overridden(values: dict[str, Any], later: Mapping[str, Any]) -> dict[str, Any]:
@@ -422,9 +465,33 @@ def _parse_fields(
         try:
             object.__setattr__(config, option, parse(value))
         except ValueError as error:
+            raise_interrupt(error)
             text = masked(f"{_prefix(sources, [option])}{option} {error}")
             raise ConfigError(text) from None
     return sources
+
+
+def _listed(config: NodeConfig, option: str) -> Any:
+    """The value of a list option as it was written. An iterator is replaced by its items, so that
+    it can be read twice."""
+    value = getattr(config, option)
+    if isinstance(value, Iterator):
+        object.__setattr__(config, option, value := tuple(value))
+    return value.value if type(value) is Given else value
+
+
+def _default_address(config: NodeConfig, seeds_have_ports: bool) -> str:
+    """The address of a member that is given none. Seeds with ports may be other processes of this
+    machine, so they lead to ``auto`` only if the member could serve other machines."""
+    if not seeds_have_ports:
+        return f"{AUTO}:{DEFAULT_PORT}"
+    if (config.has_keys or config.insecure) and _remote_seeds(config):
+        return f"{AUTO}:0"
+    return _NotGiven(FREE_PORT)
+
+
+def _remote_seeds(config: NodeConfig) -> list[str]:
+    return [seed for seed in config.seeds if not is_loopback(split_address(seed)[0])]
 
 
 def _prefix(sources: Mapping[str, str], names: list[str]) -> str:
@@ -466,11 +533,15 @@ _NODE_PARSERS: Final[dict[str, Parser]] = {
     "durability": durability,
     "fsync_interval": within(seconds, 0.001, 60.0),
     "hedge_after": _REQUEST_SECONDS,
+    "read_lease": zero_or(within(seconds, 0.05, 60.0)),
+    "read_table_bytes": within(number_of_bytes, limits.MiB, 2 << 30),
     "partitions": within(power_of_two, 1, limits.PARTITIONS_MAX),
     "n": within(integer, 1, limits.REPLICAS_MAX),
     "expect_members": optional(within(integer, 1, limits.MEMBERS_MAX)),
     "replace": optional(member),
     "wait": flag,
+    "remove_after": or_off(within(seconds, 1.0, 1_000_000_000.0)),
+    "leave_on_exit": flag,
     "sibling_cap": within(integer, 1, 10_000),
     "tree_check_interval": within(seconds, 0.001, 1_000_000.0),
     "tombstone_grace": within(seconds, 0.1, 1_000_000_000.0),
@@ -518,7 +589,18 @@ def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
             f"consistency={config.consistency} cannot be met: the ring keeps n={config.n} copies",
         )
     host = split_address(config.address)[0]
-    if not (config.insecure or config.has_keys or is_loopback(host)):
+    is_open = not (config.insecure or config.has_keys)
+    if host == AUTO and not config.seeds:
+        yield ["address"], "address 'auto' needs seeds, from which the member finds its address"
+    if host == AUTO and is_open and (remote := _remote_seeds(config)):
+        yield (
+            ["seeds"],
+            f"the seed {remote[0]} is on the network, and this member has no secret: set "
+            "secret_file to a file with the output of 'python -m dynamokv keygen', the same on "
+            "every host, or pass insecure=True if everyone on that network may read and write "
+            "everything",
+        )
+    if host != AUTO and is_open and not is_loopback(host):
         yield (
             ["address"],
             f"address {config.address} is reachable from other machines and this member has no "

@@ -52,11 +52,15 @@ class NodeOverrides(_Common, total=False):
     durability: Durability | Literal["fsync", "interval", "os"]
     fsync_interval: _Seconds
     hedge_after: _Seconds
+    read_lease: _Seconds
+    read_table_bytes: _Bytes
     partitions: int
     n: int
     expect_members: int | None
     replace: str | None
     wait: bool
+    remove_after: _Seconds | None
+    leave_on_exit: bool
     sibling_cap: int
     max_clock_drift: _Seconds
     rate_limit: _Rate | None

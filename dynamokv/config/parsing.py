@@ -14,16 +14,16 @@ import operator
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
 from math import inf
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
-from dynamokv.addresses import is_only_for_binding, spelled, split_address
+from dynamokv.addresses import is_only_for_binding, spelled, split_address, with_port
 from dynamokv.durations import in_seconds
 from dynamokv.errors import UsageError
+from dynamokv.interrupts import ignoring, raise_interrupt
 from dynamokv.security.secret import NOT_OURS, SECRET_PREFIX, Secret
 from dynamokv.types import Consistency, Durability, RateLimit
 
@@ -65,7 +65,21 @@ def or_off(parser: Parser) -> Parser:
         try:
             return parser(value)
         except ValueError as error:
+            raise_interrupt(error)
             raise ValueError(f"{error} ('off' switches it off)") from None
+
+    return parse
+
+
+def zero_or(parser: Parser) -> Parser:
+    """Accept a duration of 0 as well, and ``off`` for it."""
+    parse_or_off = or_off(parser)
+
+    def parse(value: Any) -> Any:
+        with ignoring(ValueError):
+            if seconds(value) == 0:
+                return 0.0
+        return parse_or_off(value) or 0.0
 
     return parse
 
@@ -116,7 +130,7 @@ def name(value: Any) -> str:
 
 
 def integer(value: Any) -> int:
-    with suppress(TypeError, ValueError):
+    with ignoring(TypeError, ValueError):
         if isinstance(value, str):
             return int(unquoted(value))
         if not isinstance(value, bool):
@@ -136,7 +150,7 @@ def number_of_bytes(value: Any) -> int:
     found = _with_unit(value, _BYTES)
     if found is not None:
         return round(found)
-    with suppress(ValueError):
+    with ignoring(ValueError):
         return integer(value)
     raise ValueError(f"must be a number of bytes, such as 67108864 or 64MiB, not {value!r}")
 
@@ -146,7 +160,7 @@ def seconds(value: Any) -> float:
     found = _with_unit(value, _SECONDS)
     if found is not None:
         return found
-    with suppress(TypeError, ValueError, OverflowError):
+    with ignoring(TypeError, ValueError, OverflowError):
         if not isinstance(value, bool):
             return float(unquoted(value) if isinstance(value, str) else in_seconds(value))
     raise ValueError(f"must be a number of seconds, such as 0.5 or 500ms, not {value!r}")
@@ -170,7 +184,7 @@ def rate_limit(value: Any) -> RateLimit:
         limit = RateLimit(calls=value)
     if isinstance(limit, RateLimit):
         rates = [rate for rate in (limit.calls, limit.bytes) if rate is not None]
-        with suppress(TypeError):
+        with ignoring(TypeError):
             if rates and all(0 < rate < inf for rate in (*rates, limit.burst)):
                 return limit
     raise ValueError(f"must be a rate, such as 100/s or '100/s 5MiB/s burst 0.5s', not {value!r}")
@@ -188,7 +202,8 @@ def _rate_limit_in(text: str) -> RateLimit | None:
                 found["calls"] = float(rate)
             else:
                 found["bytes"] = number_of_bytes(rate + unit)
-        except ValueError:
+        except ValueError as error:
+            raise_interrupt(error)
             return None
     return RateLimit(**found)
 
@@ -200,8 +215,8 @@ def rate_limits(value: Any) -> tuple[tuple[str, RateLimit], ...]:
         pairs = [part.partition("=")[::2] for part in unquoted(value).split(";") if part.strip()]
     try:
         return tuple((name(bucket), rate_limit(limit)) for bucket, limit in pairs)
-    except TypeError:
-        pass
+    except TypeError as error:
+        raise_interrupt(error)
     raise ValueError(f"must be rate limits by bucket, such as carts=100/s, not {value!r}")
 
 
@@ -217,7 +232,7 @@ def flag(value: Any) -> bool:
 def sharing(value: Any) -> bool | str:
     if isinstance(value, str) and unquoted(value).lower() == "attach":
         return "attach"
-    with suppress(ValueError):
+    with ignoring(ValueError):
         return flag(value)
     raise ValueError(f"must be true, false or 'attach', not {value!r}")
 
@@ -225,7 +240,7 @@ def sharing(value: Any) -> bool | str:
 def durability(value: Any) -> Durability:
     if isinstance(value, Durability):
         return value
-    with suppress(ValueError):
+    with ignoring(ValueError):
         return Durability(unquoted(text(value)).lower())
     raise ValueError(f"must be 'fsync', 'interval' or 'os', not {value!r}")
 
@@ -248,11 +263,11 @@ def consistency(value: Any) -> int:
 
 def address(value: Any) -> str:
     """An address to bind. Port 0 picks a free port."""
-    return spelled(unquoted(text(value)), port_zero=True)
+    return spelled(with_port(unquoted(text(value))), port_zero=True)
 
 
 def reachable(value: Any) -> str:
-    found = spelled(unquoted(text(value)))
+    found = spelled(with_port(unquoted(text(value))))
     if is_only_for_binding(split_address(found)[0]):
         raise ValueError(f"must be an address that peers can reach, not {value!r}")
     return found
@@ -268,19 +283,26 @@ def member(value: Any) -> str:
 
 def addresses(value: Any) -> tuple[str, ...]:
     """Addresses: a list, or a text with blanks, line ends, commas or semicolons between them."""
-    return tuple(dict.fromkeys(spelled(word) for word in _words(value)))
+    return tuple(dict.fromkeys(spelled(with_port(word)) for word in _words(value)))
+
+
+def have_ports(value: Any) -> bool:
+    """Whether each of these addresses is written with its port."""
+    return all(with_port(word) == word for word in _words(value))
 
 
 def addresses_to_ask(value: Any) -> tuple[str, ...]:
     """Like ``addresses``, but keeps ``localhost``: a client does not compare addresses, and the
     member may be reachable by IPv6 only."""
-    return tuple(dict.fromkeys(spelled(word, keep_localhost=True) for word in _words(value)))
+    words = map(with_port, _words(value))
+    return tuple(dict.fromkeys(spelled(word, keep_localhost=True) for word in words))
 
 
 def _words(value: Any) -> list[str]:
     if isinstance(value, str):
-        # A list in JSON notation. No address ends with a bracket.
-        value = [re.sub(r"^\[(.*)\]$", r"\1", stripped(value), flags=re.DOTALL)]
+        # The brackets of a list in JSON notation, as opposed to those of an IPv6 host.
+        listed = r"(?is)^\[(?![\da-f]*:[\da-f]*:[\w:.%]*\])(.*)\]$"
+        value = [re.sub(listed, r"\1", stripped(value))]
     if not isinstance(value, Iterable) or isinstance(value, bytes):
         raise ValueError(f"must be a list of addresses, not {value!r}")
     words = [word for item in value for word in re.split(r"[\s,;\"']+", text(item))]
@@ -311,7 +333,7 @@ def path(value: Any) -> Path:
     is_template = re.search(r"://|\$[\w({]", word) is not None
     if typed != meant or is_template:
         # Earlier versions took the path literally, and then the data is there.
-        with suppress(OSError):
+        with ignoring(OSError):
             if typed.exists():
                 return typed
     if is_template:
@@ -351,6 +373,7 @@ def secrets_in(text: str) -> list[Secret]:
     try:
         return [Secret.parse(stripped(word)) for word in words if stripped(word)]
     except ValueError as error:
+        raise_interrupt(error)
         hint = ". To read the secret from a file, use secret_file" if str(error) == NOT_OURS else ""
         raise ValueError(f"{error}{hint}") from None
 
@@ -375,7 +398,7 @@ def serializer(value: Any) -> Any:
         )
     if isinstance(value, ModuleType):
         made: Any = b""
-        with suppress(Exception):  # it may support the application's values but not None
+        with ignoring(Exception):  # it may support the application's values but not None
             made = value.dumps(None)
         if not isinstance(made, bytes):
             raise ValueError(
@@ -391,8 +414,10 @@ def _takes_one(method: Any) -> bool:
         return False
     try:
         inspect.signature(method).bind(None)
-    except TypeError:
+    except TypeError as error:
+        raise_interrupt(error)
         return False
-    except ValueError:  # a function in C may have no signature
-        pass
+    # A function in C may have no signature. Python 3.14 evaluates annotations for it.
+    except (ValueError, NameError) as error:
+        raise_interrupt(error)
     return True

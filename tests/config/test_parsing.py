@@ -60,7 +60,7 @@ REFUSED: Final[list[tuple[Parser, Any, str]]] = [
     (parsing.flag, [], "true or false"),
     (parsing.reachable, "0.0.0.0:1", "peers can reach"),
     (parsing.addresses, 5, "list of addresses"),
-    (parsing.addresses, ["h"], "host:port"),
+    (parsing.addresses, ["h:"], "host:port"),
     (parsing.path, "", "working directory"),
     (parsing.path, "a\0b", "path"),
     (parsing.path, "$DATA/ring", "variable"),

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dynamokv.causality.hlc import HybridClock
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import CorruptionError, StorageError
-from dynamokv.ports import Clock, Reader, Rng, StorageEngine
+from dynamokv.ports import Clock, CopyTable, Reader, Rng, StorageEngine
 from dynamokv.protocol.identity import Identity, next_life
 from dynamokv.protocol.membership.ballots import read_votes
 from dynamokv.protocol.membership.paxos import AcceptorState
@@ -25,12 +25,13 @@ from dynamokv.wire import keys as row_keys
 
 class Remembered(NamedTuple):
     """What a store knows of the node itself. ``was_clean``: the last run ended cleanly, and nothing
-    was lost since; or there was none."""
+    was lost since; or there was none. ``damaged``: synced writes of unknown keys may be lost."""
 
     identity: Identity
     topology: RingRecord | None
     votes: AcceptorState | None = None
     was_clean: bool = True
+    damaged: bool = False
 
 
 def remembered(engine: StorageEngine, rng: Rng) -> Remembered:
@@ -41,7 +42,7 @@ def remembered(engine: StorageEngine, rng: Rng) -> Remembered:
         StorageError: an earlier release has to finish something first.
     """
     try:
-        before = _own_row(engine, row_keys.IDENTITY_ROW)
+        before = _identity_row(engine)
         identity = next_life(before, forgot=engine.forgot, rng=rng)
         was_clean = before is None or Identity.decode(before).actor == identity.actor
         stored = _own_row(engine, row_keys.TOPOLOGY_ROW)
@@ -54,7 +55,8 @@ def remembered(engine: StorageEngine, rng: Rng) -> Remembered:
             f"the store's own rows (identity, topology or votes) are damaged ({error}): move the "
             "data directory aside, and join again as a new member"
         ) from error
-    return Remembered(identity, topology, votes, was_clean)
+    damaged = getattr(engine, "damaged", engine.forgot)
+    return Remembered(identity, topology, votes, was_clean, damaged)
 
 
 def member(
@@ -66,9 +68,11 @@ def member(
     rng: Rng,
     clock_drift_max_ms: int,
     forgot: bool = False,
+    table: CopyTable | None = None,
 ) -> Node:
-    """The core of a member. ``forgot``: the engine reported data loss when it was opened."""
-    identity, topology, votes, was_clean = known
+    """The core of a member. ``forgot``: the engine reported data loss when it was opened.
+    Without a ``table``, it grants read leases, but holds none."""
+    identity, topology, votes, was_clean, damaged = known
     state = NodeState(
         node_id=identity.node_id,
         actor=identity.actor,
@@ -79,33 +83,48 @@ def member(
         hybrid=HybridClock(last=identity.ceiling, drift_max_ms=clock_drift_max_ms),
         forgot=forgot,
         was_clean=was_clean,
+        damaged=damaged,
+        table=table,
     )
     return Node(state, topology, votes)
 
 
-def _own_row(engine: StorageEngine, key: bytes) -> bytes | None:
-    """A row that the store keeps for the node itself, also from a damaged store.
-
-    An older version of the row is good enough. Peers know a newer topology, and ``forgot`` reports
-    that the store has lost data.
+def _identity_row(engine: StorageEngine) -> bytes | None:
+    """The identity row, also from a damaged store. An older version is good enough, because
+    ``forgot`` reports that the store has lost data.
 
     Raises:
         CorruptionError: the row is lost. Without it, this node would found another ring over the
             data of this one.
     """
-    ours = engine if isinstance(engine, LSMEngine) else None
     try:
-        row = engine.get(key)
-        if row is None and key == row_keys.IDENTITY_ROW and ours is not None and ours.set_aside:
+        row = engine.get(row_keys.IDENTITY_ROW)
+        if row is None and isinstance(engine, LSMEngine) and engine.set_aside:
             raise CorruptionError(
-                f"this member's id may be lost with the damaged files {', '.join(ours.set_aside)}"
+                f"this member's id may be lost with the damaged files {', '.join(engine.set_aside)}"
             )
     except CorruptionError as error:
-        row = ours.remains(key) if ours is not None else None
+        row = _remains(engine, row_keys.IDENTITY_ROW)
         if row is None:
             raise CorruptionError(
-                f"this member's identity is lost: {error}. If you have the damaged or missing "
-                "file, put it back; otherwise restore the whole data directory from a copy, or "
-                "begin with an empty one"
+                f"this member's identity is lost: {error}. Move the data directory aside, and "
+                "begin with an empty one at the same address: the other members then replace this "
+                "one. If the ring has no other member, restore a backup into it afterwards"
             ) from error
     return row
+
+
+def _own_row(engine: StorageEngine, key: bytes) -> bytes | None:
+    """The topology or the votes; of a damaged row, an older version if there is one. The core
+    notices the damage, and repairs it (``membership/own_rows.py``)."""
+    try:
+        return engine.get(key)
+    except CorruptionError:
+        return _remains(engine, key)
+
+
+def _remains(engine: StorageEngine, key: bytes) -> bytes | None:
+    try:
+        return engine.remains(key) if isinstance(engine, LSMEngine) else None
+    except CorruptionError:
+        return None

@@ -48,8 +48,8 @@ def client_core(settings: Settings, *, clock: Clock, rng: Rng) -> ClientNode:
 
 
 def client_state(config: ClientConfig | NodeConfig) -> ProcessState:
-    """The state of a process that owns no data."""
-    return ProcessState(core_settings(config), SystemClock(), SystemRng())
+    """The state of a worker, which leaves the seeds to its member."""
+    return ProcessState(core_settings(config, seeds=()), SystemClock(), SystemRng())
 
 
 def core_settings(config: NodeConfig | ClientConfig, **changes: Any) -> Settings:

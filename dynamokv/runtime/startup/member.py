@@ -5,29 +5,35 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from dynamokv import limits, resources
-from dynamokv.addresses import spelled
+from dynamokv.addresses import is_auto, spelled
 from dynamokv.config import CLUSTER_WIDE, NodeConfig
-from dynamokv.errors import ClusterMismatch, JoinTimeout
+from dynamokv.errors import ClusterMismatch, DataDirLocked, JoinRefused, JoinTimeout
+from dynamokv.logs import get_logger
 from dynamokv.ports import StorageEngine
 from dynamokv.protocol.membership.replies import same_name
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.memory import memory_full
-from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.runtime import forked, metrics
 from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.runtime.committer import Committer
+from dynamokv.runtime.forwarding import forward_after_leaving
 from dynamokv.runtime.key_files import open_keys
+from dynamokv.runtime.leaving import leave_on_exit
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.rate_limits import apply_limits
-from dynamokv.runtime.shared.unshared_warning import warn_of_others
-from dynamokv.runtime.startup import boot
+from dynamokv.runtime.read_table.files import MemberTable
+from dynamokv.runtime.shared.unshared_warning import tell_alone, warn_of_others
+from dynamokv.runtime.startup import boot, own_address
 from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.readiness import arrived
+from dynamokv.runtime.startup.set_aside import REMOVED, former_ring, set_aside
+from dynamokv.runtime.status import why_alone
 from dynamokv.runtime.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
@@ -35,6 +41,8 @@ from dynamokv.storage.memory import BoundedMemoryEngine, MemoryEngine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import Durability
 from dynamokv.wire import keys as row_keys
+
+log = get_logger("dynamokv.runtime")
 
 HINT_SHARE: Final = 1 / 8
 """The part of ``memory_bytes_max`` that hints may take."""
@@ -45,6 +53,7 @@ def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine
     bound = config.memory_bytes_max
     if config.data_dir is None:
         return MemoryEngine() if bound is None else BoundedMemoryEngine(bound, _is_bookkeeping)
+    set_aside(config)
     if config.engine is not None:
         return config.engine(Path(config.data_dir))
     options = LSMOptions(memtable_bytes=config.memtable_bytes, cache_bytes=config.cache_bytes)
@@ -65,10 +74,15 @@ async def open_node(
     timeout: float,
     *,
     in_memory: bool = False,
+    follows_kill: bool = False,
     on_built: Callable[[Runtime], None] = lambda member: None,
 ) -> Runtime:
     """A member that is ready to serve. If anything fails, nothing is left open. ``in_memory``: its
-    directory is lost with the host. ``on_built``: gets the member before it starts.
+    directory is lost with the host. ``follows_kill``: workers may still read the table of its
+    earlier run. ``on_built``: gets the member before it starts.
+
+    Under ``remove_after`` or ``leave_on_exit``, a member that finds that it has lost its place sets
+    its data aside, and joins as a new one.
 
     Raises:
         JoinError: no ring, another ring, or a refusal.
@@ -77,12 +91,57 @@ async def open_node(
     """
     with resources.explained():
         resources.require(resources.START - resources.LOOP)
-        member = await _member(config, timeout, in_memory)
-        on_built(member)
-        return await arrived(member, timeout)
+        while True:
+            member = await _member(config, timeout, in_memory, follows_kill)
+            rejoins = member.state.settings.rejoins and member.state.settings.durable
+            on_built(member)
+            try:
+                await arrived(member, timeout)
+            except JoinRefused:
+                if not (rejoins and member.has_lost_place):
+                    raise
+            if not (rejoins and member.has_lost_place):
+                break
+            await _make_room(member, config, timeout)
+    if notice := why_alone(member.member.state):
+        tell_alone(config, notice)
+    if config.leave_on_exit and not config.shared:
+        member.before_close = partial(leave_on_exit, member)
+    return member
 
 
-async def _member(config: NodeConfig, timeout: float, in_memory: bool) -> Runtime:
+async def _make_room(lost: Runtime, config: NodeConfig, timeout: float) -> None:
+    """Close a member that has lost its place, and set its data aside."""
+    log.warning(
+        "this member is no longer in the ring: its old data is set aside in %s, and it joins again "
+        "as a new member",
+        Path(config.data_dir or "", REMOVED),
+    )
+    await lost.close()
+    addresses = addresses_of(lost.state.topology).values()
+    deadline = lost.loop.time() + timeout
+    while True:
+        try:
+            return await in_thread("dynamokv-set-aside", lambda: set_aside(config, addresses))
+        except DataDirLocked:
+            if lost.loop.time() > deadline:
+                raise
+            await asyncio.sleep(limits.SEEK_SECONDS)  # a slow disk is still closing the store
+
+
+def _as_returning(config: NodeConfig) -> NodeConfig:
+    """The settings of a new member whose directory held a removed one. It also asks the members
+    that it knew, because its seeds may all have left that ring, and would found another. It does
+    not keep its application waiting while it copies."""
+    if not (former := former_ring(config)):
+        return config
+    seeds = tuple(dict.fromkeys([*config.seeds, *former]))
+    return replace(config, seeds=seeds, expect_members=None, replace=None, wait=False)
+
+
+async def _member(
+    config: NodeConfig, timeout: float, in_memory: bool, follows_kill: bool
+) -> Runtime:
     loop = asyncio.get_running_loop()
     keys = await open_keys(config)
     # If this call is cancelled, the store closes as soon as it is open. Wait for that a moment,
@@ -93,28 +152,35 @@ async def _member(config: NodeConfig, timeout: float, in_memory: bool) -> Runtim
         lambda it: it.close(),
         cleanup_seconds=limits.CLOSE_SECONDS_MAX / 2,
     )
+    copies = MemberTable()
     try:
         clock, rng = SystemClock(), SystemRng()
         known = boot.remembered(engine, rng)
         compare(config, known.topology)
+        await copies.open(config, follows_kill=follows_kill)
         transport = ZeroMQTransport(loop, keyring=keys.ring if keys else None)
         forked.watch(transport)
         try:
-            bound = await _listen(transport, config.address, timeout)
+            own = await own_address.find(config, transport.names, timeout)
+            bound = await _listen(transport, own.bind, timeout)
             committer = Committer(engine, config.durability, loop)
         except BaseException:
             transport.close()
             raise
     except BaseException:
+        copies.close()
         engine.close()
         raise
+    address = _own_address(known, config.advertise or own.advertise or bound)
     node = boot.member(
         known,
         core_settings(
-            config,
-            address=_own_address(known, config.advertise or bound),
+            config if known.topology else _as_returning(config),
+            address=address,
+            finds_address=is_auto(config.address),
             zone=config.zone or "",
             durable=config.data_dir is not None and not in_memory,
+            has_witnesses=config.data_dir is not None,
             hint_bytes=_hint_bytes(config),
         ),
         reader=committer,
@@ -122,13 +188,18 @@ async def _member(config: NodeConfig, timeout: float, in_memory: bool) -> Runtim
         rng=rng,
         clock_drift_max_ms=round(config.max_clock_drift * 1000),
         forgot=engine.forgot,
+        table=copies.table,
     )
     runtime = Runtime(
         loop, node, transport, committer, lambda running: metrics.document(running, config)
     )
+    runtime.member_table, runtime.table = copies, copies.table and copies.table.reader()
+    copied = runtime.startup.progress
+    runtime.startup.progress = lambda: (copied(), node.life.copies.steps)
     if isinstance(engine, BoundedMemoryEngine):
-        engine.on_full = partial(_on_memory_full, node.state, engine.bytes_max)
+        engine.on_full = partial(_on_memory_full, runtime, engine.bytes_max)
     apply_limits(runtime, config)
+    forward_after_leaving(runtime, config)
     warn_of_others(config)
     if keys is not None:
         keys.follow(runtime)
@@ -144,8 +215,12 @@ def _hint_bytes(config: NodeConfig) -> int:
     return min(config.hint_bytes, int(config.memory_bytes_max * HINT_SHARE))
 
 
-def _on_memory_full(state: NodeState, bytes_max: int, is_full: bool) -> None:
-    state.memory_full = memory_full(state.settings.address, bytes_max) if is_full else None
+def _on_memory_full(runtime: Runtime, bytes_max: int, is_full: bool) -> None:
+    """Runs on the loop, or on the commit thread."""
+    state, startup = runtime.member.state, runtime.startup
+    state.memory_full = full = memory_full(state.settings.address, bytes_max) if is_full else None
+    if full and not startup.done:
+        startup.loop.call_soon_threadsafe(startup.out_of_memory, full.text)
 
 
 async def _listen(transport: ZeroMQTransport, address: str, timeout: float) -> str:

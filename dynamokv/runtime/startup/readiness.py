@@ -37,6 +37,8 @@ def all_linked(state: ProcessState, *, member: bool) -> bool:
     """Whether a process that is ready reaches all of its peers. ``member``: as in ``Startup``."""
     assert state.topology is not None
     peers = [one.node_id for one in state.topology.members]
+    if member and state.node_id not in peers:
+        return True  # it has left, and needs no links
     linked = (state.linked & state.greeted_by) - state.slow if member else state.linked
     return all(peer in linked or peer == state.node_id for peer in peers)
 
@@ -96,6 +98,12 @@ class Startup:
         else:
             log.error("the ring has refused this member: %s", text)
 
+    def out_of_memory(self, text: str) -> None:
+        """The memory has reached its bound. A join fails now, before its copy can be complete."""
+        if not self._ready.done():
+            error = JoinRefused(f"this member's share of the data does not fit: {text}")
+            self._ready.set_exception(error)
+
     def abort(self) -> None:
         """The process closes: end the wait."""
         self._ready.cancel()
@@ -115,8 +123,6 @@ class Startup:
                 return self._ready.result()
             if text := await self._refusal():
                 raise AuthenticationError(text)
-            if full := self.state.memory_full:
-                raise JoinRefused(f"this member's share of the data does not fit: {full.text}")
             now = self.loop.time()
             if progress != (progress := self.progress()):
                 progress_at = now

@@ -1,8 +1,8 @@
-"""Rejoining: a member in memory that was away for too long has lost its place. It joins again under
-a new id, and the application keeps its handle.
+"""Rejoining: a member that was away for too long has lost its place. It joins again under a new id,
+and the application keeps its handle.
 
-A member with a data directory never rejoins: it was removed on purpose, or its place was given
-away.
+A member with a data directory rejoins only under ``remove_after`` or ``leave_on_exit``. Otherwise
+it was removed on purpose, or its place was given away.
 """
 
 from __future__ import annotations

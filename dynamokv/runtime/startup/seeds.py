@@ -9,8 +9,8 @@ Rules:
     - A name with one address is used as it is. Its link looks it up (``transport/links.py``).
     - A name that has had several addresses stays shared, also while it has one. The others may be
       starting, and a process that took itself for the only one would found a ring alone.
-    - Members stop once they are ready, because the ring's record has all addresses then. Clients
-      continue.
+    - The only seed of hosts that all have the same settings is shared from the start, and looked up
+      often. If it moves to an empty host, the members must call there before that founds a ring.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from functools import partial
 from dynamokv import limits
 from dynamokv.addresses import spelled, split_address
 from dynamokv.protocol.effects import SeedResolved
+from dynamokv.protocol.membership.seeds import is_only_seed
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.runtime.timers import Background
 from dynamokv.transport.host_names import HostNames, literal
@@ -35,20 +36,15 @@ class SeedLookUps:
 
     Args:
         report: passes a change of addresses to the core.
-        is_needed: whether the process still needs its seeds.
     """
 
     def __init__(
-        self,
-        state: ProcessState,
-        names: HostNames,
-        report: Callable[[SeedResolved], None],
-        is_needed: Callable[[], bool],
+        self, state: ProcessState, names: HostNames, report: Callable[[SeedResolved], None]
     ) -> None:
         self._state = state
         self._names = names
         self._report = report
-        self._is_needed = is_needed
+        self._is_only = is_only_seed(state)
         seeds = [seed for seed in state.settings.seeds if not literal(split_address(seed)[0])]
         self._reported: dict[str, tuple[str, ...]] = {seed: (seed,) for seed in seeds}
         self._asked: set[str] = set()
@@ -64,9 +60,9 @@ class SeedLookUps:
 
     def _look_up(self) -> None:
         state, now = self._state, self._state.clock.monotonic()
-        if now < self._due or not self._is_needed():
+        if now < self._due:
             return
-        if state.up - {state.node_id}:
+        if state.up - {state.node_id} and not self._is_only:
             self._due = now + SETTLED_SECONDS
         for seed in self._reported.keys() - self._asked:
             self._asked.add(seed)
@@ -75,7 +71,7 @@ class SeedLookUps:
     def _update(self, seed: str) -> None:
         self._asked.discard(seed)
         found = processes(seed, self._names.known.get(split_address(seed)[0], ()))
-        is_shared = len(found) > 1 or self._reported[seed] != (seed,)
+        is_shared = self._is_only or len(found) > 1 or self._reported[seed] != (seed,)
         if found and is_shared and found != self._reported[seed]:
             self._reported[seed] = found
             self._report(SeedResolved(seed, found))

@@ -12,10 +12,14 @@ from pathlib import Path
 import pytest
 
 import dynamokv
+from dynamokv.config import NodeConfig
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import decode, encode
+from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.startup.member import open_node
 from dynamokv.runtime.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.types import NodeId
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
 from tests.support.ports import free_addresses
@@ -86,3 +90,26 @@ async def test_a_result_that_a_cancelled_task_did_not_take_is_disposed_of() -> N
         await task
     await until_async(lambda: disposed, "it is disposed of")
     assert disposed == ["store"]
+
+
+@pytest.mark.asyncio
+async def test_a_join_that_copies_no_rows_makes_progress_too() -> None:
+    first = await open_node(NodeConfig(partitions=8), 20.0)
+    seen: dict[object, None] = {}
+
+    def watch(member: Runtime) -> None:
+        scheduler = member.member.anti_entropy
+        on_equal = scheduler.on_equal
+
+        def noting(peer: NodeId, partition: int) -> bool:
+            if not member.state.owns_data:
+                seen[member.startup.progress()] = None
+            return on_equal(peer, partition)
+
+        scheduler.on_equal = noting
+
+    config = NodeConfig(partitions=8, seeds=(first.address,))
+    second = await open_node(config, 20.0, on_built=watch)
+    await second.close()
+    await first.close()
+    assert len(seen) >= 8

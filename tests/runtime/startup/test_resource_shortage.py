@@ -97,6 +97,7 @@ def test_it_opens_with_what_it_says_that_it_needs(
         opening(seed, tmp_path / "a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("opening", OPENINGS)
 def test_an_application_may_take_them_at_any_moment(
     opening: Opening, seed: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -131,6 +132,7 @@ def sweep(opening: Opening, seed: str, top: Path, numbers: range) -> None:
     assert {*outcomes} == {False, True}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("opening", [*OPENINGS, join_async, connect_async])
 def test_with_any_number_of_threads(opening: Opening, seed: str, tmp_path: Path) -> None:
     for number in range(20):
@@ -176,6 +178,7 @@ else:
 """
 
 
+@pytest.mark.slow
 def test_with_little_memory() -> None:
     outcomes = []
     for mebibytes in (0, 10, 20, 30, 40, 1000):
@@ -206,6 +209,7 @@ print(outcomes[0], outcomes[-1])
 """
 
 
+@pytest.mark.slow
 def test_a_thread_that_has_no_memory_to_begin_is_refused() -> None:
     """Python itself would wait for it for ever."""
     command = [sys.executable, "-c", THREADS]

@@ -11,7 +11,9 @@ import pytest
 
 import dynamokv
 from dynamokv.protocol.effects import SeedResolved
+from dynamokv.protocol.process_state import Settings
 from dynamokv.runtime.startup import seeds
+from dynamokv.runtime.startup.client import client_state
 from dynamokv.runtime.startup.seeds import SeedLookUps, processes
 from dynamokv.runtime.timers import Background
 from dynamokv.transport.host_names import HostNames
@@ -38,19 +40,19 @@ def test_a_process_has_one_address_in_each_family(
 class Process:
     """What the look-ups need of a process's state."""
 
-    def __init__(self, *names: str) -> None:
+    def __init__(self, *names: str, finds_address: bool = False) -> None:
         self.loop = asyncio.get_running_loop()
         self.background = Background(self.loop)
         self.names: dict[str, list[str]] = {}
         self.asked: dict[str, int] = defaultdict(int)
         self.told: list[SeedResolved] = []
-        self.done = False
         self.node_id = b"me"
         self.up = {b"me"}
         self.clock = time
-        self.settings = dynamokv.NodeConfig(seeds=names)
+        self.settings = Settings(seeds=names, finds_address=finds_address)
+        self.seeds = dict.fromkeys(names)
         host_names = HostNames(self.loop, self.look_up)
-        look_ups = SeedLookUps(self, host_names, self.told.append, lambda: not self.done)
+        look_ups = SeedLookUps(self, host_names, self.told.append)
         look_ups.start(self.background)
 
     def look_up(self, host: str) -> list[str]:
@@ -91,16 +93,14 @@ async def test_the_core_hears_of_each_change_once() -> None:
 
 
 @pytest.mark.asyncio
-async def test_look_ups_stop_when_seeds_are_not_needed() -> None:
-    process = Process("service.test:1")
-    await process.asked_again("service.test")
-    process.done = True
-    asked = process.asked["service.test"]
-    other = Process("other.test:1")
-    await other.asked_again("other.test")
-    assert process.asked["service.test"] <= asked + 1, "one may have been under way"
-    for each in (process, other):
-        each.background.stop()
+async def test_the_only_seed_of_equal_hosts_is_followed_closely() -> None:
+    process = Process("service.test:1", finds_address=True)
+    process.up.add(b"member")
+    for number in ("10.0.0.1", "10.0.0.2"):
+        process.names["service.test"] = [number]
+        await process.asked_again("service.test")
+    assert [told.addresses for told in process.told] == [("10.0.0.1:1",), ("10.0.0.2:1",)]
+    process.background.stop()
 
 
 @pytest.mark.asyncio
@@ -116,7 +116,5 @@ async def test_look_ups_continue_while_a_member_is_reachable(
     process.background.stop()
 
 
-def test_only_clients_need_seeds_after_their_start() -> None:
-    with dynamokv.join("127.0.0.1:0", partitions=8) as kv, dynamokv.connect([kv.address]) as client:
-        assert not kv._session.running()._needs_seeds()
-        assert client._session.running()._needs_seeds()
+def test_a_worker_leaves_the_look_ups_to_its_member() -> None:
+    assert not client_state(dynamokv.NodeConfig(seeds=("service.test:1",))).seeds

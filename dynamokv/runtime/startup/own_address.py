@@ -1,0 +1,140 @@
+"""Address discovery: a member finds its own address from its seeds, so that all hosts of a ring can
+have the same settings. The kernel is asked, and no packet is sent.
+
+Rules:
+    - A seed that is an address of this machine is this member. Any other machine takes the address
+      from which it reaches the seeds. If several addresses qualify, none is guessed.
+    - Names and routes may appear after the process has started, so it waits for them.
+    - Many systems resolve their own host name to a loopback address, which peers cannot reach.
+      The member then listens at all addresses, and advertises the name.
+    - If all seeds have been given with ports, and run on this machine already, the member is a
+      further one beside them, at a free loopback port.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import socket
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+from dynamokv.addresses import DEFAULT_PORT, FREE_PORT, is_auto, is_loopback, split_address
+from dynamokv.classes import NamedTuple
+from dynamokv.config import NodeConfig
+from dynamokv.errors import ConfigError, JoinTimeout
+from dynamokv.runtime.startup import seeds
+from dynamokv.transport.host_names import HostNames
+
+
+class OwnAddress(NamedTuple):
+    """The address to bind, and the one to advertise if it differs."""
+
+    bind: str
+    advertise: str | None = None
+
+
+async def find(config: NodeConfig, names: HostNames, timeout: float) -> OwnAddress:
+    """The address of a member with these settings.
+
+    Raises:
+        ConfigError: several addresses could be meant.
+        JoinTimeout: no seed has an address to which this machine has a route.
+    """
+    if not is_auto(config.address):
+        return OwnAddress(config.address)
+    port = split_address(config.address)[1]
+    try:
+        async with asyncio.timeout(timeout):
+            while True:
+                if found := choose(await _resolved(config.seeds, names), port):
+                    return found
+                await asyncio.sleep(seeds.SEEKING_SECONDS)
+    except TimeoutError:
+        raise JoinTimeout(
+            f"this member could not find its own address within {timeout} s, because none of the "
+            f"seeds {', '.join(config.seeds)} resolves to an address that this host has a route "
+            "to: check the names and the network. A Kubernetes service needs "
+            "publishNotReadyAddresses"
+        ) from None
+
+
+async def _resolved(given: Sequence[str], names: HostNames) -> dict[str, tuple[str, ...]]:
+    numbers = await asyncio.gather(*(names.find(split_address(seed)[0]) for seed in given))
+    return {seed: seeds.processes(seed, found) for seed, found in zip(given, numbers, strict=True)}
+
+
+def choose(resolved: Mapping[str, Sequence[str]], port: int) -> OwnAddress | None:
+    """The address of this member, given the IP addresses and ports that each seed stands for. None
+    if there is none yet. ``port``: of a member that is no seed; 0 for that of the seeds."""
+    everyone = sorted({address for found in resolved.values() for address in found})
+    own = [address for address in everyone if _is_own(address)]
+    if not port and own == everyone and any(map(_is_in_use, own)):
+        return OwnAddress(FREE_PORT)
+    for seed, found in resolved.items():
+        if found and all(map(_is_loopback, found)) and _is_this_host(seed):
+            return OwnAddress(f"0.0.0.0:{split_address(seed)[1]}", advertise=seed)
+    remote = [address for address in everyone if not _is_loopback(address)]
+    if own := [address for address in own if address in (remote or everyone)]:
+        return _only(own, "are seeds")
+    ports = {split_address(seed)[1] for seed in resolved}
+    port = port or (ports.pop() if len(ports) == 1 else DEFAULT_PORT)
+    return _only(_sources(remote, port), "lead to the seeds")
+
+
+def _only(addresses: Collection[str], why: str) -> OwnAddress | None:
+    if len(addresses) > 1:
+        raise ConfigError(
+            f"several addresses of this host {why}: {', '.join(sorted(addresses))}. Choose the one "
+            "of this member with the setting address, or with DYNAMOKV_ADDRESS"
+        )
+    return next(map(OwnAddress, addresses), None)
+
+
+def _is_loopback(address: str) -> bool:
+    return is_loopback(split_address(address)[0])
+
+
+def _is_this_host(seed: str) -> bool:
+    name = socket.gethostname().lower()
+    return split_address(seed)[0].partition(".")[0] == name.partition(".")[0]
+
+
+def _is_own(address: str) -> bool:
+    host, port = split_address(address)
+    try:
+        with _socket_for(host, socket.SOCK_DGRAM) as probe:
+            probe.bind((host, 0))
+            # With ``ip_nonlocal_bind``, any address can be bound, but only an own one connects.
+            probe.connect((host, port))
+    except OSError:
+        return False
+    return True
+
+
+def _is_in_use(address: str) -> bool:
+    host, port = split_address(address)
+    try:
+        with _socket_for(host, socket.SOCK_STREAM) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind((host, port))
+    except OSError as error:
+        return error.errno == errno.EADDRINUSE
+    return False
+
+
+def _sources(targets: Iterable[str], port: int) -> set[str]:
+    """The addresses from which this machine reaches these targets, with this port."""
+    found = set[str]()
+    for host, target_port in map(split_address, targets):
+        try:
+            with _socket_for(host, socket.SOCK_DGRAM) as probe:
+                probe.connect((host, target_port))  # only chooses a route
+                source = probe.getsockname()[0]
+        except OSError:
+            continue
+        found.add(f"[{source}]:{port}" if ":" in source else f"{source}:{port}")
+    return found
+
+
+def _socket_for(host: str, kind: int) -> socket.socket:
+    return socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind)

@@ -1,0 +1,105 @@
+"""Setting data aside: a member that has lost its place empties its data directory, so that it can
+join again as a new member. The old store is kept in the folder ``removed``, for an operator.
+
+Rules:
+    - Only the latest old store is kept, so the space is bounded.
+    - The files move to ``removed.tmp`` first. While that folder exists, the store is not opened:
+      the next start finishes what a crash has interrupted.
+    - Of the built-in engine, only its own files move. A custom engine owns its whole directory,
+      apart from the member's locks, sockets and key files.
+    - The addresses of the ring are kept too. A new member without other seeds asks them, so that it
+      does not found a ring of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from dynamokv.config import NodeConfig
+from dynamokv.errors import StorageError
+from dynamokv.storage.files import LOCK_NAME, DirectoryLock, RealFiles, owner_of
+from dynamokv.storage.lsm.file_names import DAMAGED, UNNUMBERED, is_ours
+
+REMOVED: Final = "removed"
+UNFINISHED: Final = "removed.tmp"
+ADDRESSES: Final = "ADDRESSES"
+
+_STAYING: Final = (LOCK_NAME, REMOVED, UNFINISHED, "lost+found")
+_STAYING_SUFFIXES: Final = (".lock", ".sock", ".stamp")
+
+
+def set_aside(config: NodeConfig, addresses: Iterable[str] | None = None) -> None:
+    """Move the closed store away. Without the ring's ``addresses``, only finish an earlier move.
+
+    Raises:
+        DataDirLocked: the store is open.
+        StorageError: the files cannot be moved.
+    """
+    directory = config.data_dir
+    if directory is None or (addresses is None and owner_of(directory / UNFINISHED) is None):
+        return
+    try:
+        lock = DirectoryLock(directory, labelled=False)
+        try:
+            with closing(RealFiles()) as files:
+                if addresses is not None:
+                    _begin(files, directory / UNFINISHED, addresses)
+                _finish(files, directory, config)
+        finally:
+            lock.release()
+    except OSError as error:
+        raise StorageError(
+            f"the old data of a removed member cannot be set aside in {directory}: "
+            f"{error.strerror}; start with an empty data directory"
+        ) from error
+
+
+def former_ring(config: NodeConfig) -> list[str]:
+    """The addresses of the ring that removed the last member of this directory, if there is one."""
+    if config.data_dir is None:
+        return []
+    try:
+        return (config.data_dir / REMOVED / ADDRESSES).read_text(errors="replace").split()
+    except OSError:
+        return []
+
+
+def _begin(files: RealFiles, target: Path, addresses: Iterable[str]) -> None:
+    _delete(target.with_name(REMOVED))  # first, to make room
+    files.make_dir(target)
+    with closing(files.open_append(target / ADDRESSES)) as file:
+        file.append_synced("".join(f"{address}\n" for address in addresses).encode())
+
+
+def _finish(files: RealFiles, directory: Path, config: NodeConfig) -> None:
+    target = directory / UNFINISHED
+    for name in files.list_dir(directory):
+        if _is_of_store(directory / name, config):
+            files.replace(directory / name, target / name)
+    files.sync_dir(target)
+    files.sync_dir(directory)
+    _delete(directory / REMOVED)
+    files.replace(target, directory / REMOVED)
+    files.sync_dir(directory)
+
+
+def _delete(path: Path) -> None:
+    """Without ``shutil``, which every member would have to import for it."""
+    if path.is_dir() and not path.is_symlink():
+        for entry in path.iterdir():
+            _delete(entry)
+        path.rmdir()
+    else:
+        path.unlink(missing_ok=True)
+
+
+def _is_of_store(path: Path, config: NodeConfig) -> bool:
+    name = path.name.removesuffix(DAMAGED)
+    if config.engine is None:
+        return name in UNNUMBERED or is_ours(name)
+    keys = (file.resolve() for file in (config.secret_file, config.authorized_keys) if file)
+    holds_keys = any(file.is_relative_to(path.resolve()) for file in keys)
+    return not (name in _STAYING or name.endswith(_STAYING_SUFFIXES) or holds_keys)

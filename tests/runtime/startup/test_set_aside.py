@@ -1,0 +1,134 @@
+"""A member that has lost its place sets its data aside, and joins as a new one."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import pytest
+
+import dynamokv
+from dynamokv import NodeConfig
+from dynamokv.protocol.effects import Send
+from dynamokv.ring.record import MemberState
+from dynamokv.runtime.startup.member import open_engine
+from dynamokv.runtime.startup.set_aside import former_ring, set_aside
+from dynamokv.storage.files import RealFiles
+from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.wire.messages import ChangeRequest
+from tests.support.ports import free_addresses
+from tests.waiting import until
+
+SETTINGS = {"durability": "os", "n": 2, "remove_after": 1}
+
+
+def store_with(directory, value):
+    engine = LSMEngine(directory)
+    engine.apply([(b"key", value)], sync=True)
+    engine.close()
+
+
+def value_in(directory):
+    engine = open_engine(NodeConfig(data_dir=directory))
+    try:
+        return engine.get(b"key")
+    finally:
+        engine.close()
+
+
+def test_only_the_latest_store_is_kept_and_other_files_stay(tmp_path):
+    config = NodeConfig(data_dir=tmp_path)
+    (tmp_path / "db.sqlite3").write_text("of the application")
+    assert former_ring(config) == []
+    for value in (b"first", b"second"):
+        store_with(tmp_path, value)
+        set_aside(config, ["a:1", "b:1"])
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["LOCK", "db.sqlite3", "removed"]
+    assert (value_in(tmp_path), value_in(tmp_path / "removed")) == (None, b"second")
+    assert former_ring(config) == ["a:1", "b:1"]
+
+
+def test_the_next_start_finishes_an_interrupted_move(tmp_path, monkeypatch):
+    store_with(tmp_path, b"old")
+    moved, replace = [], RealFiles.replace
+
+    def only_one(files, source, target):
+        if moved:
+            raise OSError(5, "Input/output error")
+        moved.append(replace(files, source, target))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(RealFiles, "replace", only_one)
+        with pytest.raises(dynamokv.StorageError, match="cannot be set aside"):
+            set_aside(NodeConfig(data_dir=tmp_path), ["a:1"])
+    assert (value_in(tmp_path), value_in(tmp_path / "removed")) == (None, b"old")
+
+
+def test_a_custom_engine_owns_all_but_the_files_of_the_member(tmp_path):
+    for name in ("000003.sst", "MEMBER.lock", "secret"):
+        (tmp_path / name).touch()
+    config = NodeConfig(data_dir=tmp_path, engine=LSMEngine, secret_file=tmp_path / "secret")
+    set_aside(config, [])
+    assert {path.name for path in (tmp_path / "removed").iterdir()} == {"000003.sst", "ADDRESSES"}
+
+
+@pytest.fixture
+def first(tmp_path):
+    with dynamokv.join(data_dir=tmp_path / "a", **SETTINGS) as kv:
+        kv.put("key", "value")
+        yield kv
+
+
+@pytest.mark.slow
+def test_a_member_is_removed_without_an_operator_and_returns_as_a_new_one(first, tmp_path):
+    with dynamokv.join(seeds=[first.address], data_dir=tmp_path / "b", **SETTINGS):
+        with dynamokv.join(seeds=[first.address], data_dir=tmp_path / "c", **SETTINGS) as away:
+            old = away.node_id
+            until(lambda: all(it["voter"] for it in away.status()["members"].values()), "all vote")
+        until(lambda: old not in first.status()["members"], "it is removed", 60)
+        # Without seeds, it would found a ring if it had not kept the addresses.
+        with dynamokv.join(data_dir=tmp_path / "c", **SETTINGS) as back:
+            until(lambda: back.node_id in first.status()["members"], "it has joined", 60)
+            until(lambda: back.status()["healthy"], "it has its links")
+            assert back.get("key", timeout=30) == "value"
+    assert (tmp_path / "c" / "removed" / "CURRENT").exists()
+
+
+@pytest.mark.slow
+def test_seeds_that_have_all_left_return_to_their_ring(tmp_path):
+    seeds = sorted(free_addresses(2))
+    settings = {"seeds": seeds, "n": 1, "durability": "os", "timeout": 60}
+
+    def start(address):
+        return dynamokv.join(address, data_dir=tmp_path / address, remove_after=600, **settings)
+
+    with ThreadPoolExecutor(2) as pool, ExitStack() as stack:
+        both = [stack.enter_context(it) for it in pool.map(start, seeds)]
+        stays = stack.enter_context(dynamokv.join(data_dir=tmp_path / "stays", **settings))
+        stays.put("key", "value")
+        for seed in both:
+            seed.leave(timeout=60)
+            seed.close()
+        for seed in [stack.enter_context(it) for it in pool.map(start, seeds)]:
+            assert seed.status()["cluster_id"] == stays.status()["cluster_id"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_member_that_kept_running_joins_again_under_the_same_handle(first, tmp_path, shared):
+    def get_lost(runtime):
+        """The ring gives up a member that says so, as it does one behind a cut."""
+        member = runtime.host.member if shared else runtime
+        goodbye = ChangeRequest(0, member.node_id, MemberState.LOST)
+        member.executor.perform([Send(bytes.fromhex(first.node_id), goodbye)])
+        member.flush()
+
+    folder = tmp_path / "b"
+    with dynamokv.join(seeds=[first.address], data_dir=folder, shared=shared, **SETTINGS) as kv:
+        old = kv.node_id
+        kv._session.view(get_lost)
+        until(lambda: kv.node_id != old, "it has joined again", 60)
+        until(lambda: kv.status()["healthy"], "it has its links")
+        assert kv.get("key", timeout=30) == "value"
+        until(lambda: {*first.status()["members"]} == {first.node_id, kv.node_id}, "it is known")
+    assert (folder / "removed" / "CURRENT").exists()
