@@ -95,7 +95,8 @@ if _typing.TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        if name not in __all__:
+        # Python also asks for submodules here, and the imports below precede ``__all__``.
+        if name not in globals().get("__all__", ()):
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         with _explained():
             from dynamokv.api import public

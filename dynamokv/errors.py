@@ -3,7 +3,7 @@
 The base class shows where the problem is: ``UsageError`` in the call, ``QuorumError`` in the ring,
 ``StorageError`` on a disk. The docstring of each class says whether the operation may have been
 applied. Exceptions of the libraries underneath (``zmq.ZMQError``, ``cbor2.CBORDecodeError``,
-``OSError`` of dynamokv's files) never reach a caller.
+``OSError`` of dynamokv's files) never reach a caller. A message is always one line.
 """
 
 from __future__ import annotations
@@ -12,8 +12,19 @@ from collections.abc import Sequence
 from typing import Any
 
 
+def one_line(text: str) -> str:
+    """The text with line breaks and other control characters escaped. Messages quote keys and
+    names that may come from an application's users, who must not forge lines of its log."""
+    if text.isprintable():
+        return text
+    return "".join(it if it.isprintable() else repr(it)[1:-1] for it in text)
+
+
 class DynamoKVError(Exception):
     """Base class of all exceptions that dynamokv raises."""
+
+    def __str__(self) -> str:
+        return one_line(super().__str__())
 
 
 class UsageError(DynamoKVError, ValueError):
@@ -84,7 +95,7 @@ class QuorumError(DynamoKVError):
         text = f"{self.summary}: needed {self.needed}, got {self.got}"
         if self.failed:
             text += f"; failed: {', '.join(self.failed)}"
-        return f"{text}; {self.detail}" if self.detail else text
+        return one_line(f"{text}; {self.detail}" if self.detail else text)
 
 
 class Unavailable(QuorumError):
@@ -187,7 +198,7 @@ class JoinTimeout(JoinError, TimeoutError):
     """Joining or connecting to the ring did not finish within the timeout."""
 
     def __str__(self) -> str:
-        return str(self.args[0]) if self.args else "no ring answered in time"
+        return one_line(str(self.args[0])) if self.args else "no ring answered in time"
 
 
 class ResourceExhausted(JoinError):
@@ -217,7 +228,7 @@ class ChangeRefused(ChangeError):
 
 class ChangeTimeout(ChangeError, TimeoutError):
     """A membership change, such as ``leave`` or ``remove``, did not finish within the timeout. The
-    change continues in the background; the message says what it is waiting for."""
+    message says whether the change continues in the background, and what it is waiting for."""
 
 
 class HandleError(DynamoKVError):

@@ -121,6 +121,15 @@ two at this number."""
 LOCAL_COPIES_BYTES_MAX: Final = 32 * MiB
 """Their records together. A member keeps the watched records of eight such handles."""
 
+READ_LEASE_SECONDS: Final = 0.5
+"""The default term of a read lease. Writes wait a little longer for a holder that has died."""
+
+READ_LEASE_IDLE_SECONDS: Final = 60
+"""A member keeps its read leases for so long after its last read."""
+
+READ_TABLE_BYTES: Final = 64 * MiB
+"""The default size of the table that holds a member's copies under read leases."""
+
 CALLS_AT_ONCE: Final = 128
 CALLS_AT_ONCE_BYTES: Final = 4 * MiB
 """Calls of one process in flight before others wait. Large calls are limited by their bytes."""
@@ -242,6 +251,10 @@ HOST_NAMES_MAX: Final = 2 * MEMBERS_MAX
 
 CLOSE_SECONDS_MAX: Final = 2.0
 """A close ends within this time, whatever the peers do."""
+
+LEAVE_ON_EXIT_SECONDS: Final = 20.0
+"""Under ``leave_on_exit``, a close takes at most this much longer. gunicorn and Kubernetes kill a
+process 30 seconds after they have told it to stop."""
 
 # --- storage --------------------------------------------------------------------------------------
 

@@ -4,6 +4,8 @@ A signal handler may interrupt an application thread that is logging, and so hol
 logging handler. If the signal handler calls a member, and the library's thread logs before it
 answers, the two threads deadlock. So a thread of the library waits for such a lock only briefly.
 After that, a separate thread writes the record.
+
+A message is always one line, whatever the keys and the errors in it contain.
 """
 
 from __future__ import annotations
@@ -14,6 +16,8 @@ from contextlib import ExitStack
 from functools import cache
 from typing import Final
 
+from dynamokv.errors import one_line
+from dynamokv.interrupts import ignoring, raise_interrupt
 from dynamokv.threads import OwnThread, on_own_thread
 
 LOCK_TIMEOUT_SECONDS: Final = 0.05
@@ -33,8 +37,10 @@ class _Logger(logging.Logger):
             elif not self._write_if_unlocked(record):
                 OwnThread("dynamokv-log", super().callHandlers, record).start()
         except BaseException as error:
-            if not isinstance(error, Exception) and not on_own_thread():
-                raise
+            if not on_own_thread():
+                raise_interrupt(error)
+                if not isinstance(error, Exception):
+                    raise
             # An application's logging handler has failed: drop the record, keep the member running.
             logging.Handler().handleError(record)
 
@@ -56,7 +62,15 @@ def get_logger(name: str) -> logging.Logger:
     logger = logging.getLogger(name)
     if type(logger) is logging.Logger:  # keep a class that the application has set
         logger.__class__ = _Logger
+    logger.addFilter(_escape)
     return logger
+
+
+def _escape(record: logging.LogRecord) -> bool:
+    with ignoring(Exception):  # the handler reports an argument that cannot be formatted
+        if not (message := record.getMessage()).isprintable():
+            record.msg, record.args = one_line(message), ()
+    return True
 
 
 def _handlers(logger: logging.Logger) -> Iterator[logging.Handler]:

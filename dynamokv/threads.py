@@ -11,7 +11,6 @@ suspends them.
 
 from __future__ import annotations
 
-import os
 import sys
 import threading
 from collections.abc import Callable
@@ -19,6 +18,7 @@ from contextlib import suppress
 from mmap import mmap
 from typing import Any, Final
 
+from dynamokv import forks
 from dynamokv.errors import UsageError
 
 START_BYTES: Final = 12 << 20
@@ -75,6 +75,7 @@ def check_may_wait() -> None:
         )
 
 
+@forks.in_child
 def _forget_parent() -> None:
     """A forked child runs none of these threads, and may reuse their identifiers."""
     _own.clear()
@@ -107,6 +108,3 @@ def _suspend(target: Any) -> None:
             target.switch()
     finally:
         greenlet.settrace(previous)
-
-
-os.register_at_fork(after_in_child=_forget_parent)

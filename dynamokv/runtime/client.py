@@ -20,6 +20,7 @@ from functools import partial
 from typing import Any, Final
 
 from dynamokv import limits
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.protocol.client import Attempt, ClientNode
 from dynamokv.runtime.direct import DirectRuntime, Unfinished
 from dynamokv.runtime.greenlets import is_patched
@@ -32,7 +33,7 @@ from dynamokv.wire.message_size import message_bytes
 
 _new: Final = tuple.__new__
 
-_SUCCESSES: Final = frozenset({m.GetDone, m.PutDone, m.AtomicDone})
+SUCCESSES: Final = frozenset({m.GetDone, m.PutDone, m.AtomicDone})
 
 REQUEST_BYTES_MAX: Final = PART_BYTES // 2
 """Larger requests go through the loop, whose flow control counts their bytes."""
@@ -65,10 +66,17 @@ class ClientRuntime(DirectRuntime):
         self._tag = self._head = b""
 
     def on_ready(self) -> None:
+        self._learn_tag()
+        super().on_ready()
+
+    def on_new_ring(self) -> None:
+        self._learn_tag()
+        super().on_new_ring()
+
+    def _learn_tag(self) -> None:
         assert self.state.topology is not None
         self._tag = frames.tag_of(self.state.topology.cluster_id)
         self._head = frames.head(self._tag, frames.NO_SENDER)
-        super().on_ready()
 
     # --- on the calling thread --------------------------------------------------------------------
 
@@ -107,7 +115,7 @@ class ClientRuntime(DirectRuntime):
         if frame is None or not frame.startswith(frames.head(self._tag, attempt.owners[0])):
             return None
         messages = _messages(line, frame)
-        if len(messages) == 1 and type(messages[0]) in _SUCCESSES and messages[0].id == attempt.id:
+        if len(messages) == 1 and type(messages[0]) in SUCCESSES and messages[0].id == attempt.id:
             return messages[0]
         return None
 
@@ -147,10 +155,5 @@ def _messages(line: Line, frame: bytes) -> list[Any]:
     try:
         return line.messages(frame)
     except ValueError as error:
-        first = error.__cause__ or error
-    try:
-        line.messages(frame)
-    except ValueError:
+        raise_interrupt(error)
         return []
-    # The frame is fine. A signal handler has raised this, and the application must get it.
-    raise first

@@ -92,6 +92,7 @@ class CommitQueue:
         self.release: Callable[[list[After]], None] = lambda _: None
         self.change_listener: ChangeListener | None = None
         self.watched: Collection[bytes] = ()
+        self.on_stage: Callable[[Staged], None] | None = None
         self.commits = 0
         self.failures = 0
         self.last_error = ""
@@ -141,6 +142,8 @@ class CommitQueue:
         staged = Staged(rows)
         self._rows += staged
         self._newest.update(staged)
+        if self.on_stage is not None:
+            self.on_stage(staged)
         return staged
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:

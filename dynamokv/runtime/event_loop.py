@@ -53,8 +53,11 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 if sys.platform == "linux" and KEEPS_GIL:
     import ctypes
 
-    _EVENT: Final = Struct("=Ii4x" if os.uname().machine == "x86_64" else "@I0Qi0Q")
-    """``struct epoll_event``: the events, and a union with the descriptor. x86-64 packs it."""
+    _IS_X86: Final = os.uname().machine.endswith(("86", "86_64"))
+    """Only the family counts: under ``setarch``, the word size is not that of this process."""
+
+    _EVENT: Final = Struct("=Ii4x" if _IS_X86 else "@I0Qi0Q")
+    """``struct epoll_event``: the events, and a union with the descriptor. x86 packs it."""
 
     _NOT_READ: Final = ~select.EPOLLIN
     _NOT_WRITE: Final = ~select.EPOLLOUT

@@ -102,6 +102,10 @@ class Listener(Protocol):
 
     def on_ready(self) -> None: ...
 
+    def on_new_ring(self) -> None:
+        """This process belongs to another ring than before."""
+        ...
+
     def on_join_failed(self, reason: int, text: str) -> None:
         """The ring refused this process permanently."""
         ...
@@ -169,6 +173,8 @@ class Executor:
                 effect.peer, m.StatusReply(effect.id, listener.describe())
             ),
             e.Ready: lambda _: listener.on_ready(),
+            e.NewRing: self._on_new_ring,
+            e.AskAnyRing: lambda effect: self._send_untagged(*effect),
             e.JoinFailed: lambda effect: listener.on_join_failed(effect.reason, effect.text),
             e.Report: self._report,
             e.Requeue: lambda effect: self.step(effect.event),
@@ -181,6 +187,10 @@ class Executor:
             }
             if committer.stream_jobs is not None:
                 self._handlers |= committer.stream_jobs.handlers
+
+    def handle(self, kind: type[Any], handler: Callable[[Any], None]) -> None:
+        """Carry out a further kind of effect."""
+        self._handlers[kind] = handler
 
     @property
     def pending(self) -> bool:
@@ -278,10 +288,11 @@ class Executor:
         try:
             if sender is None:
                 tag, sender = frames.read_head(frame)
-                if tag != self._tag and tag != frames.NO_TAG and self._tag != frames.NO_TAG:
+                untagged = tag != self._tag or tag == frames.NO_TAG
+                # A client reads the topology of another ring, which may have replaced its own.
+                if untagged and frames.NO_TAG not in (tag, self._tag) and self.core.state.node_id:
                     self._refuse_other_cluster(source)
                     return
-                untagged = tag == frames.NO_TAG or self._tag == frames.NO_TAG
                 if not untagged and len(self._senders) < limits.MEMBERS_MAX:
                     self._senders[frame[: frames.HEAD_BYTES]] = sender
             messages = self._read(frame)
@@ -347,9 +358,11 @@ class Executor:
             "refused a message from a process of another ring (this ring is %r): check its seeds",
             cluster,
         )
+        self._send_untagged(source, m.WrongCluster(cluster))
+
+    def _send_untagged(self, peer: bytes, message: Message) -> None:
         head = frames.head(frames.NO_TAG, self._sender)
-        message = m.WrongCluster(cluster)
-        self.transport.send(source, frames.encode_frame(head, [message]))
+        self.transport.send(peer, frames.encode_frame(head, [message]))
 
     def _send(self, peer: bytes, message: Message) -> None:
         self._outbox.setdefault(peer, []).append(message)
@@ -391,6 +404,11 @@ class Executor:
             return
         for message in messages:
             self.step(e.Undelivered(peer, message))
+
+    def _on_new_ring(self, _: e.NewRing) -> None:
+        self.forget_ring()
+        self._learn_tag()
+        self.listener.on_new_ring()
 
     def forget_ring(self) -> None:
         """The peer may belong to another ring now, whose tag is learned from its topology."""

@@ -24,6 +24,7 @@ from _socket import socket  # gevent replaces the one of ``socket``
 from pathlib import Path
 from weakref import WeakSet
 
+from dynamokv import forks
 from dynamokv.config import split_address
 from dynamokv.transport.links import local_sockets
 from dynamokv.transport.zeromq import ZeroMQTransport, endpoints
@@ -44,6 +45,7 @@ def watch(transport: ZeroMQTransport) -> None:
     _transports.add(transport)
 
 
+@forks.in_child
 def _drop_copies() -> None:
     listening: set[int] = set()
     connected: set[tuple[str, int]] = set()
@@ -124,9 +126,4 @@ def _is_of_a_store(path: Path, stores: set[str]) -> bool:
     from dynamokv.storage.files import LOCK_NAME
     from dynamokv.storage.lsm import file_names
 
-    return path.name in (LOCK_NAME, file_names.CURRENT, file_names.RESERVE) or file_names.is_ours(
-        path.name
-    )
-
-
-os.register_at_fork(after_in_child=_drop_copies)
+    return path.name in (LOCK_NAME, *file_names.UNNUMBERED) or file_names.is_ours(path.name)

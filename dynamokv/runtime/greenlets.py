@@ -8,7 +8,6 @@ start its loop, and Django would refuse every database query as a call from asyn
 from __future__ import annotations
 
 import asyncio
-import os
 import selectors
 import sys
 import threading
@@ -18,6 +17,7 @@ from functools import cache
 from typing import Any
 from weakref import WeakSet
 
+from dynamokv import forks
 from dynamokv.runtime import event_loop
 
 _other_loop: dict[Any, asyncio.AbstractEventLoop | None] = {}
@@ -63,14 +63,12 @@ def _swap(greenlet: Any) -> None:
         _other_loop[greenlet] = running
 
 
+@forks.in_child
 def _forget_parent() -> None:
     """The hub of a forked child would spin on the parent's descriptors, which nothing reads."""
     _other_loop.clear()
     while _selectors:
         _selectors.pop().close()
-
-
-os.register_at_fork(after_in_child=_forget_parent)
 
 
 def is_beside(loop: asyncio.AbstractEventLoop) -> bool:

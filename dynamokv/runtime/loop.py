@@ -9,11 +9,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from dynamokv import limits
 from dynamokv.logs import get_logger
+from dynamokv.ports import CopyReader
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.runtime.calls.pending import Calls
@@ -30,6 +31,7 @@ from dynamokv.wire.messages import JoinReason
 if TYPE_CHECKING:
     from dynamokv.protocol.node import Node
     from dynamokv.runtime.committer import Committer
+    from dynamokv.runtime.read_table.files import MemberTable
 
 log = get_logger("dynamokv.runtime")
 
@@ -43,7 +45,13 @@ class Runtime:
 
     Attributes:
         member: the core, of a member only.
+        table: the copies that this process's callers read in their own threads, if there are any.
+        member_table: the table that the core writes, of a member only.
+        has_lost_place: the ring has removed this member while it was away.
+        before_close: runs first when the application closes this process, while it still serves.
         on_place_lost: called if the ring has removed this member while it was away.
+        on_ring_lost: called if the ring was founded again, and this process follows the new one.
+        client: runs the calls of a member that has left (``forwarding``).
         keys_error: why a changed key file was rejected; empty if there is no error.
     """
 
@@ -61,8 +69,14 @@ class Runtime:
         self.committer = committer
         self.background = Background(loop)
         self.closed = False
+        self.table: CopyReader | None = None
+        self.member_table: MemberTable | None = None
         self.on_place_lost: Callable[[], None] | None = None
+        self.on_ring_lost: Callable[[], None] = lambda: None
+        self.has_lost_place = False
+        self.before_close: Callable[[], Awaitable[None]] | None = None
         self.keys_error = ""
+        self.client: Runtime | None = None
         self._describe = describe
         self.startup = Startup(loop, core, member=committer is not None, refusal=self._why_refused)
         self.timer = Timer(loop, self._tick)
@@ -93,6 +107,17 @@ class Runtime:
     def node_id(self) -> NodeId:
         return self.state.node_id
 
+    @property
+    def before_close_seconds(self) -> float:
+        """The longest time that ``before_close`` takes."""
+        return 0.0 if self.before_close is None else limits.LEAVE_ON_EXIT_SECONDS
+
+    def when_place_is_lost(self, callback: Callable[[], None]) -> None:
+        """Set ``on_place_lost``, and call it if that has happened during the start."""
+        self.on_place_lost = callback
+        if self.has_lost_place:
+            callback()
+
     def told(self, part: str) -> dict[str, Any] | None:
         """The shared member's last status or metrics reply; None without a shared member."""
         return None
@@ -106,20 +131,26 @@ class Runtime:
             JoinTimeout: no member admitted this process within ``timeout`` seconds.
             JoinError: a member refused this process, and said why.
         """
+        self.begin()
+        await self.startup.wait(timeout)
+
+    def begin(self) -> None:
+        """``start``, without the wait."""
         self.background.watch_lag()
         self.executor.perform(self.core.start())
         self.flush()
-        seeds = SeedLookUps(self.state, self.transport.names, self._on_seed, self._needs_seeds)
-        seeds.start(self.background)
-        await self.startup.wait(timeout)
+        SeedLookUps(self.state, self.transport.names, self._on_seed).start(self.background)
 
     async def close(self) -> None:
         """Stop within ``CLOSE_SECONDS_MAX``, whatever the peers and the disk do."""
         if self.closed:
             return
         self.closed = True
+        self._leave_table()
         deadline = self.loop.time() + limits.CLOSE_SECONDS_MAX * 0.75
         self.calls.close()
+        if self.client is not None:
+            await self.client.close()
         if self.committer is not None and self.startup.done:
             await self._hand_over(deadline)
         self.background.stop()
@@ -161,9 +192,17 @@ class Runtime:
         """Close what is left if the event loop ended first: ``asyncio.run`` was over before
         ``aclose``."""
         self.closed = True
+        self._leave_table()
         self.calls.drop()
+        if self.client is not None:
+            await self.client.abandon()
         self.transport.close_sockets()
         await in_thread("dynamokv-close", self._end)
+
+    def _leave_table(self) -> None:
+        self.table = None
+        if self.member_table is not None:
+            self.member_table.close()
 
     def _end(self) -> None:
         self.transport.end()
@@ -190,11 +229,17 @@ class Runtime:
     def on_ready(self) -> None:
         self.startup.succeed()
 
+    def on_new_ring(self) -> None:
+        self.on_ring_lost()
+
     def on_join_failed(self, reason: int, text: str) -> None:
         """The ring refused this process."""
-        if reason == JoinReason.REPLACED and self.startup.over and self.on_place_lost is not None:
-            self.on_place_lost()
-        else:
+        is_lost = reason == JoinReason.REPLACED
+        was_lost, self.has_lost_place = self.has_lost_place, self.has_lost_place or is_lost
+        if is_lost and self.startup.over and self.on_place_lost is not None:
+            if not was_lost:
+                self.on_place_lost()
+        elif not (is_lost and self.startup.done and self.state.settings.rejoins):
             self.startup.fail(reason, text)
 
     def describe(self) -> bytes:
@@ -221,9 +266,6 @@ class Runtime:
     async def _why_refused(self) -> str:
         transport = self.transport
         return await why_refused(transport.refused_links(), has_keys=transport.keyring is not None)
-
-    def _needs_seeds(self) -> bool:
-        return self.committer is None or not self.startup.done
 
     def _on_seed(self, event: e.SeedResolved) -> None:
         if not self.closed:

@@ -5,8 +5,8 @@ runs it in virtual time. The driver of the generator also closes it, so that a c
 its request.
 
 Rules:
-    - A call returns when the change is done. After a timeout the change continues, and the error
-      says what the change waits for. A long call logs the same text.
+    - A call returns when the change is done. After a timeout the error says whether the change
+      continues, and what it waits for. A long call logs the same text.
     - A client forwards its call to a member. The reply is lost if that member stops, and it may be
       the member that leaves. So the client retries, by id, and a member that is gone by then counts
       as success.
@@ -48,6 +48,9 @@ REQUESTS_SECONDS: Final = 5.0
 POLL_SECONDS: Final = 0.01
 """A member that has left polls this long, at this interval, until the requests that it still
 coordinates are finished. Five seconds is their default timeout."""
+
+
+_DEPARTURES: Final = (Management.LEAVE, Management.LEAVE_IF_SPARE, Management.REMOVE)
 
 
 class View(NamedTuple):
@@ -136,7 +139,7 @@ def change(
 
     Raises:
         ChangeRefused: nothing was changed.
-        ChangeTimeout: the change continues in the background.
+        ChangeTimeout: the change may continue in the background; the message says so.
     """
     topology = caller.state.topology
     seconds = limits.DURATION_MS_MAX / 1000 if timeout is None else timeout
@@ -146,7 +149,7 @@ def change(
         name if member is None else member.node_id.hex()
         for name, member in zip(names, found, strict=True)
     ]
-    departs = action in (Management.LEAVE, Management.REMOVE) and None not in found
+    departs = action in _DEPARTURES and None not in found
     while (left := until - caller.time()) > 0:
         budget_ms = max(1, round(left * 1000))
         request = m.ManageRequest(0, 0, budget_ms, action, wanted, newcomers, accept_loss)
@@ -172,9 +175,18 @@ def change(
         yield Wait(RETRY_SECONDS)
     view = yield from _view(caller)
     raise ChangeTimeout(
-        f"the membership change was not done within {seconds:g} s, and continues in the "
-        f"background: {view.text(wanted)}"
+        f"the membership change was not done within {seconds:g} s, and "
+        f"{_outlook(action, view, wanted)}: {view.text(wanted)}"
     )
+
+
+def _outlook(action: Management, view: View, wanted: Sequence[str]) -> str:
+    """What becomes of a change that no caller waits for."""
+    if not view.members or action not in _DEPARTURES:
+        return "has to be repeated unless status() shows it"
+    if any(view.members.get(node_id, {}).get("membership") == "up" for node_id in wanted):
+        return "continues in the background unless the member that was asked stops"
+    return "continues in the background"
 
 
 def _reply(caller: Caller, request: m.ManageRequest, until: float) -> Steps[Message | None]:

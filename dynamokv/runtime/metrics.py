@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from dynamokv.config import NodeConfig
 from dynamokv.ports import Stat
@@ -19,11 +19,21 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.runtime.calls.call_queue import CallQueue
 from dynamokv.runtime.latency import Window, percentile
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.status import horizons, members, status_and_levels, tree_status
+from dynamokv.runtime.status import (
+    horizons,
+    members,
+    read_counters,
+    read_leases,
+    status_and_levels,
+    tree_status,
+)
 from dynamokv.wire import codec
 
+if TYPE_CHECKING:
+    from dynamokv.protocol.node import Node
+
 WATCHED = (
-    "read_repairs", "damaged_reads", "partitions_mended", "amnesia",
+    "read_repairs", "damaged_reads", "partitions_mended", "amnesia", "doubts", "abstentions",
     "clock_drift_refused", "wrong_cluster",
     "rate_limited",
     "overloaded", "overloaded_requests", "overloaded_bytes", "overloaded_queue",
@@ -38,6 +48,8 @@ WATCHED = (
     "promises_recalled",
     "puts_made_again",
     "atomic_outbid",
+    "local_reads", "local_read_misses",
+    "held_answers", "held_answers_us", "lease_waits", "lease_pauses",
     "messages_published", "messages_delivered", "messages_dropped",
     "sibling_cap_refused", "refused_to_clients", "frames_rejected",
 )  # fmt: skip
@@ -50,33 +62,31 @@ def node_metrics(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
     assert runtime.committer is not None
     storage = runtime.committer.engine.stats()
     return metrics_of(
-        runtime.member.state,
+        runtime.member,
         reads=runtime.calls.reads,
         writes=runtime.calls.writes,
         storage=storage,
         fraction=_fraction(config, storage),
         loop_lag=runtime.background.loop_lag,
-        in_flight=len(runtime.member.pending.operations),
         calls=runtime.calls.queue,
         counters=counters(runtime),
     )
 
 
 def metrics_of(
-    state: NodeState,
+    core: Node,
     *,
     reads: Window,
     writes: Window,
     storage: Mapping[str, Stat],
     fraction: float | None,
     loop_lag: float,
-    in_flight: int,
     calls: CallQueue,
     counters: dict[str, int],
 ) -> dict[str, Any]:
     """The metrics of a member whose figures are passed in. ``fraction``: the share of its volume
     that is used; ``loop_lag``: in seconds."""
-    hit_rate = storage.get("cache_hit_rate", 1.0)
+    state, hit_rate = core.state, storage.get("cache_hit_rate", 1.0)
     assert isinstance(hit_rate, int | float)
     return {
         "node_id": state.node_id.hex(),
@@ -87,14 +97,15 @@ def metrics_of(
         "storage_used_fraction": fraction,
         "replication_lag": percentile(list(state.lags_ms), 0.99) / 1000,
         "loop_lag": loop_lag,
-        "in_flight": in_flight,
+        "in_flight": len(core.pending.operations),
         "calls_waiting": len(calls),
         "calls_waiting_bytes": calls.bytes,
         **state.load.figures(),
         "hinted_keys": sum(account.keys for account in state.hints.by_target.values()),
         "hinted_bytes": state.hints.size,
         "subscriptions": state.subscriptions,
-        "counters": counters,
+        "counters": counters | read_counters(core),
+        "read_leases": read_leases(core),
         "trees": tree_status(state),
         "horizons": horizons(state),
         "storage": dict(storage),

@@ -16,6 +16,7 @@ Rules:
       uses its whole allowance would lose its lock. If their batch is refused because of its other
       calls, the sender repeats each call alone.
     - A watch or a subscription counts as one call when it begins. Waiting takes no tokens.
+    - With a limit of the member or of a bucket, callers do not read the table of copies themselves.
     - Without limits, requests go to the core directly and pay nothing.
 """
 
@@ -265,6 +266,8 @@ def apply_limits(runtime: Runtime, config: NodeConfig) -> None:
         return key if key != route or life is None else b"%d" % life
 
     limit_core(runtime.executor, runtime.core, config, client_of)
+    if runtime.member_table is not None and (table := runtime.member_table.table) is not None:
+        table.set_limited(is_limited=bool(config.rate_limit or config.bucket_rate_limits))
 
 
 def limit_core(

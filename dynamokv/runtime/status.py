@@ -1,5 +1,5 @@
 """Status of a member as plain data, ready for JSON: the members as the failure detector sees them,
-and the state of trees, hints and the store.
+and the state of trees, hints, read leases and the store.
 
 The simulated ring of ``dynamokv.testing`` calls ``status_of`` too, so that its members report the
 same names as real ones.
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.config import NodeConfig
 from dynamokv.ports import Stat
+from dynamokv.protocol.doubt.catching_up import doubt_status, why_in_doubt
 from dynamokv.protocol.failure_detector.reachability import (
     levels_in_reach,
     loop_lag_of,
@@ -77,6 +78,9 @@ def _member(state: NodeState, member: RingMember) -> dict[str, Any]:
         "membership": member.state.name.lower(),
         "durable": member.durable,
         "disk_full": member.node_id in state.full,
+        "in_doubt": bool(state.doubt.partitions)
+        if member.node_id == state.node_id
+        else member.node_id in state.peers_in_doubt,
         "voter": state.topology is not None and member.node_id in state.topology.voters,
     }
 
@@ -109,6 +113,36 @@ def horizons(state: NodeState) -> dict[str, Any]:
     }
 
 
+def read_counters(core: Node) -> dict[str, int]:
+    """The keys that this member and its workers have read from its copies, and those of its own
+    that they had to ask other owners for."""
+    holder, table = core.read_leases.holder, core.state.copies.table
+    return {
+        "local_reads": 0 if table is None else table.hits,
+        "local_read_misses": 0 if holder is None else holder.misses,
+    }
+
+
+def read_leases(core: Node) -> dict[str, Any]:
+    """The leases that this member holds and grants, and what they have saved and cost since its
+    start. ``paused`` has the seconds for which each slow holder is still refused."""
+    state, holder = core.state, core.read_leases.holder
+    now, grants = state.clock.monotonic(), state.grants
+    hits, misses = read_counters(core).values()
+    waits, waited_us = (state.counters.get(name, 0) for name in ("held_answers", "held_answers_us"))
+    lack = "could not map read_table_bytes" if state.settings.read_lease else "has read_lease=0"
+    return {
+        "held_from": sorted(peer.hex() for peer in holder.grantors) if holder else [],
+        "why_not": holder.why_not if holder else f"this member {lack}",
+        "granted_to": sorted(
+            peer.hex() for peer, it in grants.leases.items() if it.until > now and not it.is_assumed
+        ),
+        "paused": {peer.hex(): end - now for peer, (end, _) in grants.pauses.items() if end > now},
+        "local_share": hits / (hits + misses) if hits or misses else None,
+        "mean_wait": waited_us / waits / 1_000_000 if waits else 0.0,
+    }
+
+
 def node_status(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
     """What ``Node.status()`` returns."""
     return status_and_levels(runtime, config)[0]
@@ -137,8 +171,11 @@ def _why_not_ready(core: Node, config: NodeConfig, phase: str, levels: list[int]
         return f"this member is {phase}"
     if config.consistency in levels:
         return ""
-    down = [it["address"] for it in members(core.state).values() if it["state"] != "up"]
-    text = f"too few owners of some keys are reachable: {', '.join(down)} cannot be reached"
+    seen = members(core.state).values()
+    down = ", ".join(it["address"] for it in seen if it["state"] != "up")
+    faults = [f"{down} cannot be reached"] if down else []
+    faults += [f"{it['address']} is in doubt" for it in seen if it["in_doubt"]]
+    text = f"too few owners of some keys are reachable: {'; '.join(faults)}"
     full = ", ".join(sorted(map(core.state.address_of, core.state.full)))
     cause = why_undecidable(core.state) or (full and f"the disk refuses writes at {full}")
     return f"{text}; {cause}" if cause else text
@@ -166,13 +203,18 @@ def status_of(
     state, topology = core.state, core.state.topology
     if state.memory_full:
         disk_error = ""  # The member still serves reads and deletes, so it stays ready.
-    works = phase == "serving" and sound and not disk_error and not storage.get("quarantined")
+    in_doubt = why_in_doubt(state)
+    is_damaged = in_doubt or storage.get("quarantined")
+    works = phase == "serving" and sound and not disk_error and not is_damaged
     levels = levels_in_reach(state) if works else []
     reason = _why_not_ready(core, config, phase, levels)
     if not works and phase == "serving":
         reason = disk_error or (
-            "damaged rows are quarantined" if sound else "a background job has failed"
+            (in_doubt or "damaged rows are quarantined") if sound else "a background job has failed"
         )
+    check = core.life.seed_check
+    if check.is_outnumbered:
+        reason, levels = check.split, []
     seen = members(state)
     is_full = state.memory_full is not None
     degraded = why_degraded({"members": seen, "memory_full": is_full})
@@ -182,12 +224,15 @@ def status_of(
         "cluster": state.settings.cluster,
         "cluster_id": topology.cluster_id.hex() if topology else "",
         "state": phase,
-        "healthy": not reason,
+        "healthy": not (reason or check.split),
         "ready": not reason,
         "not_ready_because": reason,
+        "split": check.split,
+        "alone": why_alone(state),
         "degraded": bool(degraded),
         "degraded_because": degraded,
         "disk_error": disk_error,
+        "in_doubt": doubt_status(state),
         "memory_full": is_full,
         "durability": config.durability.value,
         "encrypted": config.has_keys,
@@ -200,12 +245,24 @@ def status_of(
         "trees": {**tree_status(state), "waiting": core.anti_entropy.waiting},
         "horizons": horizons(state),
         "hints": state.hints.status(),
+        "read_leases": read_leases(core),
         "filling": filling(core.life),
         "cannot_give": core.state.trees.unreadable.text(),
         "changes": changes(core.life),
+        "away": core.life.changes.removals.status(),
         "storage": dict(storage),
     }
     return found, levels
+
+
+def why_alone(state: NodeState) -> str:
+    """A notice for the only member of a ring, if it has no seeds; empty for any other."""
+    if state.seeds or len(state.member_ids) != 1:
+        return ""
+    return (
+        "this member has no seeds, so it is a ring of its own, and other hosts do not see its "
+        "keys. For several hosts, give all of them the same seeds and secret_file"
+    )
 
 
 def why_degraded(status: Mapping[str, Any]) -> str:
@@ -221,6 +278,8 @@ def _fault(member: Mapping[str, Any], *, is_full: bool) -> str:
         return "is lost"
     if member["state"] != "up":
         return f"is {member['state']}"
+    if member.get("in_doubt"):
+        return "is in doubt"
     if is_full and member["self"]:
         return "refuses puts, because its memory is full"
     return "has a full disk" if member.get("disk_full") else ""

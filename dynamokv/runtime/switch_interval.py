@@ -14,9 +14,10 @@ Rules:
 
 from __future__ import annotations
 
-import os
 import sys
 from _thread import RLock
+
+from dynamokv import forks
 
 _lock = RLock()
 _wanted: dict[int, int] = {}
@@ -52,12 +53,10 @@ def _apply() -> None:
     sys.setswitchinterval((shortest + 0.5) / 1e6)
 
 
+@forks.in_child
 def _forget_parent() -> None:
     global _lock
     _lock = RLock()
     if _wanted:
         _wanted.clear()
         _apply()
-
-
-os.register_at_fork(after_in_child=_forget_parent)

@@ -19,16 +19,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, TypeVar
 
-from dynamokv import limits, resources
+from dynamokv import forks, limits, resources
 from dynamokv.errors import ClosedError
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.logs import get_logger
+from dynamokv.runtime import uwsgi
 from dynamokv.runtime.greenlets import new_event_loop
 from dynamokv.threads import OwnThread, check_may_wait, on_own_thread
 
@@ -89,8 +90,9 @@ class LoopThread:
     loop: asyncio.AbstractEventLoop
 
     def __init__(self, name: str) -> None:
+        uwsgi.before_thread()
         resources.require(resources.START)
-        self._owner = os.getpid()
+        self._origin = forks.origin()
         self._abandoned = False
         self._ending = False
         self._ended = False
@@ -102,19 +104,20 @@ class LoopThread:
         try:
             resources.start_thread(self._thread)
             started.wait()
-        except BaseException:
+        except BaseException as error:
             # Interrupted by a signal handler, the thread may still have been started.
             self._abandoned = True
             if hasattr(self, "loop"):
                 with contextlib.suppress(ClosedError):
                     self.post(self._finish, None)
+            raise_interrupt(error)
             raise
 
     @property
     def alive(self) -> bool:
         """Whether the loop still takes calls. False in a forked child, which has no copy of the
         thread."""
-        return not self._closed and self._owner == os.getpid()
+        return not self._closed and not self._origin.is_inherited
 
     def post(self, callback: Callable[..., object], *arguments: Any) -> None:
         """Schedule a callback on the loop. Raises ``ClosedError`` if the loop is ending. The
@@ -122,7 +125,8 @@ class LoopThread:
         then."""
         try:
             self.loop.call_soon_threadsafe(callback, *arguments)
-        except RuntimeError:  # the loop is closed
+        except RuntimeError as error:  # the loop is closed
+            raise_interrupt(error)
             raise ClosedError(CLOSED) from None
         if self._ended:
             raise ClosedError(CLOSED)
@@ -149,10 +153,12 @@ class LoopThread:
         result: T = future.wait(seconds)
         return result
 
-    def end(self, last: Callable[[], Coroutine[Any, Any, None]] | None = None) -> None:
+    def end(
+        self, last: Callable[[], Coroutine[Any, Any, None]] | None = None, longer: float = 0.0
+    ) -> None:
         """Run a last coroutine on the loop, cancel all other tasks, and end the thread. Every
-        caller waits for that, for at most ``CLOSE_SECONDS_MAX``. On a thread of this library the
-        call returns at once."""
+        caller waits for that, for at most ``CLOSE_SECONDS_MAX`` and ``longer`` seconds. On a thread
+        of this library the call returns at once."""
         with contextlib.suppress(ClosedError):  # it ends already
             self.post(self._finish, last)
         if on_own_thread():
@@ -161,8 +167,9 @@ class LoopThread:
         self._enders.append(end)
         if not self._closed:
             try:
-                end.wait(limits.CLOSE_SECONDS_MAX)
-            except TimeoutError:
+                end.wait(limits.CLOSE_SECONDS_MAX + longer)
+            except TimeoutError as error:
+                raise_interrupt(error)
                 log.warning("closing continues in the background: the event loop or GIL is blocked")
                 return
         self._thread.join(TIDY_SECONDS)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import itertools
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -191,11 +192,21 @@ def test_an_exception_of_a_signal_handler_is_not_taken_for_a_malformed_frame(cli
 
     def interrupted_once(_):
         line.messages = messages
-        raise ValueError("the data is not valid CBOR") from TimeoutError("of the handler")
+        try:
+            signal.raise_signal(signal.SIGUSR1)
+        except TimeoutError as error:
+            raise ValueError("the data is not valid CBOR") from error
+
+    def handler(number, frame):
+        raise TimeoutError("of the handler")
 
     line.messages = interrupted_once
-    with pytest.raises(TimeoutError, match="of the handler"):
-        client.get("k")
+    before = signal.signal(signal.SIGUSR1, handler)
+    try:
+        with pytest.raises(TimeoutError, match="of the handler"):
+            client.get("k")
+    finally:
+        signal.signal(signal.SIGUSR1, before)
 
 
 def test_a_hundred_threads_share_a_few_lines_which_close_when_idle(
@@ -278,6 +289,7 @@ assert all(line.is_open for line in before)
 """
 
 
+@pytest.mark.slow
 def test_a_forked_child_leaves_the_lines_alone_and_the_exit_closes_them_quietly(member):
     command = [sys.executable, "-Wignore::DeprecationWarning", "-c", FORK_AND_EXIT, member.address]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, timeout=SECONDS, check=False)

@@ -2,7 +2,10 @@
 
 import os
 import selectors
+import shutil
 import socket
+import subprocess
+import sys
 import threading
 from contextlib import ExitStack
 from unittest.mock import Mock
@@ -10,6 +13,7 @@ from unittest.mock import Mock
 import pytest
 
 from dynamokv.runtime import event_loop
+from tests.documents import ROOT
 from tests.waiting import SECONDS
 
 pytestmark = pytest.mark.skipif(not event_loop.KEEPS_GIL, reason="asyncio's own loop is used")
@@ -71,3 +75,21 @@ def test_a_closed_selector_does_not_write_to_the_next_owner_of_its_descriptor():
         with pytest.raises(BlockingIOError):
             os.eventfd_read(other)
         os.close(other)
+
+
+TWO_EVENTS = """
+import os, selectors
+from dynamokv.runtime.event_loop import Selector
+selector = Selector()
+for _ in range(2):
+    selector.register(os.pipe()[1], selectors.EVENT_WRITE)
+print(len(selector.select(0)))
+"""
+
+
+@pytest.mark.slow
+def test_events_are_read_right_when_the_machine_claims_to_have_32_bits():
+    if not shutil.which("setarch") or subprocess.call(["setarch", "linux32", "true"]):
+        pytest.skip("setarch cannot run a program as linux32 here")
+    command = ["setarch", "linux32", sys.executable, "-c", TWO_EVENTS]
+    assert subprocess.check_output(command, cwd=ROOT, text=True) == "2\n"

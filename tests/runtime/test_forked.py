@@ -171,6 +171,7 @@ SCRIPTS = {
 QUIET = ("-W", "ignore::DeprecationWarning")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="looks into /proc")
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_a_child(name: str) -> None:
@@ -199,6 +200,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["fork", "forkserver", "spawn"])
 def test_workers_open_their_own(way: str, tmp_path: Path) -> None:
     (tmp_path / "pool.py").write_text(POOL)

@@ -254,6 +254,7 @@ async def test_a_store_that_opens_too_late_is_closed_again(tmp_path: Path) -> No
     await until_async(lambda: made and made[0].closed, "it is closed")
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_stuck_disk_does_not_hold_the_close(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
@@ -300,6 +301,7 @@ async def test_a_store_that_does_not_open_is_said_so(tmp_path: Path, error: Exce
         await open_node(NodeConfig(data_dir=tmp_path, engine=engine), 20.0)
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_loop_that_is_held_is_seen_to_be_late() -> None:
     runtime = await open_node(NodeConfig(), 20.0)

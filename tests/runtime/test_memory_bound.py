@@ -8,6 +8,7 @@ import pytest
 
 import dynamokv
 from dynamokv.limits import KiB, MiB
+from dynamokv.storage.memory import BoundedMemoryEngine
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
@@ -65,6 +66,7 @@ def test_expiry_makes_room():
         until(lambda: accepts(kv), "the expired values are collected")
 
 
+@pytest.mark.slow
 def test_a_join_into_too_small_a_bound_fails_and_a_full_ring_can_grow():
     with dynamokv.join(memory_bytes_max="4MiB") as first:
         written = fill(first)
@@ -72,6 +74,15 @@ def test_a_join_into_too_small_a_bound_fails_and_a_full_ring_can_grow():
             assert second[written[-1]] == VALUE
             with pytest.raises(dynamokv.JoinRefused, match=f"does not fit: the {NAMED}"):
                 dynamokv.join(seeds=[first.address], memory_bytes_max="1MiB")
+
+
+def test_a_join_fails_also_if_the_whole_share_is_stored_at_once(monkeypatch):
+    """The engine takes a batch whole, and one batch may hold all rows."""
+    monkeypatch.setattr(BoundedMemoryEngine, "_admit", lambda *_: None)
+    with dynamokv.join() as first:
+        first.batch_put({f"key-{number}": VALUE for number in range(30)}).raise_for_errors()
+        with pytest.raises(dynamokv.JoinRefused, match=f"does not fit: the {NAMED}"):
+            dynamokv.join(seeds=[first.address], memory_bytes_max="1MiB").close()
 
 
 def test_a_shared_member_keeps_its_files_within_the_bound():

@@ -121,5 +121,6 @@ with dynamokv.join():
 """
 
 
+@pytest.mark.slow
 def test_a_forked_child_has_the_applications_value_until_it_opens_a_handle():
     subprocess.run([sys.executable, "-c", FORK], check=True, timeout=SECONDS)

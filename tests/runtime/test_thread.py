@@ -170,6 +170,7 @@ def test_many_may_end_it_at_once() -> None:
         assert len(ended) >= 1
 
 
+@pytest.mark.slow
 def test_a_loop_that_something_holds_does_not_hold_its_owner(
     thread: LoopThread, caplog: pytest.LogCaptureFixture
 ) -> None:

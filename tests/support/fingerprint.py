@@ -37,6 +37,7 @@ _KINDS = {
             e.ClaimStored,
             e.Changed,
             *(e.BlockRead, e.TableBuilt, e.TableInstalled, e.ChangesStored),
+            e.OwnRowsStored,
         ]
     )
 }

@@ -13,12 +13,14 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
+from dynamokv.runtime.read_table.files import MemberTable
 from dynamokv.runtime.shared.stream import REQUESTS, Stream, can_spare
 from dynamokv.storage.files import PRIVATE, owner_of, pass_on
 from dynamokv.transport.links import local_sockets
@@ -37,6 +39,7 @@ class DirectServer:
     Args:
         greeting: the first message on each connection.
         serve: runs a request, and passes its reply to a function.
+        copies: the table whose files are attached to the greeting (``table_link``).
 
     Raises:
         StorageError: the socket cannot be created.
@@ -48,7 +51,9 @@ class DirectServer:
         path: Path,
         greeting: m.Identified,
         serve: Callable[[Any, Callable[[Any], None]], None],
+        copies: MemberTable | None = None,
     ) -> None:
+        self._copies = copies
         self._loop = loop
         self._path = path
         self._greeting = greeting
@@ -99,6 +104,15 @@ class DirectServer:
         stream = Stream(connection)
         self._streams.add(stream)
         self._loop.add_reader(stream.descriptor, self._read, stream)
+        self._greet(stream)
+
+    def _greet(self, stream: Stream) -> None:
+        copies = self._copies
+        if copies is not None and copies.table is not None and copies.descriptors:
+            copies.table.show_clock()
+            with suppress(OSError):  # calls work without the table
+                stream.send_with_files(self._greeting, copies.descriptors)
+                return
         self._send(stream, self._greeting)
 
     def _read(self, stream: Stream) -> None:

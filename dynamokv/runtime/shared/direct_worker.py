@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -24,6 +23,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.errors import ClosedError
+from dynamokv.interrupts import ignoring
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.worker import Lost, WorkerNode
 from dynamokv.runtime.calls.pending import UNDER_WAY
@@ -32,6 +32,7 @@ from dynamokv.runtime.greenlets import is_patched
 from dynamokv.runtime.shared.pool import NO_REPLY, NOT_SENT, Pool
 from dynamokv.runtime.shared.server import Workers
 from dynamokv.runtime.shared.stream import REQUESTS
+from dynamokv.runtime.shared.table_link import TableLink
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.wire import messages as m
@@ -46,8 +47,9 @@ LOCAL: Final = -1
 
 @dataclass(slots=True)
 class Unanswered(Unfinished):
-    """A request that a member may have applied. ``began_ms``: the wall-clock time of its call."""
+    """A request that a member may have applied, and the times of its call, as in ``Lost``."""
 
+    began: float = 0.0
     began_ms: int = 0
 
 
@@ -66,6 +68,7 @@ class DirectWorker(DirectRuntime):
         super().__init__(loop, core, transport, None, lambda _: b"")
         self._path = path
         self._pool = Pool(loop, path)
+        self._table_link = TableLink(loop, path, partial(setattr, self, "table"))
         # Interrupted calls that the core has not heard of yet.
         self._interrupted: set[ThreadFuture] = set()
         # Calls that the member in this process has, as the arguments of ``_unanswered``.
@@ -93,10 +96,12 @@ class DirectWorker(DirectRuntime):
             return Unfinished(request)
         if reply is NO_REPLY:
             return _unanswered(request, started, began_ms)
-        if _is_refusal(reply):
+        if is_refusal(reply):
             return _refused(request, started)
+        if type(reply) is m.PutDone:
+            self.core.note_receipt(reply)
         if getattr(reply, "epoch", 0) > self.state.epoch:
-            with suppress(RuntimeError):  # the loop is closed
+            with ignoring(RuntimeError):  # the loop is closed
                 self.loop.call_soon_threadsafe(self._ask_topology)
         return reply
 
@@ -132,10 +137,23 @@ class DirectWorker(DirectRuntime):
             return
         self._pool.close()
         self._pool = Pool(self.loop, self._path)
-        if not up:
+        if up:
+            self.fetch_table()
+        else:
+            self._table_link.stop()
             lost, self._local = self._local, {}
             for future, call in lost.items():
                 self._give_lost(_unanswered(*call), future)
+
+    def fetch_table(self) -> None:
+        """Get the table of the present member. Until then, reads go to the member."""
+        self._leave_table()
+        if not self.closed:
+            self._table_link.fetch()
+
+    def _leave_table(self) -> None:
+        super()._leave_table()
+        self._table_link.stop()
 
     async def close(self) -> None:
         self._end_direct_calls()
@@ -155,10 +173,12 @@ class DirectWorker(DirectRuntime):
         call = self._local.pop(future, None)
         if call is None:
             return
-        if _is_refusal(reply):
+        if is_refusal(reply):
             request, started, _ = call
             super().resume(_refused(request, started), future)
             return
+        if type(reply) is m.PutDone:
+            self.core.note_receipt(reply)
         future.set_result(reply)
         if getattr(reply, "epoch", 0) > self.state.epoch:
             self._ask_topology()
@@ -166,7 +186,8 @@ class DirectWorker(DirectRuntime):
     def _give_lost(self, unanswered: Unanswered, future: ThreadFuture) -> None:
         if ticket := self.calls.expect(future):
             future.ticket = ticket
-            self.executor.step(e.Request(ticket, Lost(unanswered.request, unanswered.began_ms)))
+            lost = Lost(unanswered.request, unanswered.began, unanswered.began_ms)
+            self.executor.step(e.Request(ticket, lost))
             self.flush()
 
     def _ask_topology(self) -> None:
@@ -175,7 +196,7 @@ class DirectWorker(DirectRuntime):
             self.flush()
 
 
-def _is_refusal(reply: Any) -> bool:
+def is_refusal(reply: Any) -> bool:
     """Whether the member has done nothing, because it closes, or the keys have other owners."""
     kind = type(reply)
     return kind is m.Refused or (kind is m.Failed and reply.code == m.FailedCode.REGROUP)
@@ -186,7 +207,8 @@ def _refused(request: Any, started: float) -> Unfinished:
 
 
 def _unanswered(request: Any, started: float, began_ms: int) -> Unanswered:
-    return Unanswered(request._replace(budget_ms=_left_ms(request, started)), True, began_ms)
+    left = request._replace(budget_ms=_left_ms(request, started))
+    return Unanswered(left, True, started, began_ms)
 
 
 def _left_ms(request: Any, started: float) -> int:

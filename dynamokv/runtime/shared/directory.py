@@ -10,6 +10,10 @@ Rules:
       keep the member at a random port, where no peer or client looks for it.
     - Without a data directory, the data is in memory, in a folder of a file system that has no
       disk. It outlives single processes, and is deleted by the first one that finds no other.
+    - Under ``leave_on_exit``, each process holds a shared lock. Of those that close at the same
+      time, exactly one finds that it is the last.
+    - A file says that the member has left, so that the process that runs it next forwards calls.
+      Those that have seen the file lock it. A process that starts and finds no lock deletes it.
     - A process that attaches creates nothing and locks nothing. So it may be of another user, such
       as root, and leaves no file that the service could not open.
     - The path of a socket has 107 bytes at most. A longer one is replaced by a short one of this
@@ -31,6 +35,7 @@ from xxhash import xxh3_64_hexdigest
 from dynamokv.classes import NamedTuple
 from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig
 from dynamokv.errors import ConfigError, DiskFull, StorageError
+from dynamokv.runtime.read_table.files import STAMP
 from dynamokv.runtime.shared.settings import is_fixed
 from dynamokv.storage.files import FULL, open_private, owner_of, whose
 from dynamokv.types import Durability
@@ -42,6 +47,9 @@ DIRECT_SOCKET: Final = "CALLS.sock"
 LOCK: Final = "MEMBER.lock"
 PRESENCE: Final = "WORKERS.lock"
 CLAIM: Final = "ADDRESS.lock"
+USERS: Final = "USERS.lock"
+LAST: Final = "LAST.lock"
+LEFT: Final = "LEFT.lock"
 
 IN_MEMORY: Final = Path("/dev/shm")
 """A file system without a disk, on Linux."""
@@ -96,9 +104,17 @@ class SharedDirectory:
         self.config = config
         self._folder = folder
         self._lock: _Lock | None = None
+        self._left: _Lock | None = None
         self._claim: _Lock | None = None
+        self._use: _Lock | None = None
+        self._is_exiting = False
         if not self.attaches:
             self._create(folder)
+            if not _is_locked(folder / LEFT, fcntl.LOCK_EX):
+                with suppress(OSError):
+                    (folder / LEFT).unlink()
+            if config.leave_on_exit:
+                self._use = _locked(folder / USERS, fcntl.LOCK_SH)
             if is_fixed(config.address) and not self.in_memory:
                 self._claim = _locked(folder / CLAIM, fcntl.LOCK_SH)
         self.socket = self.find_socket()
@@ -158,9 +174,26 @@ class SharedDirectory:
             self._lock.release()
             self._lock = None
 
+    @property
+    def is_ours(self) -> bool:
+        """Whether this process has the lock."""
+        return self._lock is not None
+
     def is_taken(self) -> bool:
         """Whether any process has the lock."""
         return _is_locked(self._folder / LOCK, fcntl.LOCK_SH)
+
+    def has_left(self, *, knows: bool = False) -> bool:
+        """Whether the member has left the ring. ``knows``: this process has seen that happen."""
+        path = self._folder / LEFT
+        knows &= not self._is_exiting  # after ``leave_on_exit``, the next start joins again
+        if self._left is None and not self.attaches and (knows or owner_of(path) is not None):
+            self._left = _locked(path, fcntl.LOCK_SH)
+        return self._left is not None
+
+    def was_used(self) -> bool:
+        """Whether any process has ever run the member."""
+        return owner_of(self._folder / LOCK) is not None
 
     def publish(self, start: Start | None) -> None:
         """Publish the progress of the start to waiting processes; None: the start is over."""
@@ -189,10 +222,27 @@ class SharedDirectory:
         self._presence = alone
         return True
 
+    def close_as_last(self) -> bool:
+        """This process closes. Returns whether it is the last one, under ``leave_on_exit``."""
+        if self._use is None:
+            return False
+        self._use.release()
+        if not self.is_used():
+            self._use = _locked(self._folder / LAST, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            self._is_exiting = self._use is not None
+        return self._is_exiting
+
+    def is_used(self) -> bool:
+        """Whether a process with ``leave_on_exit`` has the member open, and is not closing."""
+        return _is_locked(self._folder / USERS, fcntl.LOCK_EX)
+
     def leave(self) -> None:
-        if self._claim is not None:
-            self._claim.release()
+        for lock in (self._claim, self._use):
+            if lock is not None:
+                lock.release()
         self.give_back()
+        if self._left is not None:
+            self._left.release()
         if self._presence is not None:
             self._leave_others()
             self._wipe_if_alone()
@@ -205,7 +255,7 @@ class SharedDirectory:
     def wipe(self) -> None:
         """Delete the data of a member in memory that has lost its place in the ring."""
         for path in self._folder.iterdir():
-            if path.name not in (LOCK, PRESENCE) and not path.is_dir():
+            if path.name not in (LOCK, PRESENCE, USERS, LAST, STAMP) and not path.is_dir():
                 path.unlink()
 
     def _create(self, folder: Path) -> None:

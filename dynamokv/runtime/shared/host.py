@@ -17,14 +17,16 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from dynamokv import resources
 from dynamokv.config import NodeConfig
-from dynamokv.errors import DataDirLocked, DynamoKVError, JoinTimeout
+from dynamokv.errors import DataDirLocked, DynamoKVError, JoinTimeout, StorageError
 from dynamokv.logs import get_logger
 from dynamokv.protocol.worker import WorkerNode
 from dynamokv.runtime import forked
+from dynamokv.runtime.leaving import leave_on_exit
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.shared.direct_worker import DirectWorker
 from dynamokv.runtime.shared.directory import DATA_DIR_BYTES_MAX, SOCKET, SharedDirectory, Start
@@ -106,13 +108,15 @@ class Host:
 
     async def _run_member(self, directory: SharedDirectory) -> None:
         directory.publish(Start("", "it is opening its store"))
+        follows_kill = directory.has_socket()
         with suppress(OSError):
-            directory.socket.unlink()  # left by a process that was killed
+            directory.socket.unlink()
         member = await open_node(
             directory.config,
             self._timeout,
             in_memory=directory.in_memory,
-            on_built=self._publish_progress,
+            follows_kill=follows_kill,
+            on_built=self._on_built,
         )
         try:
             directory.find_socket()
@@ -121,9 +125,22 @@ class Host:
             await member.close()
             raise
         directory.publish(None)
-        if directory.in_memory:
-            member.on_place_lost = self._on_place_lost
+        if directory.in_memory or member.state.settings.rejoins:
+            member.when_place_is_lost(self._on_place_lost)
         self.member = member
+
+    def _on_built(self, member: Runtime) -> None:
+        self._publish_progress(member)
+        life = member.member.life
+        stored = life.stored_topology
+        if stored is not None and not stored.member(member.node_id) and self._directory.has_left():
+            life.left = True
+            member.on_ready()
+
+    def _note_leaving(self) -> None:
+        """Pass on the knowledge that the member has left, from process to process."""
+        with suppress(StorageError):  # its directory may be deleted by then
+            self._directory.has_left(knows=self.member is not None and self.member.member.life.left)
 
     def _publish_progress(self, member: Runtime) -> None:
         """Publish the progress to the other processes whenever the start polls it."""
@@ -193,6 +210,7 @@ class Host:
 
     async def _poll(self) -> None:
         directory = self._directory
+        self._note_leaving()
         if self.member is None:
             if await self.run_if_free():
                 log.info("this process runs the shared member now")
@@ -208,8 +226,9 @@ class Host:
                 self.workers.direct.bind_again()
 
     def _on_place_lost(self) -> None:
-        """The ring has removed a member in memory. It joins again as a new one."""
-        self._ending = asyncio.create_task(self._end_and_give_back(wipe=True))
+        """The ring has removed the member. The next process that runs it joins as a new one."""
+        wipe = self._directory.in_memory
+        self._ending = asyncio.create_task(self._end_and_give_back(wipe=wipe))
 
     async def _end_and_give_back(self, *, wipe: bool) -> None:
         async with self._changing:
@@ -244,6 +263,7 @@ class Host:
         """Close the member, if this process runs it."""
         member, workers = self.member, self.workers
         if member is not None:
+            self._note_leaving()
             if workers is not None:
                 await workers.hand_over()
                 workers.close(0)
@@ -297,7 +317,20 @@ class WorkerRuntime(DirectWorker):
         change = [str(limit or ""), bucket or "", "each" if each_client else ""]
         request = m.ManageRequest(0, 0, ASK_MS, m.Management.LIMIT, change)
         self.limits[change[1], change[2]] = request
-        self.calls.manage(request, self.loop.create_future())
+        self._send_limit(request)
+
+    def _send_limit(self, request: m.ManageRequest) -> None:
+        # No read may overtake the change by way of the table.
+        self._leave_table()
+        self._limit_sent = sent = self.loop.create_future()
+        sent.add_done_callback(self._on_limit_answered)
+        self.calls.manage(request, sent)
+
+    def _on_limit_answered(self, sent: asyncio.Future[Any]) -> None:
+        if sent is self._limit_sent:
+            self.fetch_table()
+
+    _limit_sent: asyncio.Future[Any] | None = None
 
     def on_link(self, peer: bytes, up: bool) -> None:
         """A member runs, or is gone. The next one may belong to another ring."""
@@ -306,7 +339,7 @@ class WorkerRuntime(DirectWorker):
         super().on_link(peer, up)
         if up:
             for request in self.limits.values():
-                self.calls.manage(request, self.loop.create_future())
+                self._send_limit(request)
 
     def told(self, part: str) -> dict[str, Any] | None:
         """The last answer. The next call gets a newer one."""
@@ -357,6 +390,8 @@ async def open_shared(config: NodeConfig, timeout: float) -> Runtime:
             except BaseException:
                 await worker.close()
                 raise
+            if config.leave_on_exit:
+                worker.before_close = partial(leave_on_exit, worker, directory)
             return worker
     except BaseException:
         await host.close()

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 from weakref import WeakSet
 
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.logs import get_logger
 from dynamokv.runtime.shared.stream import Stream, can_spare
 from dynamokv.transport.links import local_sockets
@@ -69,8 +70,7 @@ class Pool:
                 reply = NO_REPLY
                 reply = self._wait(stream, deadline)
         except OSError as error:
-            if error.errno is None:  # raised by a signal handler, such as a ``TimeoutError``
-                raise
+            raise_interrupt(error)
         finally:
             if reply is NOT_SENT or reply is NO_REPLY:
                 stream.close()
@@ -108,8 +108,7 @@ class Pool:
             try:
                 reply = stream.receive()
             except ValueError as error:
-                if error.__cause__ is not None:  # the decoder has caught a signal handler's error
-                    raise error.__cause__ from None
+                raise_interrupt(error)
                 log.warning("dropped a malformed reply of the shared member: %s", error)
                 return NO_REPLY
             if reply is not None:

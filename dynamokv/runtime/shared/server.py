@@ -99,7 +99,9 @@ class Workers(Watched):
         socket.setsockopt(zmq.ZAP_DOMAIN, LOCAL_DOMAIN)
         try:
             _bind(socket, self._path)
-            self.direct = DirectServer(runtime.loop, directory.direct_socket, greeting, self.serve)
+            self.direct = DirectServer(
+                runtime.loop, directory.direct_socket, greeting, self.serve, runtime.member_table
+            )
         except StorageError:
             runtime.transport.sockets.discard(socket)
             socket.close(0)

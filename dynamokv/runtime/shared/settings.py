@@ -20,7 +20,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-from dynamokv.addresses import split_address
+from dynamokv.addresses import is_auto, split_address
 from dynamokv.config import NodeConfig
 
 _NOT_COMPARED: Final = frozenset(
@@ -54,7 +54,7 @@ def differences(config: NodeConfig, running: dict[str, str]) -> list[str]:
 
 def is_fixed(address: str) -> bool:
     """Whether the port is the same at every start."""
-    return split_address(address)[1] != 0
+    return is_auto(address) or split_address(address)[1] != 0
 
 
 def _text(name: str, value: Any) -> str:

@@ -15,6 +15,7 @@ import errno
 import resource
 import select
 import socket
+from array import array
 from struct import Struct
 from typing import Any, Final
 
@@ -81,6 +82,12 @@ class Stream:
         if count < len(data):
             self._unsent = memoryview(data)[count:]
         return count == len(data)
+
+    def send_with_files(self, message: Any, descriptors: list[int]) -> None:
+        """Send a first, short message, and attach these files."""
+        frame = frames.encode_frame(_HEAD, [message])
+        files = socket.SOL_SOCKET, socket.SCM_RIGHTS, array("i", descriptors)
+        self._socket.sendmsg([_LENGTH.pack(len(frame)) + frame], [files], _NO_SIGPIPE)
 
     def send_rest(self) -> bool:
         """Continue to send. Returns whether the message is complete."""

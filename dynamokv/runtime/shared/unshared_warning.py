@@ -1,4 +1,4 @@
-"""A warning for applications whose server starts several processes, each with a store of its own.
+"""Warnings for applications whose processes or hosts each have a store of their own.
 
 A member without seeds, without a data directory and not shared is a ring of one. In the processes
 of a web server it is a mistake: what one process writes, the others do not find.
@@ -11,6 +11,7 @@ import os
 import sys
 from typing import Final
 
+from dynamokv.addresses import FREE_PORT
 from dynamokv.config import NodeConfig
 from dynamokv.logs import get_logger
 
@@ -21,6 +22,14 @@ SERVERS: Final = ("gunicorn", "uvicorn", "hypercorn", "granian", "celery", "uwsg
 
 _locks: Final[list[int]] = []
 """A file with locks, which last as long as it is open."""
+
+
+def tell_alone(config: NodeConfig, notice: str) -> None:
+    """Log that a member is a ring of its own. That is a warning for the shared member of an
+    application, which may run on many hosts. A script without a log is not bothered."""
+    has_log = log.hasHandlers() or any(name in sys.modules for name in SERVERS)
+    is_of_application = config.shared and config.address == FREE_PORT
+    (log.warning if is_of_application and has_log else log.info)(notice)
 
 
 def warn_of_others(config: NodeConfig) -> None:

@@ -40,7 +40,8 @@ def attach(folder):
 
 
 def start(folder):
-    return dynamokv.join(shared=True, data_dir=folder, durability="os")
+    """Without leases, so that reads reach the member."""
+    return dynamokv.join(shared=True, data_dir=folder, durability="os", read_lease=0)
 
 
 @pytest.fixture(scope="module")
@@ -262,6 +263,7 @@ def test_a_write_to_the_member_of_this_process_goes_on_with_the_next_one(tmp_pat
         assert call.result() == kv.atomic("n").get("key") == 1
 
 
+@pytest.mark.slow
 def test_no_increment_is_lost_or_doubled_when_the_member_is_killed(tmp_path):
     with sharing(1, data_dir=str(tmp_path)) as [first], start(tmp_path) as kv:
         warm_up(kv)

@@ -1,0 +1,140 @@
+"""Leaving on exit: under ``leave_on_exit``, the last process of an application takes its member out
+of the ring before it closes.
+
+No server tells a worker whether the application ends, or only this worker. So the last process
+that has the member open looks at the other children of its server.
+
+Rules:
+    - If another worker outlives this one, the application goes on. At a reload, the new workers
+      have been started by then, though they may not have opened the member yet.
+    - So it does if a process without the setting keeps running the shared member.
+    - gunicorn replaces a worker that has served its ``max_requests`` only after it has ended, so
+      that worker is asked.
+    - uWSGI ends all workers for a reload as for a shutdown, so a member stays there.
+    - A wrong guess loses nothing. A member that has left joins again at its next start, and one
+      that has stayed is removed by ``remove_after``.
+    - If the time runs out after the leader has agreed, the others copy the rest from each other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from dynamokv import limits
+from dynamokv.errors import ChangeRefused, DynamoKVError, StorageError
+from dynamokv.logs import get_logger
+from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.management import manage
+from dynamokv.runtime.shared.unshared_warning import SERVERS
+from dynamokv.wire.messages import Management
+
+if TYPE_CHECKING:
+    from dynamokv.runtime.shared.directory import SharedDirectory
+
+log = get_logger("dynamokv.ring")
+
+RESPAWN_SECONDS: Final = 1.0
+"""A server replaces a worker that has ended within this time."""
+
+OUTLIVE_SECONDS: Final = 5.0
+"""At a shutdown, workers that have closed their stores end within this time."""
+
+RETRY_SECONDS: Final = 2.0
+"""A member that has just started has its links after this time."""
+
+POLL_SECONDS: Final = 0.1
+
+PROCESSES: Final = Path("/proc")
+
+
+async def leave_on_exit(runtime: Runtime, directory: SharedDirectory | None = None) -> None:
+    """Leave the ring within ``LEAVE_ON_EXIT_SECONDS`` if the application ends, or log why not.
+    ``directory``: that of a shared member."""
+    until = runtime.loop.time() + limits.LEAVE_ON_EXIT_SECONDS
+    with suppress(StorageError):  # the directory is gone, so no other process can find it
+        if directory is not None and not directory.close_as_last():
+            return
+    if not runtime.state.is_member(runtime.node_id):
+        return
+    if await _application_goes_on(directory):
+        log.info("this member stays in the ring, because its application goes on")
+        return
+    try:
+        async with asyncio.timeout_at(until):
+            await _leave(runtime)
+    except ChangeRefused as error:
+        log.info("this member stays in the ring: %s", error)
+    except (TimeoutError, DynamoKVError):
+        log.warning(
+            "this member stops before it has left the ring: if the leader has agreed, the other "
+            "members copy the rest of its data from each other; otherwise it counts as away"
+        )
+    else:
+        log.info("this member has left the ring, and the others have its data")
+
+
+async def _leave(runtime: Runtime) -> None:
+    """A refusal is final only if the ring is too small. Otherwise the leader may lack some links,
+    for example because this process has just taken it over."""
+    ask = partial(manage, runtime, Management.LEAVE_IF_SPARE, [runtime.node_id.hex()], None)
+    try:
+        await ask()
+    except ChangeRefused:
+        record = runtime.state.topology
+        if record is None or len(record.members) <= record.n:
+            raise
+        await asyncio.sleep(RETRY_SECONDS)
+        await ask()
+
+
+async def _application_goes_on(directory: SharedDirectory | None) -> bool:
+    if "uwsgi" in sys.modules or _is_recycled():
+        return True
+    parent = _command(PROCESSES / str(os.getppid()))
+    is_worker = any(name in sys.modules and name in parent for name in SERVERS)
+    loop = asyncio.get_running_loop()
+    began = loop.time()
+    while (waited := loop.time() - began) < OUTLIVE_SECONDS:
+        if directory is not None and directory.is_used():
+            break
+        runs_member = directory is None or directory.is_ours
+        if runs_member and not (is_worker and (waited < RESPAWN_SECONDS or any(_other_workers()))):
+            return False
+        await asyncio.sleep(POLL_SECONDS)
+    return True
+
+
+def _is_recycled() -> bool:
+    """Whether this is a worker of gunicorn that has served its ``max_requests``."""
+    worker = getattr(signal.getsignal(signal.SIGUSR1), "__self__", None)
+    served: int = getattr(worker, "nr", 0)
+    limit: int = getattr(worker, "max_requests", sys.maxsize)
+    return served >= limit
+
+
+def _other_workers() -> Iterator[int]:
+    """The other living children of this process's parent, without the helpers of Python's
+    ``multiprocessing``."""
+    for process in PROCESSES.glob("[0-9]*"):
+        with suppress(OSError, ValueError):  # it may end at any moment
+            _, parent, *_ = (process / "stat").read_bytes().rpartition(b")")[2].split()
+            if int(parent) == os.getppid() and int(process.name) != os.getpid():
+                command = _command(process)
+                if command and "multiprocessing.resource_tracker" not in command:
+                    yield int(process.name)
+
+
+def _command(process: Path) -> str:
+    """The command line of a process; empty if it has ended, or the system does not show it."""
+    try:
+        return (process / "cmdline").read_text(errors="replace")
+    except OSError:
+        return ""

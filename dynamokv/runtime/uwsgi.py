@@ -1,0 +1,114 @@
+"""Support for uWSGI, which embeds Python and forks its workers in C.
+
+Without ``--lazy-apps``, uWSGI *preloads*: it loads the application once, and forks every worker
+from that process. It runs no fork hooks of Python, and its master forks without holding the GIL.
+If another thread holds the GIL at that moment, the worker hangs before it runs any Python code.
+
+Rules:
+    - No connection outlives the preloading. One that can wait is opened ``in_workers``, and one
+      that a call has needed is closed ``when_loaded``.
+    - uWSGI has no hook before its forks. But it calls the application from C, so the loading has
+      ended when the outermost frame returns. A trace function sees that.
+    - uWSGI has room for one ``post_fork_hook``, which ``uwsgidecorators`` and applications
+      overwrite. So ours is set again after the loading, and calls the one that it has replaced.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from types import FrameType
+from typing import Any, Final
+
+from dynamokv import forks
+from dynamokv.errors import ConfigError, DynamoKVError
+from dynamokv.interrupts import ignoring
+
+_server: Final[Any] = sys.modules.get("uwsgi")
+"""The module that uWSGI makes before it loads an application."""
+
+_is_embedded: Final = hasattr(_server, "has_threads")
+_importer: Final = forks.origin()
+
+_when_loaded: Final = ExitStack()
+_in_workers: Final = ExitStack()
+
+
+def before_thread() -> None:
+    """Prepare for a thread of this library. Raises ``ConfigError`` if uWSGI keeps the GIL between
+    requests, which is its default before 2.0.27."""
+    if _is_embedded and not _server.has_threads:
+        raise ConfigError("dynamokv needs a thread, which uWSGI does not run: add --enable-threads")
+    if is_preloading():
+        _await_end_of_loading()
+
+
+def is_preloading() -> bool:
+    """Whether this is the process from which uWSGI will fork its workers."""
+    return bool(
+        _is_embedded
+        and forks.origin() is _importer
+        and not (_server.worker_id() or _server.mule_id() or _server.i_am_the_spooler())
+        and (_server.masterpid() or _server.numproc > 1)
+    )
+
+
+def when_loaded(action: Callable[[], object]) -> None:
+    """Run an action at the end of the preloading."""
+    _when_loaded.callback(action)
+    _await_end_of_loading()
+
+
+def in_workers(action: Callable[[], object]) -> None:
+    """Run an action at the start of each worker; at once, unless uWSGI is preloading."""
+    if is_preloading():
+        before_thread()
+        _in_workers.callback(_try, action)
+    else:
+        action()
+
+
+def _try(action: Callable[[], object]) -> None:
+    with ignoring(DynamoKVError):  # the handle was closed meanwhile, or its first call reports it
+        action()
+
+
+def _await_end_of_loading() -> None:
+    if threading.current_thread() is not threading.main_thread():
+        return
+    outermost = sys._getframe()
+    while outermost.f_back is not None:
+        outermost = outermost.f_back
+    outermost.f_trace, outermost.f_trace_lines = _trace_outermost, False
+    if sys.gettrace() is None:
+        sys.settrace(_trace_nothing)  # without one, Python calls no frame's own trace function
+
+
+def _trace_nothing(*_: object) -> None:
+    return None
+
+
+def _trace_outermost(_frame: FrameType, event: str, _value: object) -> None:
+    if event == "return":
+        if sys.gettrace() is _trace_nothing:
+            sys.settrace(None)
+        _set_hook()
+        _when_loaded.close()
+
+
+def _set_hook() -> None:
+    _server.post_fork_hook = partial(_start_worker, getattr(_server, "post_fork_hook", None))
+
+
+def _start_worker(replaced: Callable[[], object] | None) -> None:
+    forks.origin()
+    _in_workers.close()
+    if replaced is not None:
+        replaced()
+
+
+if is_preloading():
+    _set_hook()

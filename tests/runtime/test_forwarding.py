@@ -1,0 +1,82 @@
+"""A process whose member has left its ring serves on as a client."""
+
+import asyncio
+from contextlib import ExitStack
+
+import pytest
+
+import dynamokv
+from tests.waiting import SECONDS, until
+
+QUICK = {"partitions": 8, "durability": "os", "request_timeout": SECONDS}
+
+
+@pytest.fixture
+def join():
+    with ExitStack() as stack:
+        yield lambda **settings: stack.enter_context(dynamokv.join(**QUICK, **settings))
+
+
+@pytest.mark.slow
+def test_every_kind_of_call_works_after_leaving(join):
+    secret = dynamokv.new_secret()
+    stays = join(secret=secret)
+    goes = join(seeds=[stays.address], secret=secret)
+    goes["before"] = 1
+    with goes.watch("watched") as watch, goes.lock("held") as lock:
+        assert not watch.get(SECONDS).exists
+        goes.leave()
+        goes["watched"] = 2
+        assert watch.get(SECONDS).value == 2
+        assert lock.held
+    with goes.subscribe("news") as news:
+        goes.publish("news", 3)
+        assert news.get(SECONDS).value == 3
+    assert goes.atomic("counters").incr("n") == 1
+    assert dict(goes.items()) == dict(stays.items()) == {"before": 1, "watched": 2}
+    assert goes.status()["state"] == "left"
+
+
+@pytest.mark.slow
+def test_it_follows_a_ring_whose_members_are_all_new(join):
+    first = join(n=1)
+    goes = join(n=1, seeds=[first.address])
+    goes.leave()
+    values = {f"{number}": number for number in range(40)}
+    goes.batch_put(values).raise_for_errors()
+    later = [join(n=1, seeds=[first.address]) for _ in range(2)]
+    assert dict(goes.batch_get(list(values))) == values
+    first.leave()
+    assert dict(goes.batch_get(list(values))) == values
+    first.close()
+
+    async def count():
+        return await asyncio.gather(*(goes.asyncio.atomic().incr(key) for key in values))
+
+    assert asyncio.run(count()) == [1] * len(values)
+    assert {it["address"] for it in goes.status()["members"].values()} >= {
+        member.address for member in later
+    }
+    assert goes.metrics()
+
+
+@pytest.mark.slow
+def test_all_workers_serve_also_after_the_one_that_ran_the_member_has_ended(join, tmp_path):
+    stays = join()
+    host = {"seeds": [stays.address], "shared": True, "data_dir": tmp_path}
+    first, second = join(**host), join(**host)
+    stays["session"] = "logged in"
+    with dynamokv.connect([stays.address]) as operator:
+        operator.leave(first.address)
+    until(lambda: first.status()["state"] == "left", "it learns of that")
+    assert first["session"] == second["session"] == "logged in"
+    third = join(**host)
+    first.close()
+    assert second.atomic().incr("n") == 1
+    second.close()
+    assert third.atomic().incr("n") == 2
+    assert third.status()["state"] == "left"
+    assert len(stays.status()["members"]) == 1
+    third.close()
+    with pytest.raises(dynamokv.JoinRefused, match="empty data directory"):
+        join(**host)

@@ -1,0 +1,134 @@
+"""Under ``leave_on_exit``, a member leaves when its application shuts down, and only then."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+import httpx2
+import pytest
+
+import dynamokv
+from dynamokv import NodeConfig, limits
+from dynamokv.runtime import leaving
+from dynamokv.runtime.shared.directory import SharedDirectory
+from tests.support.ports import free_addresses
+from tests.support.small_rings import small_environment
+from tests.waiting import until
+
+SETTINGS = {"durability": "os", "n": 1}
+
+WEB = """
+import os
+import dynamokv
+
+kv = dynamokv.from_url(os.environ["RING"])
+kv.start()
+
+def app(environ, start):
+    start("200 OK", [])
+    return [f"{os.getpid()} {kv.node_id}".encode()]
+"""
+
+
+@pytest.fixture
+def first(tmp_path):
+    with dynamokv.join(data_dir=tmp_path / "first", **SETTINGS) as kv:
+        yield kv
+
+
+def embedded(first, folder, **settings):
+    return dynamokv.join(
+        seeds=[first.address], data_dir=folder, leave_on_exit=True, **SETTINGS, **settings
+    )
+
+
+def members(kv):
+    return list(kv.status()["members"])
+
+
+def test_of_processes_that_close_at_once_one_is_the_last(tmp_path):
+    config = NodeConfig(data_dir=tmp_path, shared=True, leave_on_exit=True)
+    one, two = SharedDirectory(config), SharedDirectory(config)
+    assert not one.close_as_last()
+    assert two.close_as_last()
+    late = SharedDirectory(config)
+    assert two.is_used()
+    assert not late.close_as_last()
+
+
+@pytest.mark.slow
+def test_it_hands_over_its_data_and_joins_again_at_its_next_start(first, tmp_path):
+    with embedded(first, tmp_path / "host") as kv:
+        old = kv.node_id
+        for number in range(50):
+            kv.put(f"key {number}", number)
+    until(lambda: members(first) == [first.node_id], "it has left")
+    assert [first.get(f"key {number}") for number in range(50)] == list(range(50))
+    with embedded(first, tmp_path / "host") as kv:
+        assert kv.node_id != old
+        until(lambda: kv.status()["healthy"], "it has its links")
+        assert kv.get("key 7", timeout=30) == 7
+
+
+def test_a_member_that_the_ring_needs_stays(tmp_path):
+    with dynamokv.join(data_dir=tmp_path, leave_on_exit=True) as kv:
+        kv.put("key", "value")
+    with dynamokv.join(data_dir=tmp_path, leave_on_exit=True) as kv:
+        assert kv.get("key") == "value"
+
+
+@pytest.mark.slow
+def test_it_stops_when_its_time_is_over(first, tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(limits, "LEAVE_ON_EXIT_SECONDS", 0.2)
+    with embedded(first, tmp_path / "host") as kv:
+        first.close()
+        until(lambda: kv.status()["away"], "the only voter is missed")
+    until(lambda: "stops before it has left the ring" in caplog.text, "it says so")
+
+
+@pytest.mark.slow
+def test_a_process_without_the_setting_keeps_the_shared_member(first, tmp_path, monkeypatch):
+    monkeypatch.setattr(leaving, "OUTLIVE_SECONDS", 0.3)
+    settings = {"seeds": [first.address], "data_dir": tmp_path / "host", "shared": True}
+    with dynamokv.join(**settings, **SETTINGS) as application:
+        dynamokv.join(**settings, **SETTINGS, leave_on_exit=True).close()
+        assert application.status()["members"][application.node_id]["membership"] == "up"
+
+
+@contextmanager
+def gunicorn(first, folder, *options):
+    (folder / "web.py").write_text(WEB)
+    bind, address = free_addresses(2)
+    url = f"dynamokv://{folder}/host?address={address}&seeds={first.address}&n=1&leave_on_exit=on"
+
+    def ask():
+        try:
+            return httpx2.get(f"http://{bind}", timeout=30, trust_env=False).text.split()
+        except httpx2.HTTPError:
+            return None
+
+    options = (*options, "--timeout=120", f"--bind={bind}")
+    command = [sys.executable, "-W", "ignore", "-m", "gunicorn", "web:app"]
+    environment = small_environment(RING=url, DYNAMOKV_DURABILITY="os")
+    with subprocess.Popen([*command, *options], cwd=folder, env=environment) as server:
+        try:
+            yield server, lambda: until(ask, "it serves", 60)
+        finally:
+            server.terminate()
+
+
+@pytest.mark.slow
+def test_gunicorn_recycles_and_reloads_its_worker_and_then_shuts_down(first, tmp_path):
+    with gunicorn(first, tmp_path, "--workers=1", "--max-requests=2") as (server, ask):
+        worker, member = ask()
+        assert ask() == [worker, member]
+        recycled, same = ask()
+        assert (recycled != worker, same) == (True, member)
+        server.send_signal(signal.SIGHUP)
+        until(lambda: not Path("/proc", recycled).exists(), "the old worker has ended", 60)
+        assert ask()[1] == member
+    until(lambda: members(first) == [first.node_id], "it has left")
