@@ -10,18 +10,17 @@ from __future__ import annotations
 
 import contextlib
 import math
-import os
 from collections.abc import Iterator
-from concurrent.futures import Future
 from typing import Final
 from weakref import WeakKeyDictionary
 
+from dynamokv import forks
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.cached.claims import log
 from dynamokv.api.calls import Call, Scope
-from dynamokv.api.sessions.any_loop import connect_soon
+from dynamokv.api.sessions.access import Access
+from dynamokv.api.sessions.opener import Opener
 from dynamokv.api.sessions.scheduler import Scheduler, Task
-from dynamokv.api.sessions.session import Access
 from dynamokv.errors import (
     DiskFull,
     DynamoKVError,
@@ -47,7 +46,7 @@ class Breaker:
     """The breaker of one handle in one process. Any thread may use it."""
 
     def __init__(self) -> None:
-        self._connecting: Future[None] | None = None
+        self._connecting: Opener | None = None
         self._probing: Scheduler | None = None
         self._next_warning = -math.inf
 
@@ -60,9 +59,9 @@ class Breaker:
         """Whether a call should ask the ring."""
         if (scheduler := self._probing) is not None:
             return scheduler.closed  # then the call raises
-        if (attempt := self._connecting) is not None and attempt.done():
-            retries = isinstance(attempt.exception(), JoinTimeout) and not session.opened
-            self._connecting = connect_soon(session) if retries else None
+        if (attempt := self._connecting) is not None and not attempt.is_waited_for:
+            retries = isinstance(attempt.error, JoinTimeout) and not session.opened
+            self._connecting = session.open_soon() if retries else None
         return self._connecting is None
 
     @contextlib.contextmanager
@@ -79,10 +78,17 @@ class Breaker:
                 self._next_warning = now + WARNING_SECONDS
                 log.warning("cached functions run without their cache: %s", error)
             if isinstance(error, JoinTimeout):
-                self._connecting = connect_soon(session)
+                self._connecting = session.open_soon()
             elif session.opened and _was_slow(scope, began) and self._probing is None:
-                self._probing = scheduler = session.scheduler()
-                scheduler.post(Task(scheduler, self._probe(scheduler, scope, key)).start)
+                self._open(session.scheduler(), scope, key)
+
+    def _open(self, scheduler: Scheduler, scope: Scope, key: str) -> None:
+        try:
+            self._probing = scheduler
+            scheduler.post(Task(scheduler, self._probe(scheduler, scope, key)).start)
+        except BaseException:  # of a signal handler; without a probe, the breaker would stay open
+            self._probing = None
+            raise
 
     def _probe(self, scheduler: Scheduler, scope: Scope, key: str) -> Call[None]:
         """Read the key until that succeeds, or shows that a call would fail quickly."""
@@ -106,4 +112,4 @@ def _was_slow(scope: Scope, began: float) -> bool:
 
 _breakers: WeakKeyDictionary[Access, Breaker] = WeakKeyDictionary()
 
-os.register_at_fork(after_in_child=_breakers.clear)
+forks.in_child(_breakers.clear)

@@ -66,10 +66,11 @@ class Claim:
         self._may_stand = True
         self._has_ended = False
         self._task = Task(scheduler, self._keep())
-        scheduler.post(self._task.start)
 
     def take(self, version: int) -> Call[m.AtomicDone]:
         """Claim the key if it still has this version. A refusal says what it holds instead."""
+        # Not in ``__init__``: a caller that is interrupted there could not end the task.
+        self._scheduler.post(self._task.start)
         try:
             done = yield from self._write(self.content, version, self._ttl_ms)
         except (Overloaded, Unavailable):

@@ -9,17 +9,23 @@ Rules:
 from __future__ import annotations
 
 import inspect
+import math
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from datetime import timedelta
 from functools import partial, update_wrapper
 from types import FunctionType, MethodType
 from typing import Any, Concatenate, Final, ParamSpec, Protocol, Self, TypeVar, overload
 
+from dynamokv.api.atomic import batches
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.cached.breaker import Breaker
-from dynamokv.api.cached.keys import Keys
+from dynamokv.api.cached.keys import DIGEST_BYTES, Keys, NoKey
 from dynamokv.api.cached.lookup import Lookup
-from dynamokv.api.calls import milliseconds
+from dynamokv.api.calls import Call, milliseconds
 from dynamokv.api.feeds.watch import Store
+from dynamokv.api.listing import Pages
+from dynamokv.api.values import decode_value, encode_value
 from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
 
@@ -51,6 +57,12 @@ class CachedFunction(Protocol[P, R_co, D_co]):
         if the function is a coroutine function. Raises the errors of an atomic ``delete``."""
         ...
 
+    def invalidate_all(self) -> D_co:
+        """Discard the results for all arguments and instances, also those that are being computed,
+        and those of functions with the same name in other buckets. Await this call if the function
+        is a coroutine function. It lists the keys of the cache; after an error, call it again."""
+        ...
+
     def uncached(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
         """Call the original function, without reading or writing the cache."""
         ...
@@ -79,6 +91,7 @@ class CacheDecorator:
         key: Callable[..., object] | None,
         name: str | None,
         lock_ttl: Duration,
+        max_wait: Duration | None,
     ) -> None:
         if callable(ttl):
             raise UsageError("cached needs parentheses: write @kv.cached(ttl=60)")
@@ -93,6 +106,7 @@ class CacheDecorator:
         self._key = key
         self._name = name
         self._claim_ttl_ms = milliseconds("lock_ttl", lock_ttl)
+        self._wait_seconds_max = _wait_seconds(max_wait)
 
     @overload
     def __call__(  # type: ignore[overload-overlap]
@@ -118,32 +132,61 @@ class CacheDecorator:
             raise UsageError("a generator cannot be cached: return a list instead of yielding")
         keys = Keys(function, self._store._scope.prefix, self._key, self._name)
         is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
-        call, invalidate = (self._for_tasks if is_async else self._for_threads)(function, keys)
-        update_wrapper(call, function)
-        vars(call).update(invalidate=invalidate, uncached=function)
-        return call
+        return (self._for_tasks if is_async else self._for_threads)(function, keys)
 
-    def _for_threads(self, function: Callable[..., Any], keys: Keys) -> tuple[Any, Any]:
+    def _for_threads(self, function: Callable[..., Any], keys: Keys) -> Any:
         def call(*args: Any, **kwargs: Any) -> Any:
-            lookup = self._lookup(self._view("blocking"), keys.of(args, kwargs))
-            return lookup.call(partial(function, *args, **kwargs))
+            with suppress(NoKey):
+                key, compute = _prepared(function, keys, args, kwargs)
+                return self._lookup(self._view("blocking"), key).call(compute)
+            return self._read_back(function(*args, **kwargs))
 
         def invalidate(*args: Any, **kwargs: Any) -> None:
-            self._view("blocking")._run(atomic_calls.delete(self._scope, keys.of(args, kwargs)))
+            self._view("blocking")._run(self._delete(*keys.related(args, kwargs)))
 
-        return call, invalidate
+        def invalidate_all() -> None:
+            self._view("blocking")._run(self._delete_all(keys.prefix))
 
-    def _for_tasks(self, function: Callable[..., Any], keys: Keys) -> tuple[Any, Any]:
+        return _dressed(call, function, invalidate=invalidate, invalidate_all=invalidate_all)
+
+    def _for_tasks(self, function: Callable[..., Any], keys: Keys) -> Any:
         store = self._view("asyncio")
 
         async def call(*args: Any, **kwargs: Any) -> Any:
-            lookup = self._lookup(store, keys.of(args, kwargs))
-            return await lookup.call_async(partial(function, *args, **kwargs))
+            with suppress(NoKey):
+                key, compute = _prepared(function, keys, args, kwargs)
+                return await self._lookup(store, key).call_async(compute)
+            return self._read_back(await function(*args, **kwargs))
 
         async def invalidate(*args: Any, **kwargs: Any) -> None:
-            await store._run(atomic_calls.delete(self._scope, keys.of(args, kwargs)))
+            await store._run(self._delete(*keys.related(args, kwargs)))
 
-        return call, invalidate
+        async def invalidate_all() -> None:
+            await store._run(self._delete_all(keys.prefix))
+
+        return _dressed(call, function, invalidate=invalidate, invalidate_all=invalidate_all)
+
+    def _read_back(self, result: object) -> Any:
+        """A result as a hit would return it."""
+        return decode_value(encode_value(result, self._scope.serializer), self._scope.serializer)
+
+    def _delete(self, stem: str, longer: list[str] | None) -> Call[None]:
+        yield from atomic_calls.delete(self._scope, stem)
+        if longer is None:
+            yield from self._delete_all(stem)
+        elif longer:
+            (yield from batches.batch_delete(self._scope, longer, None)).raise_for_errors()
+
+    def _delete_all(self, start: str) -> Call[None]:
+        """Delete the keys in which one or two digests follow ``start``."""
+        # As bytes, because a prefix of text with a * in it is taken for a mistake.
+        prefix = start.encode(errors="surrogatepass")
+        pages = Pages(self._scope, prefix)
+        while not pages.over:
+            listed = yield from pages.keys(self._store._session)
+            # The name of another function may begin with this prefix.
+            ours = [key for key in listed if (len(key) - len(prefix)) / DIGEST_BYTES in (2, 4)]
+            (yield from batches.batch_delete(self._scope, ours, None)).raise_for_errors()
 
     def _view(self, api: str) -> Store:
         """The store in this API. It has a view only for the one that is not its own."""
@@ -151,7 +194,36 @@ class CacheDecorator:
 
     def _lookup(self, store: Store, key: str) -> Lookup:
         breaker = Breaker.of(self._store._session)
-        return Lookup(store, breaker, self._scope, key, self._claim_ttl_ms)
+        return Lookup(store, breaker, self._scope, key, self._claim_ttl_ms, self._wait_seconds_max)
+
+
+def _prepared(
+    function: Callable[..., Any], keys: Keys, args: tuple[Any, ...], kwargs: dict[str, Any]
+) -> tuple[str, Callable[[], Any]]:
+    """The key of a call, and what computes its result unless that would belong to another key."""
+    key = keys.of(args, kwargs)
+
+    def compute() -> Any:
+        if keys.of(args, kwargs) != key:  # Another task or thread has changed an argument.
+            raise NoKey
+        return function(*args, **kwargs)
+
+    return key, compute
+
+
+def _wait_seconds(max_wait: Duration | None) -> float:
+    if max_wait is None:
+        return math.inf
+    if max_wait in (0, timedelta(0)) and max_wait is not False:
+        return 0.0
+    return milliseconds("max_wait", max_wait) / 1000
+
+
+def _dressed(call: Any, function: Callable[..., Any], **methods: object) -> Any:
+    """``call``, with the name and attributes of the function, and with these methods."""
+    update_wrapper(call, function)
+    vars(call).update(methods, uncached=function)
+    return call
 
 
 def _is_in_class(function: object) -> bool:
@@ -183,9 +255,12 @@ class _Method:
     def _bound(self, first: object) -> Any:
         cached = self._cached
         uncached = MethodType(cached.uncached, first)
-        bound = update_wrapper(partial(cached, first), uncached)
-        vars(bound).update(invalidate=partial(cached.invalidate, first), uncached=uncached)
-        return bound
+        return _dressed(
+            partial(cached, first),
+            uncached,
+            invalidate=partial(cached.invalidate, first),
+            invalidate_all=cached.invalidate_all,
+        )
 
 
 class _ClassMethod(_Method):

@@ -1,30 +1,31 @@
-"""Cache keys: a digest of a function's name and of the canonical form of its arguments.
+"""Cache keys: a digest of a function's name and of the canonical forms of its arguments.
 
 Rules:
-    - A key is the same in all processes and releases. So it depends on no ``hash()``, address,
-      pickle or order of insertion.
-    - Values of different types have different forms, because a function may tell 1 from True.
-    - What has no such form is refused. A guess, such as ``repr``, could give one caller the result
-      of another.
+    - A key is the same in all processes and releases.
+    - If a key cannot hold all that tells two functions (``definitions``) or two arguments
+      (``forms``) apart, the call is refused, and the error names ``name=`` or ``key=``.
+    - These two options are taken at their word.
+    - Calls that are probably the same share a *stem*. If they differ in their spelling
+      (``parameters``) or in a *detail*, a second digest follows the stem. So they have different
+      results, and are invalidated together. The details are the cached properties of arguments,
+      what a factory has bound (``bindings``), and defaults that a decorator may bring into effect.
+    - A detail seldom matters. If a key cannot hold one, the call runs without the cache.
 """
 
 from __future__ import annotations
 
-import dataclasses
-import inspect
-import sys
-from collections import OrderedDict
-from collections.abc import Callable, Iterable
-from datetime import date, time, timedelta
-from decimal import Decimal
-from enum import Enum, Flag
+from collections.abc import Callable
 from hashlib import blake2b
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
-from pathlib import Path, PurePath
+from itertools import islice
 from typing import Any, Final
-from uuid import UUID
 
+from dynamokv.api.cached import bindings
+from dynamokv.api.cached.claims import log
+from dynamokv.api.cached.definitions import Classes, Definition, defaults_of, names_in
+from dynamokv.api.cached.forms import NoStableForm, canonical, has_cached_properties
+from dynamokv.api.cached.parameters import Parameters
 from dynamokv.errors import UsageError
+from dynamokv.interrupts import raise_interrupt
 
 DIGEST_BYTES: Final = 16
 """Users choose arguments, so the digest is a cryptographic one."""
@@ -32,9 +33,12 @@ DIGEST_BYTES: Final = 16
 NAME_SHOWN_MAX: Final = 200
 """Characters of a function's name that begin its keys, for those who list them."""
 
+SPELLINGS_MAX: Final = 64
+"""If a function has more, those in use are found by a listing, instead of deleting them all."""
 
-class _NoStableForm(Exception):
-    """Its text describes the value."""
+
+class NoKey(Exception):
+    """The call must run without the cache."""
 
 
 class Keys:
@@ -43,6 +47,9 @@ class Keys:
     Args:
         namespace: tells the buckets apart.
         key, name: as for ``kv.cached``.
+
+    Attributes:
+        prefix: of all its keys. One or two digests in hexadecimal follow.
     """
 
     def __init__(
@@ -52,143 +59,175 @@ class Keys:
         key: Callable[..., object] | None,
         name: str | None,
     ) -> None:
-        self.name = name or _name_of(function)
-        self._namespace = namespace
+        self._definition: Definition | None = None
+        if name is None:
+            self._definition = definition = Definition(function, namespace)
+            self.name, self._classes, code = definition.name, definition.classes, definition.code
+        else:
+            self.name, self._classes, code = name, Classes(), ""
+        self.prefix = f"{self.name[:NAME_SHOWN_MAX]}:"
+        self._identity = ascii((namespace, self.name)) + code
         self._key = key
+        self._has_warned = False
         try:
-            self._signature = inspect.signature(function)
-        except ValueError:
+            self._parameters = Parameters(function)
+        except ValueError as error:
+            raise_interrupt(error)
             raise UsageError(f"{self.name} has no signature: wrap it in a function") from None
+        self._decorators = ""
+        self._names: set[str] = set()
+        self._defaults: dict[str, object] = {}
+        if self._definition:
+            inner = self._definition.inner
+            self._decorators = bindings.of_decorators(function, inner)
+            self._names = names_in(inner.__code__)
+            if self._definition.is_nested and self._parameters.are_guessed and key is None:
+                self._defaults = defaults_of(inner)
 
     def of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-        """The key of a call. Raises ``TypeError`` if the arguments do not fit the function."""
+        """The key of a call. Raises ``TypeError`` if the arguments do not fit the function, and
+        ``NoKey`` if a key cannot hold the details."""
+        values, spelling = self._read(args, kwargs)
+        stem, has_details = self._stem(values, fits=spelling is not None)
+        variant = "?" if spelling is None else spelling
+        if has_details or spelling is None:
+            try:
+                variant += self._details(values, fits=spelling is not None)
+            except UsageError as error:
+                if not self._has_warned:
+                    self._has_warned = True
+                    log.warning("some calls of %s run without the cache: %s", self.name, error)
+                raise NoKey from None
+        return stem + _digest(variant) if variant else stem
+
+    def related(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> tuple[str, list[str] | None]:
+        """The stem of a call, and the longer keys with this stem; None if they must be listed."""
+        values, spelling = self._read(args, kwargs)
+        stem, has_details = self._stem(values, fits=spelling is not None)
+        spellings = list(islice(self._parameters.spellings(), SPELLINGS_MAX + 1))
+        if has_details or spelling is None or len(spellings) > SPELLINGS_MAX:
+            return stem, None
+        return stem, [stem + _digest(it) for it in spellings]
+
+    def _read(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> tuple[dict[str, Any], str | None]:
+        """What identifies a call, by name, and its spelling. That is None if the arguments do not
+        fit the signature, which a decorator may set right."""
         try:
-            call = self._signature.bind(*args, **kwargs)
+            call = self._parameters.signature.bind(*args, **kwargs)
         except TypeError as error:
-            raise TypeError(f"{self.name}(): {error}") from None
-        call.apply_defaults()
-        if self._key is None:
-            forms = [self._argument(name, value) for name, value in call.arguments.items()]
+            raise_interrupt(error)
+            if not self._parameters.are_guessed:
+                raise TypeError(f"{self.name}(): {error}") from None
         else:
-            forms = [self._chosen(self._key(*call.args, **call.kwargs))]
-        text = ascii((self._namespace, self.name)) + ",".join(forms)
-        digest = blake2b(text.encode(), digest_size=DIGEST_BYTES).hexdigest()
-        return f"{self.name[:NAME_SHOWN_MAX]}:{digest}"
-
-    def _argument(self, name: str, value: object) -> str:
+            call.apply_defaults()
+            values = call.arguments
+            if self._key is not None:
+                values = {"": self._key(*call.args, **call.kwargs)}
+            return values, self._parameters.spelling(args, kwargs)
+        if self._key is None:
+            by_position = {f"#{number}": it for number, it in enumerate(args, 1)}
+            return by_position | {ascii(name): kwargs[name] for name in sorted(kwargs)}, None
         try:
-            return f"{name}={canonical(value)}"
-        except _NoStableForm as error:
-            if value is self._signature.parameters[name].default:  # a sentinel, for example
-                return name
-            raise UsageError(
-                f"the argument {name!r} of {self.name} cannot be part of a cache key, because "
-                f"{error}. Pass cached() a function that picks what identifies the result, as in "
-                f"key=lambda {', '.join(self._signature.parameters)}: ..."
-            ) from None
+            return {"": self._key(*args, **kwargs)}, ""
+        except TypeError as error:
+            raise_interrupt(error)
+            raise TypeError(
+                f"{self.name}(): {error}. key= gets the arguments of the call, without those that "
+                "a decorator below cached() adds"
+            ) from error
 
-    def _chosen(self, value: object) -> str:
-        try:
-            return canonical(value)
-        except _NoStableForm as error:
+    def _stem(self, values: dict[str, Any], *, fits: bool) -> tuple[str, bool]:
+        """The stem, and whether the call can have details."""
+        classes: list[type] = []
+        forms = self._forms(values, classes, whole=False)
+        if not fits:  # Nothing tells which position is which keyword.
+            forms = sorted(form[len(name) :] for name, form in zip(values, forms, strict=True))
+        state = self._definition.state() if self._definition else ""
+        stem = self.prefix + _digest(self._identity + state + ",".join(forms))
+        return stem, bool(
+            self._decorators
+            or self._defaults
+            or any(map(has_cached_properties, classes))
+            or any(it.form or self._lacks(it) for _, it in self._bindings(classes))
+        )
+
+    def _details(self, values: dict[str, Any], *, fits: bool) -> str:
+        """What tells a call from others with its stem and spelling. Raises ``UsageError``."""
+        classes: list[type] = []
+        details = self._forms(values, classes, whole=True)
+        if fits and details == self._forms(values, [], whole=False):
+            details = []
+        hidden = {
+            name: default
+            for name, default in self._defaults.items()
+            if name not in values or values[name] is not default
+        }
+        details += self._forms(hidden, classes, whole=True)
+        for kind, bound in self._bindings(classes):
+            if missing := self._lacks(bound):
+                raise UsageError(
+                    f"classes called {kind.__qualname__} may differ in {min(missing)!r}, which "
+                    "cannot be part of a cache key. Pass cached() a name= that differs whenever "
+                    "that does"
+                )
+            if bound.form:
+                details.append(kind.__qualname__ + bound.form)
+        return self._decorators + (ascii(details) if details else "")
+
+    def _lacks(self, bound: bindings.Bindings) -> frozenset[str]:
+        """The members of a class that may be used, and that neither a key nor ``name=`` holds."""
+        return bound.missing & (bound.used | self._names) if self._definition else frozenset()
+
+    def _bindings(self, classes: list[type]) -> list[tuple[type, bindings.Bindings]]:
+        """Those of the function's own class, and of these classes."""
+        owners = self._definition.owners() if self._definition else []
+        return [(it, bindings.of_class(it, with_fields=it in owners)) for it in owners + classes]
+
+    def _forms(self, values: dict[str, Any], classes: list[type], *, whole: bool) -> list[str]:
+        forms = []
+        for name, value in values.items():
+            known = len(classes)
+            try:
+                form = canonical(value, classes, whole=whole)
+                for kind in dict.fromkeys(classes[known:]):
+                    self._classes.check(kind)
+            except NoStableForm as error:
+                form = self._default_form(name, value, error)
+                forms.append(f"{name}={form}" if form else name)
+            else:
+                forms.append(f"{name}={form}" if self._key is None else form)
+        return forms
+
+    def _default_form(self, name: str, value: object, error: NoStableForm) -> str:
+        """Refuse a value without a form, unless it is a default that a name can stand for."""
+        if self._key is not None:
             raise UsageError(
                 f"the result of key= for {self.name} cannot be a cache key, because {error}: "
                 "return text, numbers, or a tuple of them"
             ) from None
-
-
-def canonical(value: object) -> str:
-    """The text that stands for a value in a key."""
-    try:
-        return _form(value)
-    except RecursionError:
-        raise _NoStableForm("it contains itself, or is nested too deeply") from None
-
-
-def _form(value: Any) -> str:
-    kind = type(value)
-    if value is None or kind in (bool, float, str, bytes):
-        return ascii(value)
-    if kind is int:
-        return hex(value)  # decimal text has a limit on its length
-    if isinstance(value, PurePath):  # its module differs between versions of Python
-        return f"Path({str(value)!a})"
-    return f"{_qualified(kind)}({','.join(_parts(value))})"
-
-
-def _parts(value: Any) -> Iterable[str]:
-    """The forms of all that tells a value from others of its class."""
-    if isinstance(value, Enum):
-        return [_form(value.value if isinstance(value, Flag) else value.name)]
-    if isinstance(value, type) and "<locals>" not in value.__qualname__:
-        return [_qualified(value)]
-    if dataclasses.is_dataclass(type(value)):
-        return _items((it.name, getattr(value, it.name)) for it in dataclasses.fields(value))
-    pydantic = sys.modules.get("pydantic")
-    if pydantic and isinstance(value, pydantic.BaseModel):
-        return _items(_fields(value))
-    if pydantic and isinstance(value, pydantic.AnyUrl):
-        return [_form(str(value))]
-    if isinstance(value, (IPv4Address, IPv4Network, IPv6Address, IPv6Network)):
-        return [_form(str(value))]
-    if isinstance(value, (date, time)):
-        zone = getattr(getattr(value, "tzinfo", None), "key", None)
-        return [value.isoformat(), _form(zone)]
-    if isinstance(value, (timedelta, Decimal, UUID)):
-        return [str(value)]
-    # An instance of a subclass may have attributes too.
-    return [*_contents(value), *_items(getattr(value, "__dict__", {}).items())]
-
-
-def _fields(model: Any) -> Iterable[tuple[str, object]]:
-    """The fields of a pydantic model, without the values of its cached properties."""
-    declared = getattr(type(model), "model_fields", None) or vars(model)
-    yield from ((name, value) for name, value in vars(model).items() if name in declared)
-    yield from (getattr(model, "model_extra", None) or {}).items()
-    yield from (getattr(model, "__pydantic_private__", None) or {}).items()
-
-
-def _contents(value: Any) -> Iterable[str]:
-    if isinstance(value, (list, tuple)):
-        return map(_form, value)
-    if isinstance(value, (set, frozenset)):
-        return sorted(map(_form, value))
-    if isinstance(value, OrderedDict):
-        return map(_form, value.items())
-    if isinstance(value, dict):
-        return _items(dict.items(value))  # ``items`` of a MultiDict hides values
-    for base in (int, float, str, bytes):
-        if isinstance(value, base):
-            return [_form(base.__getnewargs__(value)[0])]  # type: ignore[arg-type]
-    raise _NoStableForm(f"a {type(value).__qualname__} has no form that all processes agree on")
-
-
-def _items(pairs: Iterable[tuple[object, object]]) -> list[str]:
-    return sorted(f"{_form(name)}:{_form(value)}" for name, value in pairs)
-
-
-def _name_of(function: Callable[..., object]) -> str:
-    """The name that stands for this function alone, in all processes."""
-    inner = inspect.unwrap(function, stop=inspect.ismethod)
-    if not inspect.isfunction(inner):
-        problem = f"a {type(inner).__name__} has no name of its own"
-    elif inner.__name__ == "<lambda>":
-        problem = "a lambda has no name"
-    elif captured := set(inner.__code__.co_freevars) - {"__class__", inner.__name__}:
-        problem = (
-            f"{inner.__qualname__} uses {', '.join(sorted(captured))} of the function around it, "
-            "so functions of this name may have different results"
+        parameter = self._parameters.signature.parameters.get(name)
+        cure = (
+            "a function that picks what identifies the result, as in "
+            f"key=lambda {self._parameters if parameter else '*args, **kwargs'}: ..."
         )
-    else:
-        return _qualified(inner)
-    raise UsageError(f"{problem}: pass cached() a name= that identifies it in all processes")
+        if parameter is None or value is not parameter.default:
+            raise UsageError(
+                f"the argument {repr(name) if parameter else name} of {self.name} cannot be part "
+                f"of a cache key, because {error}. Pass cached() {cure}"
+            ) from None
+        form = self._definition.default_form(name, value) if self._definition else ""
+        if form is None:
+            raise UsageError(
+                f"functions called {self.name} may differ in the default of {name!r}, which cannot "
+                f"be part of a cache key, because {error}. Pass cached() a name= that differs "
+                f"whenever this default does, or {cure}"
+            ) from None
+        return form
 
 
-def _qualified(named: Any) -> str:
-    """The module and name of a class or function. A script has the name that it is imported by."""
-    module = named.__module__
-    if module in ("__main__", "__mp_main__"):
-        main = sys.modules.get(module)
-        spec, file = getattr(main, "__spec__", None), getattr(main, "__file__", "__main__")
-        module = spec.name if spec else Path(file).stem
-    return f"{module}.{named.__qualname__}"
+def _digest(text: str) -> str:
+    return blake2b(text.encode(), digest_size=DIGEST_BYTES).hexdigest()

@@ -6,6 +6,9 @@ Rules:
     - The function runs outside of all error handling. So it runs at most once in a call, and its
       own errors of dynamokv reach the caller.
     - A caller never waits for a claim of its own.
+    - A caller that stops waiting runs the function without a claim, and so stores nothing.
+    - A call is closed twice. An exception from a signal handler may cut one closing short, and the
+      claim would then be renewed forever.
     - A ring that sheds load, or has answered this call before, is asked again after a failure. The
       stampede may be the cause, and every caller that gave up would compute.
 """
@@ -16,35 +19,32 @@ import contextlib
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, Final
 
-from dynamokv.api.atomic.calls import ask
-from dynamokv.api.atomic.turns import Steps, Wait, run_steps, run_steps_async
+from dynamokv.api.atomic.calls import ask, content_here
 from dynamokv.api.cached.breaker import BACKOFF_SECONDS, Breaker
+from dynamokv.api.cached.changes import await_change
 from dynamokv.api.cached.claims import Claim, is_claim, log
-from dynamokv.api.cached.waiting import await_change
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.feeds.watch import Store
 from dynamokv.api.values import decode_value, encode_value
+from dynamokv.api.waiting import Until
 from dynamokv.errors import Overloaded, QuorumError, SerializationError
-from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.wire.atomic import VALUE, Action
 
 NESTED_WAIT: Final = 6
 """A cached function that calls another waits this many lifetimes of a claim for another caller, and
 then computes. The two might be waiting for each other."""
 
+CLAIMS_AWAITED_MAX: Final = 2
+"""A caller waits for this many computations, and then computes. So one failure causes no stampede,
+and the callers of a function that keeps failing do not queue up to fail one after the other."""
+
 _MISSING: Final[Any] = object()
 
 _own_claims: ContextVar[tuple[bytes, ...]] = ContextVar("own_claims", default=())
 """The claims of the computations that the present code is a part of."""
-
-
-def _or_failure(call: Call[object]) -> Call[object]:
-    try:
-        return (yield from call)
-    except (QuorumError, Overloaded) as error:
-        return error
 
 
 class Lookup:
@@ -53,10 +53,17 @@ class Lookup:
     Args:
         store: runs the requests. It is blocking for ``call``, and for asyncio for ``call_async``.
         scope: of the cache.
+        wait_seconds_max: how long the call may wait for other callers.
     """
 
     def __init__(
-        self, store: Store, breaker: Breaker, scope: Scope, key: str, claim_ttl_ms: int
+        self,
+        store: Store,
+        breaker: Breaker,
+        scope: Scope,
+        key: str,
+        claim_ttl_ms: int,
+        wait_seconds_max: float,
     ) -> None:
         self._run, self._session, self._scope = store._run, store._session, scope
         self._breaker = breaker
@@ -66,15 +73,19 @@ class Lookup:
         self._pause = 0.0
         self._was_answered = False
         self._value: Any = _MISSING
-        self._began = scope.clock.monotonic()
+        self._awaited: set[bytes] = set()
+        if _own_claims.get():
+            wait_seconds_max = min(wait_seconds_max, NESTED_WAIT * claim_ttl_ms / 1000)
+        self._deadline = scope.clock.monotonic() + wait_seconds_max
 
     def call(self, compute: Callable[[], Any]) -> Any:
         """The result, on this thread."""
-        with contextlib.closing(self):
+        if self._is_in_table():
+            return self._value
+        with contextlib.closing(self), contextlib.closing(self):
             if self._breaker.admits(self._session):
                 with self._tolerating_outages():
-                    while seen := run_steps(self._look_patiently(), self._run, self._session):
-                        self._wait(seen)
+                    self._run(self._find())
             if self._value is _MISSING:
                 with self._computing():
                     result = compute()
@@ -85,13 +96,12 @@ class Lookup:
 
     async def call_async(self, compute: Callable[[], Awaitable[Any]]) -> Any:
         """The result, in this task."""
-        with contextlib.closing(self):
+        if self._is_in_table():
+            return self._value
+        with contextlib.closing(self), contextlib.closing(self):
             if self._breaker.admits(self._session):
                 with self._tolerating_outages():
-                    while seen := await run_steps_async(
-                        self._look_patiently(), self._run, self._session
-                    ):
-                        await self._wait_async(seen)
+                    await self._run(self._find())
             if self._value is _MISSING:
                 with self._computing():
                     result = await compute()
@@ -105,41 +115,52 @@ class Lookup:
         if self._claim is not None:
             self._claim.end()
 
-    def _wait(self, seen: int) -> None:
-        scheduler, future = self._session.scheduler(), ThreadFuture()
-        await_change(scheduler, self._scope, self._key, seen, future)
-        self._after_wait(has_changed=scheduler.wait(future, None))
+    def _is_in_table(self) -> bool:
+        """Take the result from the table of copies, if it is there. ``_look`` does all the rest."""
+        scope = self._scope
+        content = content_here(self._session, scope, scope.name(self._key))
+        if content and not is_claim(content):
+            try:
+                self._value = decode_value(content[1:], scope.serializer)
+            except SerializationError:
+                return False
+        return self._value is not _MISSING
 
-    async def _wait_async(self, seen: int) -> None:
-        scheduler = self._session.scheduler()
-        future = scheduler.new_future()
-        await_change(scheduler, self._scope, self._key, seen, future)
-        self._after_wait(has_changed=await scheduler.wait_async(future, None))
+    def _find(self) -> Call[None]:
+        """Look for the result, and again after each wait for another caller's claim."""
+        while seen := (yield from self._look_patiently()):
+            yield from self._wait(seen)
 
-    def _after_wait(self, *, has_changed: bool) -> None:
-        """If the watch has failed, the next look comes after a pause, and finds out why."""
-        if has_changed:
+    def _wait(self, seen: int) -> Call[None]:
+        """If the watch fails, the next look comes after a pause, and finds out why."""
+        scheduler, seconds = self._session.scheduler(), self._seconds_left()
+        begin = partial(await_change, scheduler, self._scope, self._key, seen, seconds)
+        if (yield Until(scheduler, begin)):
             self._pause = 0.0
         else:
             self._back_off()
 
-    def _look_patiently(self) -> Steps:
+    def _seconds_left(self) -> float:
+        return self._deadline - self._scope.clock.monotonic()
+
+    def _look_patiently(self) -> Call[int | None]:
         """``_look``, repeated for a while if it fails although the ring is there."""
         now = self._scope.clock.monotonic
         began = now()
         while True:
             if self._pause:
-                yield Wait(self._pause * (0.5 + self._session.scheduler().rng.random()))
-            outcome = yield _or_failure(self._look())
-            if not isinstance(outcome, Exception):
-                return outcome
+                yield self._pause * (0.5 + self._session.scheduler().rng.random())
+            try:
+                return (yield from self._look())
+            except (QuorumError, Overloaded) as error:
+                failure = error
             self.close()
             if self._was_answered:
                 patience_ms = max(self._scope.budget_ms, self._claim_ttl_ms)
             else:
-                patience_ms = self._scope.budget_ms if isinstance(outcome, Overloaded) else 0
-            if now() >= began + patience_ms / 1000:
-                raise outcome
+                patience_ms = self._scope.budget_ms if isinstance(failure, Overloaded) else 0
+            if now() >= min(began + patience_ms / 1000, self._deadline):
+                raise failure
             self._back_off()
 
     def _back_off(self) -> None:
@@ -159,10 +180,9 @@ class Lookup:
             found = yield from self._claim.take(found.version if found.content else 0)
             if found.applied:
                 return None
-        own, waited_ms = _own_claims.get(), (self._scope.clock.monotonic() - self._began) * 1000
-        if found.content in own or (own and waited_ms >= NESTED_WAIT * self._claim_ttl_ms):
-            return None
-        return found.version
+        self._awaited.add(found.content)
+        has_waited_enough = len(self._awaited) > CLAIMS_AWAITED_MAX or self._seconds_left() <= 0
+        return None if has_waited_enough or found.content in _own_claims.get() else found.version
 
     def _accepts(self, content: bytes) -> bool:
         """Take a stored result, unless its type or its serializer has changed since."""
@@ -186,14 +206,15 @@ class Lookup:
 
     @contextlib.contextmanager
     def _computing(self) -> Iterator[None]:
-        ours = (self._claim.content,) if self._claim else ()
-        token = _own_claims.set(_own_claims.get() + ours)
+        outer = _own_claims.get()
+        inner = (*outer, self._claim.content) if self._claim else outer
         try:
+            _own_claims.set(inner)
             yield
         finally:
             # A task that is never finished is closed in the context of the garbage collector.
-            with contextlib.suppress(ValueError):
-                _own_claims.reset(token)
+            if _own_claims.get() is inner:
+                _own_claims.set(outer)
 
     def _tolerating_outages(self) -> AbstractContextManager[None]:
         return self._breaker.tolerating(self._session, self._scope, self._key)

@@ -1,10 +1,12 @@
 """``@kv.cached`` in virtual time: expiry, crashes and outages."""
 
+import contextvars
 import itertools
 
 import pytest
 
 import dynamokv
+from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.testing import Ring
 
 
@@ -79,3 +81,33 @@ def test_an_outage_during_the_computation_does_not_repeat_it(ring):
         return "done"
 
     assert (f(), runs) == ("done", [1])
+
+
+def test_a_caller_waits_no_longer_than_max_wait_and_stores_nothing(ring):
+    impatient = counting(ring[1], max_wait=0.7)
+
+    @ring[0].cached(name="f")
+    def slow():
+        began = ring.seconds
+        return contextvars.Context().run(impatient), ring.seconds - began
+
+    assert slow() == impatient() == (1, pytest.approx(0.7, abs=0.1))
+
+
+def test_a_caller_whose_time_is_over_is_not_woken_again(ring, monkeypatch):
+    impatient = counting(ring[1], max_wait=0.1)
+    slow = ring[0].cached(name="f")(lambda: contextvars.Context().run(impatient))
+    assert slow() == 1
+    monkeypatch.setattr(ThreadFuture, "done", lambda _: False)  # as while its thread wakes up
+    monkeypatch.setattr(ThreadFuture, "set_result", lambda *_: pytest.fail("woken again"))
+    ring.advance(2)
+
+
+def test_invalidate_all_reaches_a_running_computation_and_raises_in_an_outage(ring):
+    other = counting(ring[1])
+    assert ring[0].cached(name="f")(lambda: other.invalidate_all() or "stale")() == "stale"
+    assert other() == 1
+    ring.crash(0)
+    ring.crash(2)
+    with pytest.raises(dynamokv.QuorumError):
+        other.invalidate_all()

@@ -1,16 +1,19 @@
 """``@kv.cached`` on a real member and its clients."""
 
 import asyncio
+import functools
 import inspect
 import itertools
 import pickle
 import subprocess
 import sys
 import threading
+from collections import namedtuple
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import timedelta
 from http import HTTPStatus
+from types import SimpleNamespace
 
 import pytest
 
@@ -82,11 +85,12 @@ def test_a_typed_bucket_returns_its_type_and_replaces_what_does_not_fit(node, ke
     assert "computed again" in caplog.text
 
 
-def test_a_hit_is_one_request(node, key, monkeypatch):
-    f, sent, call_all = counting(node, key), [], Session.call_all
-    f()
-    monkeypatch.setattr(Session, "call_all", lambda it, ms: sent.extend(ms) or call_all(it, ms))
-    assert (f(), len(sent)) == (1, 1)
+def test_a_hit_is_one_request(key, monkeypatch):
+    with dynamokv.join(read_lease=0) as node:  # under a lease, it needs none
+        f, sent, call_all = counting(node, key), [], Session.call_all
+        f()
+        monkeypatch.setattr(Session, "call_all", lambda it, ms: sent.extend(ms) or call_all(it, ms))
+        assert (f(), len(sent)) == (1, 1)
 
 
 @pytest.mark.parametrize("error", [StopIteration(), dynamokv.Unavailable(1, 0, ())])
@@ -124,6 +128,142 @@ def test_threads_that_miss_at_once_compute_once(kv, key):
     assert runs == [1]
 
 
+def test_the_callers_of_a_failing_function_do_not_queue(kv, key, monkeypatch):
+    runs, waits, wait = itertools.count(1), [], lookup.Lookup._wait
+    the_rest = threading.Barrier(6, timeout=SECONDS)
+
+    def noted(it, seen):
+        waits.append((it, len(it._awaited)))
+        return wait(it, seen)
+
+    monkeypatch.setattr(lookup.Lookup, "_wait", noted)
+
+    @kv.cached(name=key, lock_ttl=FOREVER)
+    def f():
+        if (run := next(runs)) <= 2:
+            until(lambda: len({it for it, n in waits if n == run}) == 8 - run, "all others")
+        else:
+            the_rest.wait()
+        raise ConnectionError
+
+    with ThreadPoolExecutor(8) as pool:
+        calls = [pool.submit(f) for _ in range(8)]
+    assert [type(call.exception()) for call in calls] == [ConnectionError] * 8
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("max_wait", [0, timedelta(milliseconds=20)])
+async def test_a_task_that_has_waited_enough_computes_for_itself(kv, key, max_wait):
+    runs, go = [], asyncio.Event()
+
+    @kv.cached(name=key, lock_ttl=FOREVER, max_wait=max_wait)
+    async def f():
+        runs.append(1)
+        return "impatient" if len(runs) > 1 else await go.wait() and "first"
+
+    first = asyncio.create_task(f())
+    await until_async(lambda: runs, "the first run")
+    assert await asyncio.wait_for(f(), SECONDS) == "impatient"
+    go.set()
+    assert [await first, await f()] == ["first", "first"]
+
+
+def test_all_results_of_one_function_are_invalidated(kv, key):
+    f, longer, other = (counting(kv, key + end) for end in ("*", "*:x", "other"))
+    f.invalidate_all()
+    assert [f(0), f(1), longer(), other()] == [1, 2, 1, 1]
+    f.invalidate_all()
+    assert [f(0), f(1), longer(), other()] == [3, 4, 1, 1]
+
+
+def test_an_argument_that_changes_during_the_lookup_stores_no_result(node, key):
+    @node.cached(name=key)
+    async def page(query):
+        return query["page"]
+
+    async def scenario():
+        query = {"page": 1}
+        first = asyncio.create_task(page(query))
+        await asyncio.sleep(0)
+        query["page"] = 2
+        await first
+        return await page({"page": 1})
+
+    assert asyncio.run(scenario()) == 1
+
+
+def test_objects_with_other_cached_properties_are_invalidated_together(node, key):
+    runs = itertools.count(1)
+
+    @dataclass
+    class Order:
+        id: int
+
+        @functools.cached_property
+        def owner(self):
+            return "ada"
+
+        @node.cached(name=key)
+        def label(self):
+            return f"{self.owner} {next(runs)}"
+
+    def labels():
+        orders = [Order(1), Order(1), Order(2)]
+        orders[1].owner = orders[2].owner = "bob"
+        return [order.label() for order in orders]
+
+    assert labels() == labels() == ["ada 1", "bob 2", "bob 3"]
+    Order(1).label.invalidate()
+    assert labels() == ["ada 4", "bob 5", "bob 3"]
+
+
+def test_a_cached_property_that_no_key_can_hold_turns_the_cache_off(node, key, caplog):
+    Mail = namedtuple("Mail", "owner")
+
+    @dataclass
+    class Inbox:
+        @functools.cached_property
+        def connection(self):
+            raise NotImplementedError
+
+        @node.cached(name=key)
+        def read(self):
+            return Mail(self.connection.owner)
+
+        @node.cached(name=f"{key} async")
+        async def read_async(self):
+            return Mail(self.connection.owner)
+
+    for owner in ("ada", "bob"):
+        inbox = Inbox()
+        inbox.connection = SimpleNamespace(owner=owner)
+        for mail in (inbox.read(), asyncio.run(inbox.read_async())):
+            assert (mail, type(mail)) == ((owner,), tuple)
+        inbox.read.invalidate()
+    warnings = [it.getMessage() for it in caplog.records if it.name == "dynamokv.cached"]
+    assert ["key=lambda self" in it for it in warnings] == [True, True]
+
+
+def test_all_results_of_a_coroutine_method_are_invalidated(node, key):
+    runs = itertools.count(1)
+
+    @dataclass
+    class Shop:
+        name: str
+
+        @node.cached(name=key)
+        async def price(self):
+            return next(runs)
+
+    async def prices():
+        return [await Shop(name).price() for name in "aba"]
+
+    assert asyncio.run(prices()) == [1, 2, 1]
+    asyncio.run(Shop("a").price.invalidate_all())
+    assert asyncio.run(prices()) == [3, 4, 3]
+
+
+@pytest.mark.slow
 def test_a_ring_that_sheds_load_still_computes_once(key):
     arrived, runs = [], []
     with (
@@ -260,6 +400,7 @@ def test_mistakes_are_refused_when_decorating(node):
         (lambda: node.cached(generator), "parentheses"),
         (lambda: node.cached(0), "ttl must be"),
         (lambda: node.cached(lock_ttl=None), "lock_ttl must be"),
+        (lambda: node.cached(max_wait=-1), "max_wait must be"),
         (lambda: node.cached(key="id"), "key must be"),
         (lambda: node.cached(name=""), "name must be"),
         (lambda: node.cached()(property(generator)), "not a property"),
@@ -344,9 +485,9 @@ def test_only_the_first_call_waits_for_a_ring_that_is_not_up(key, api, monkeypat
         free_addresses(1),
         itertools.count(1),
         [],
-        lookup.Lookup._look_patiently,
+        lookup.Lookup._find,
     )
-    monkeypatch.setattr(lookup.Lookup, "_look_patiently", lambda it: asked.append(1) or look(it))
+    monkeypatch.setattr(lookup.Lookup, "_find", lambda it: asked.append(1) or look(it))
 
     async def coroutine():
         return next(runs)
@@ -361,6 +502,7 @@ def test_only_the_first_call_waits_for_a_ring_that_is_not_up(key, api, monkeypat
         assert breaker.Breaker.of(kv._session)._connecting is None
 
 
+@pytest.mark.slow
 def test_a_forked_child_shares_the_results_of_its_parent(node, key):
     program = """
 import asyncio, os, sys, dynamokv

@@ -17,7 +17,8 @@ from uuid import UUID
 import pytest
 
 from dynamokv import UsageError
-from dynamokv.api.cached.keys import Keys, canonical
+from dynamokv.api.cached.forms import canonical
+from dynamokv.api.cached.keys import Keys
 
 
 @dataclass
@@ -140,6 +141,7 @@ def test_functions_without_a_name_of_their_own_need_one():
         assert Keys(named, b"", None, None).name == f"{__name__}.{named.__qualname__}"
 
 
+@pytest.mark.slow
 def test_a_script_and_its_importers_agree_whatever_their_hash_seeds(tmp_path):
     (tmp_path / "app.py").write_text(
         "import enum\nfrom dynamokv.api.cached.keys import Keys\n"

@@ -1,0 +1,376 @@
+"""Whether a name stands for one function or class, so that a key can hold the name in its place.
+
+Python lets many definitions have one qualified name: a second ``def`` in a module, a ``def`` in a
+loop or a factory, one function under different decorators.
+
+Rules:
+    - A function that shows by itself that it may be one of several is refused in every process.
+    - Any other is compared with the earlier ones of its name in this process, on all handles,
+      because two handles may lead to the same ring.
+    - The same definition may run again, as in an application factory or a module that is reloaded.
+"""
+
+from __future__ import annotations
+
+import dis
+import inspect
+import os
+import re
+from collections.abc import Callable
+from enum import Enum
+from functools import cache, cached_property, partial
+from types import CellType, CodeType, FunctionType, MethodDescriptorType, MethodType, ModuleType
+from typing import Any, Final, NoReturn
+
+from dynamokv.api.cached.forms import (
+    NoStableForm,
+    attributes,
+    canonical,
+    is_pure_python,
+    qualified,
+)
+from dynamokv.errors import UsageError
+from dynamokv.interrupts import ignoring
+
+_MEMOIZED: Final = type(cache(len))
+"""``functools.cache`` and ``lru_cache`` do not change what a function returns."""
+
+_PARTS_BY_TYPE: Final[dict[type, tuple[str, ...]]] = {
+    partial: ("func", "args", "keywords"),
+    MethodType: ("__func__", "__self__"),
+    staticmethod: ("__func__",),
+    classmethod: ("__func__",),
+    property: ("fget",),
+    cached_property: ("func",),
+    Enum: ("name", "value"),
+}
+
+_FIELD_TABLES: Final = ("__dataclass_fields__", "__pydantic_fields__")
+
+_INCIDENTAL: Final = frozenset(
+    {"_abc_impl", "__annotate__", "__annotate_func__", "__doc__", "__firstlineno__", "__module__"}
+)
+"""Attributes that may differ between two runs of one class statement."""
+
+_OF_CACHED: Final = frozenset({"invalidate", "invalidate_all", "uncached", "__wrapped__"})
+"""The attributes that ``cached`` gives a function."""
+
+_ADDRESS: Final = re.compile(r" at 0x[0-9a-f]+")
+
+
+class Definition:
+    """A function that has no ``name=``. Raises ``UsageError`` if it needs one.
+
+    Attributes:
+        name: its module and qualified name.
+        code: what a key holds besides. Notebooks and shells are all called ``__main__``, so their
+            functions are told apart by their code. For all others it is empty.
+        classes: of its arguments so far. The definitions of one name share them.
+        inner: the function under all decorators.
+        is_nested: a factory may have bound its defaults.
+    """
+
+    def __init__(self, function: Callable[..., object], namespace: bytes) -> None:
+        self._function = function
+        self.inner = inner = _innermost(function)
+        self.name = qualified(inner)
+        self.code = _code_form(inner.__code__) if _is_interactive(inner) else ""
+        self.classes = Classes()
+        self.is_nested = "<locals>" in self.name
+        self._rebound: set[str] = set()
+        self._implied: dict[str, str | None] = {}
+        cells = dict(zip(inner.__code__.co_freevars, inner.__closure__ or (), strict=True))
+        self._itself = cells.get(inner.__code__.co_name)
+        # ``super()`` uses the class too, but needs an argument that is, or has, that class.
+        self._owner = None if "super" in names_in(inner.__code__) else cells.get("__class__")
+        self._read = _only_read(inner.__code__) if self._itself else set()
+        self._first_forms: dict[str, str] | None = None
+        place = namespace, self.name, self.code
+        earlier = _definitions.setdefault(place, self)
+        if earlier is not self:
+            self._follow(earlier)
+            if _is_rerun(earlier.inner, inner):
+                _definitions[place] = self
+
+    def default_form(self, parameter: str, value: object) -> str | None:
+        """What a key holds for a default that has no canonical form. That is empty if the
+        function's name implies the default, and None if nothing can stand for it."""
+        if parameter in self._rebound:
+            return None
+        if not self.is_nested:
+            return ""
+        if parameter not in self._implied:
+            form = constant_form(value)
+            if form is not None and not inspect.isroutine(value):
+                form += _sentinel_names(value, self.inner.__globals__)
+            self._implied[parameter] = form
+        return self._implied[parameter]
+
+    def owners(self) -> list[type]:
+        """The class that the function uses as ``__class__``, if there is one."""
+        owners: list[type] = (parts(self._owner) or []) if self._owner else []
+        try:
+            for kind in owners:
+                self.classes.check(kind)
+        except NoStableForm as error:
+            _refuse(f"{self.name} uses its class, and {error}")
+        return owners
+
+    def state(self) -> str:
+        """The attributes of a nested function that refers to itself, as a key holds them. Its
+        factory may set them after it is decorated. Those that its code only reads count as they are
+        now. The others, such as a counter of its calls, count as they were at the first call."""
+        if self._itself is None:
+            return ""
+        holder = (parts(self._itself) or [None])[0]
+        forms = {}
+        for name, value in list(getattr(holder, "__dict__", {}).items()):
+            if name not in _OF_CACHED and (name in self._read or self._first_forms is None):
+                try:
+                    forms[name] = canonical(value)
+                except NoStableForm as error:
+                    if name in self._read:
+                        _refuse(
+                            f"{self.name} reads its attribute {name!r}, which cannot be part of a "
+                            f"cache key, because {error}"
+                        )
+        if self._first_forms is None:
+            self._first_forms = {name: it for name, it in forms.items() if name not in self._read}
+        forms |= self._first_forms
+        return ascii(sorted(forms.items())) if forms else ""
+
+    def _follow(self, earlier: Definition) -> None:
+        old, new = earlier.inner, self.inner
+        is_rerun = _is_rerun(old, new)
+        comparison = _Comparison(is_lenient=is_rerun)
+        comparison.assume_alike(old, new)
+        if not (
+            _code_form(old.__code__) == _code_form(new.__code__)
+            and comparison.have_alike_globals(old, new)
+            and comparison.are_alike(vars(old), vars(new))
+            and comparison.are_alike(earlier._function, self._function)
+        ):
+            _refuse(
+                f"another cached function is called {self.name} too (see line "
+                f"{old.__code__.co_firstlineno} of {old.__code__.co_filename}), and has other "
+                "code, globals or decorators, so the two would return each other's results"
+            )
+        self.classes = earlier.classes
+        before = defaults_of(old)
+        for name, value in defaults_of(new).items():
+            if not _Comparison(is_lenient=is_rerun).are_alike(before.get(name), value):
+                self._rebound.add(name)
+
+
+_definitions: dict[tuple[bytes, str, str], Definition] = {}
+
+
+class Classes:
+    """The classes that the keys of one function have named."""
+
+    def __init__(self) -> None:
+        self._by_name: dict[str, type] = {}
+
+    def check(self, kind: type) -> None:
+        """Raise ``NoStableForm`` if the name has stood for a class that behaves differently."""
+        name = qualified(kind)
+        earlier = self._by_name.setdefault(name, kind)
+        if earlier is not kind and not _is_interactive(kind):
+            if not _Comparison(is_lenient="<locals>" not in name).are_alike(earlier, kind):
+                raise NoStableForm(f"two different classes are called {name}")
+            self._by_name[name] = kind
+
+
+def _innermost(function: Callable[..., object]) -> FunctionType:
+    """The function under all decorators, if its name can identify it."""
+    inner = inspect.unwrap(function, stop=lambda it: isinstance(it, (MethodType, partial)))
+    if not inspect.isfunction(inner):
+        _refuse(f"a {type(inner).__name__} has no name of its own")
+    if inner.__name__ == "<lambda>":
+        _refuse("a lambda has no name")
+    captured = set(inner.__code__.co_freevars) - {"__class__"}
+    if inner.__code__.co_qualname.endswith(f"<locals>.{inner.__code__.co_name}"):
+        captured.discard(inner.__code__.co_name)  # it calls itself
+    if captured:
+        _refuse(
+            f"{inner.__qualname__} uses {', '.join(sorted(captured))} of the function around it, "
+            "so functions of this name may have different results"
+        )
+    return inner
+
+
+def _refuse(problem: str) -> NoReturn:
+    raise UsageError(f"{problem}: pass cached() a name= that identifies it in all processes")
+
+
+def _is_interactive(named: Any) -> bool:
+    return qualified(named).startswith(("__main__.", "<stdin>.", "_pyrepl.__main__."))
+
+
+def constant_form(value: Any) -> str | None:
+    """The name of a value without state: a function of a module, or an instance that holds nothing.
+    It is empty for the usual sentinels, and None for a value with state."""
+    kind: type = type(value)
+    if kind is object or value is ...:
+        return ""
+    if inspect.isfunction(value):
+        return None if "<" in value.__code__.co_qualname else qualified(value)
+    if inspect.isbuiltin(value):
+        return qualified(value) if isinstance(value.__self__, (ModuleType, type)) else None
+    if kind is MethodDescriptorType:
+        return str(value.__qualname__)
+    is_empty = (
+        is_pure_python(kind) and "<locals>" not in kind.__qualname__ and not attributes(value)
+    )
+    return f"{qualified(kind)}()" if is_empty else None
+
+
+def _sentinel_names(value: object, variables: dict[str, object]) -> str:
+    """The names of a sentinel in a module, if that has another one to compare it with."""
+    alike = {name: it for name, it in variables.copy().items() if type(it) is type(value)}
+    names = sorted(name for name, it in alike.items() if it is value)
+    return "" if len(names) == len(alike) else ascii(names)
+
+
+def _is_rerun(old: FunctionType, new: FunctionType) -> bool:
+    """Whether the module has been run again, which replaces all of its objects."""
+    return (
+        old.__code__ is not new.__code__
+        and old.__code__.co_firstlineno == new.__code__.co_firstlineno
+        and _are_of_one_module(old, new)
+    )
+
+
+def _are_of_one_module(old: FunctionType, new: FunctionType) -> bool:
+    if old.__globals__ is new.__globals__:
+        return True
+    one, other = old.__globals__.get("__file__"), new.__globals__.get("__file__")
+    return bool(one and other and os.path.realpath(one) == os.path.realpath(other))
+
+
+def defaults_of(function: FunctionType) -> dict[str, object]:
+    """The defaults of this very function, and not of one that it wraps."""
+    positional = function.__code__.co_varnames[: function.__code__.co_argcount]
+    defaults = zip(reversed(positional), reversed(function.__defaults__ or ()), strict=False)
+    return dict(defaults) | (function.__kwdefaults__ or {})
+
+
+def _code_form(code: object) -> str:
+    """What code does, wherever it stands. Also takes the constants of code."""
+    if isinstance(code, frozenset):
+        return f"{{{sorted(map(_code_form, code))}}}"
+    if not isinstance(code, CodeType):
+        return hex(code) if type(code) is int else ascii(code)
+    names = code.co_names, code.co_varnames, code.co_freevars
+    shape = code.co_argcount, code.co_posonlyargcount, code.co_kwonlyargcount, code.co_flags
+    constants = ",".join(map(_code_form, code.co_consts))
+    return f"{(code.co_code, code.co_exceptiontable, names, shape)!a}({constants})"
+
+
+def names_in(code: CodeType) -> set[str]:
+    """The globals and attributes that code names."""
+    nested = [names_in(it) for it in code.co_consts if isinstance(it, CodeType)]
+    return set(code.co_names).union(*nested)
+
+
+def _only_read(code: CodeType) -> set[str]:
+    """The attributes that code may read, also with ``getattr``, and does not assign."""
+    names = {*code.co_names, *(it for it in code.co_consts if type(it) is str)}
+    names.update(*(_only_read(it) for it in code.co_consts if isinstance(it, CodeType)))
+    return names - {it.argval for it in dis.get_instructions(code) if it.opname == "STORE_ATTR"}
+
+
+def unmemoized(function: Any) -> Any:
+    """The function under ``functools.cache`` or ``lru_cache``; any other value as it is."""
+    return function.__wrapped__ if type(function) is _MEMOIZED else function
+
+
+class _Comparison:
+    """Whether two functions or classes behave alike, judged by all that they hold.
+
+    Args:
+        is_lenient: objects that cannot be compared, such as two connections, count as alike.
+    """
+
+    def __init__(self, *, is_lenient: bool) -> None:
+        self._is_lenient = is_lenient
+        self._assumed: dict[tuple[int, int], object] = {}
+
+    def assume_alike(self, old: object, new: object) -> None:
+        self._assumed[id(old), id(new)] = old, new  # which keeps their ids in use
+
+    def are_alike(self, old: Any, new: Any) -> bool:
+        old, new = unmemoized(old), unmemoized(new)
+        if old is new or (id(old), id(new)) in self._assumed:
+            return True
+        self.assume_alike(old, new)  # they may contain themselves
+        if not self.are_alike(type(old), type(new)):
+            return False
+        if type(old) is type(new) is FunctionType and not self.have_alike_globals(old, new):
+            return False
+        ours, theirs = parts(old), parts(new)
+        if ours is not None and theirs is not None:
+            return len(ours) == len(theirs) and all(map(self.are_alike, ours, theirs))
+        try:
+            return canonical(old) == canonical(new)
+        except NoStableForm:
+            return self._is_lenient or type(old) is object
+
+    def have_alike_globals(self, old: FunctionType, new: FunctionType) -> bool:
+        return _are_of_one_module(old, new) or all(
+            self.are_alike(old.__globals__.get(name), new.__globals__.get(name))
+            for name in names_in(old.__code__) - {old.__name__}
+        )
+
+
+def parts(value: Any) -> list[Any] | None:
+    """What a function, class or container is made of; None for any other value."""
+    if isinstance(value, type):
+        enumerated = dict(value.__members__) if issubclass(value, Enum) else None
+        return [value.__qualname__, value.__bases__, declared(value), enumerated, fields_of(value)]
+    if isinstance(value, FunctionType):
+        if hasattr(value, "invalidate_all"):  # a cached one
+            return [value.__wrapped__]  # type: ignore[attr-defined]
+        return [_code_form(value.__code__), defaults_of(value), value.__closure__, vars(value)]
+    if isinstance(value, CellType):
+        with ignoring(ValueError):  # the variable has no value yet
+            return [value.cell_contents]
+        return []
+    if type(value) in (list, tuple):
+        return list(value)
+    if type(value) is dict:
+        return list(value.items())
+    for kind, names in _PARTS_BY_TYPE.items():
+        if isinstance(value, kind):
+            return [getattr(value, name) for name in names]
+    if "__wrapped__" in getattr(value, "__dict__", ()):  # a decorator that is a class
+        return [{name: it for name, it in vars(value).items() if name != "__annotate__"}]
+    # A slot, or a field of a named tuple.
+    return [] if inspect.isdatadescriptor(value) else None
+
+
+def declared(kind: type) -> dict[str, Any]:
+    """The attributes that a class has from its author."""
+    return {name: it for name, it in vars(kind).items() if _is_declared(name, it)}
+
+
+def _is_declared(name: str, member: object) -> bool:
+    """Whether a class has this attribute from its author, and not from Python or a metaclass.
+    Of the special names, that is text such as ``__tablename__``, and methods with a source."""
+    if name in _INCIDENTAL:
+        return False
+    if not (name.startswith("_") and name.endswith("_")) or type(member) is str:
+        return True
+    if isinstance(member, FunctionType):
+        member = inspect.unwrap(member)
+    return (
+        isinstance(member, FunctionType)
+        and member.__code__.co_qualname == member.__qualname__
+        and not member.__code__.co_filename.startswith("<")
+    )
+
+
+def fields_of(kind: type) -> list[str]:
+    """The fields of a dataclass or a model, with their types and options. They are compared as
+    text, because each run of a class statement creates new types and validators."""
+    return [_ADDRESS.sub("", repr(vars(kind).get(name))) for name in _FIELD_TABLES]

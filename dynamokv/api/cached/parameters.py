@@ -1,0 +1,120 @@
+"""The parameters of a cached function, and the ways to spell a call of it.
+
+``f(1)``, ``f(1, 2)`` and ``f(x=1)`` are three *spellings* of one call of ``f(x, y=2)``. A decorator
+that takes ``*args`` sees the spelling, and may add, drop or reorder arguments. Under such a
+decorator the signature is only a guess, and each spelling may be another call.
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from inspect import Parameter
+from itertools import combinations
+from types import FunctionType
+from typing import Any, Final
+
+from dynamokv.api.cached.definitions import defaults_of, unmemoized
+from dynamokv.api.cached.forms import NoStableForm, canonical
+from dynamokv.interrupts import raise_interrupt
+
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+    _UNEVALUATED: Final[dict[str, Any]] = {"annotation_format": Format.STRING}
+    """An annotation may name what is not defined yet, or only for type checkers."""
+else:
+    _UNEVALUATED: Final[dict[str, Any]] = {}
+
+
+class Parameters:
+    """Those of one function. Raises ``ValueError`` if it has no signature.
+
+    Attributes:
+        signature: with the defaults that apply.
+        are_guessed: a decorator takes other parameters than the signature shows.
+    """
+
+    def __init__(self, function: Callable[..., object]) -> None:
+        shown, own = _shown_signature(function), _own_signature(unmemoized(function))
+        self.are_guessed = own is None or _layout(own) != _layout(shown)
+        self.signature = shown if own is None or self.are_guessed else own
+        self._positional = self._of_kind(Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
+        self._keywords = self._of_kind(Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
+
+    def __str__(self) -> str:
+        """As a lambda declares them. It needs no defaults, because they are applied."""
+        parameters = self.signature.parameters.values()
+        bare = [it.replace(default=it.empty, annotation=it.empty) for it in parameters]
+        return str(inspect.Signature(bare))[1:-1]
+
+    def spelling(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
+        """That of a call that fits. It is empty if it cannot matter, and for the shortest one,
+        which passes no default, and no keyword where a position would do."""
+        if not self.are_guessed:
+            return ""
+        passed = dict(zip(self._positional, args, strict=False))
+        count, named = len(passed), kwargs.keys() & self._keywords
+        passed |= {name: kwargs[name] for name in named}
+        is_shortest = named.isdisjoint(self._positional[count : count + 1]) and not any(
+            _is_default(self.signature.parameters[name], value) for name, value in passed.items()
+        )
+        return "" if is_shortest else _spelling(count, named)
+
+    def spellings(self) -> Iterator[str]:
+        """All that ``spelling`` can return, except for the empty one."""
+        parameters = self.signature.parameters
+        for count in range(len(self._positional) + 1) if self.are_guessed else ():
+            left = set(self._keywords).difference(self._positional[:count])
+            required = {name for name in left if parameters[name].default is Parameter.empty}
+            for size in range(len(left - required) + 1):
+                for optional in combinations(left - required, size):
+                    yield _spelling(count, required.union(optional))
+
+    def _of_kind(self, *kinds: object) -> list[str]:
+        return [name for name, it in self.signature.parameters.items() if it.kind in kinds]
+
+
+def _spelling(positions: int, keywords: Iterable[str]) -> str:
+    return ascii((positions, sorted(keywords)))
+
+
+def _is_default(parameter: Parameter, value: object) -> bool:
+    default = parameter.default
+    if default is parameter.empty:
+        return False
+    try:
+        return value is default or canonical(value, whole=False) == canonical(default, whole=False)
+    except NoStableForm:
+        return False
+
+
+def _shown_signature(function: Callable[..., object]) -> inspect.Signature:
+    """The signature under all decorators. A decorator's own defaults come before the function's."""
+    signature = inspect.signature(function, **_UNEVALUATED)
+    parameters = dict(signature.parameters)
+    optional = {name for name, it in parameters.items() if it.default is not it.empty}
+    while inspect.isfunction(function) and hasattr(function, "__wrapped__"):
+        for name, default in defaults_of(function).items():
+            if name in optional:
+                optional.remove(name)
+                parameters[name] = parameters[name].replace(default=default)
+        function = function.__wrapped__
+    return signature.replace(parameters=list(parameters.values()))
+
+
+def _own_signature(function: Callable[..., object]) -> inspect.Signature | None:
+    """That of the outermost decorator; None if it is a proxy, or only claims a signature."""
+    is_proxy = isinstance(function, FunctionType) and type(function) is not FunctionType
+    if is_proxy or (hasattr(function, "__signature__") and not isinstance(function, type)):
+        return None
+    try:
+        return inspect.signature(function, follow_wrapped=False, **_UNEVALUATED)
+    except ValueError as error:  # a decorator that is written in C
+        raise_interrupt(error)
+        return None
+
+
+def _layout(signature: inspect.Signature) -> list[tuple[str, object]]:
+    return [(name, it.kind) for name, it in signature.parameters.items()]
