@@ -38,6 +38,7 @@ def test_the_secret_lets_in_and_shows_up_nowhere(caplog: pytest.LogCaptureFixtur
     assert not any(secret.removeprefix("dynamokv-secret-") in text for text in told)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("member", "client", "says"),
     [
@@ -55,6 +56,7 @@ def test_who_has_another_secret_is_told(member: bool, client: str, says: str) ->
             dynamokv.join(LOOPBACK, seeds=[kv.address], **theirs)
 
 
+@pytest.mark.slow
 def test_channels_need_the_secret() -> None:
     secret = dynamokv.new_secret()
     with (
@@ -139,6 +141,7 @@ def test_with_keys_a_member_may_be_reached_from_elsewhere() -> None:
     assert not config.insecure
 
 
+@pytest.mark.slow
 def test_a_client_key_reads_and_writes_and_changes_no_members(tmp_path: Path) -> None:
     member, client, other = (
         secret_file(tmp_path / name, dynamokv.new_secret())
@@ -241,5 +244,6 @@ async def rotated_under_writes(folder: Path) -> int:
     return done
 
 
+@pytest.mark.slow
 def test_a_secret_is_replaced_without_a_failed_call(tmp_path: Path) -> None:
     assert asyncio.run(rotated_under_writes(tmp_path)) > 500

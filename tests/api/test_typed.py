@@ -21,7 +21,7 @@ from pydantic import BaseModel, ConfigDict, Field, HttpUrl, SecretStr
 
 import dynamokv
 from dynamokv import InvalidValue, UsageError
-from dynamokv.api.typed import value_type
+from dynamokv.api.typed.value_type import value_type
 from dynamokv.backup import plain_values
 from dynamokv.testing import Ring
 from tests.api.conftest import siblings
@@ -310,7 +310,7 @@ def test_an_unsupported_type_is_refused_at_once(bucket, kind):
 
 
 def test_the_missing_extra_is_named(bucket, monkeypatch):
-    monkeypatch.delitem(sys.modules, "dynamokv.api.typed")
+    monkeypatch.delitem(sys.modules, "dynamokv.api.typed.value_type")
     monkeypatch.setitem(sys.modules, "pydantic", None)
     with pytest.raises(UsageError, match=r"dynamokv\[typed\]"):
         bucket("b", type=User)

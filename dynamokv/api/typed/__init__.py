@@ -1,0 +1,1 @@
+"""Typed buckets. The first bucket with ``type=`` imports these modules, which need pydantic."""

@@ -1,0 +1,144 @@
+"""Whether a value was read back the same in all its parts.
+
+``==`` is not enough: it skips fields with ``compare=False``, a class may compare only its id, and
+datetimes of different zones are equal.
+
+Rules:
+    - A simple value may come back as an equal one of another type, such as 1 as 1.0.
+    - Private attributes, cached properties and excluded fields are not stored, and not compared.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import deque
+from collections.abc import Iterator, Mapping
+from datetime import datetime, time
+from functools import cached_property
+from typing import Any, Final, TypeAlias
+
+from pydantic import BaseModel, Secret, SecretBytes, SecretStr
+
+from dynamokv.interrupts import ignoring
+
+Path: TypeAlias = tuple[object, ...]
+
+SECRETS: Final = (Secret, SecretStr, SecretBytes)
+
+_SIMPLE: Final = frozenset({type(None), bool, int, float, str, bytes})
+
+
+def first_difference(given: Any, back: Any) -> tuple[Path, str] | None:
+    """Where the two differ, and how. The description has no values."""
+    return next(_differences(given, back, (), {}), None)
+
+
+def fields_of(value: Any) -> dict[str, Any] | None:
+    """The fields and other public attributes of a model or a data class; None for other values."""
+    kind = type(value)
+    if isinstance(value, BaseModel):
+        names = [*kind.model_fields]
+    elif dataclasses.is_dataclass(kind):
+        names = [field.name for field in dataclasses.fields(value)]
+    elif hasattr(kind, "__attrs_attrs__"):
+        names = [field.name for field in kind.__attrs_attrs__]
+    elif hasattr(kind, "__struct_fields__"):  # msgspec
+        names = [*kind.__struct_fields__]
+    else:
+        return None
+    found = {
+        name: part
+        for name, part in getattr(value, "__dict__", {}).items()
+        if not name.startswith("_") and not isinstance(getattr(kind, name, None), cached_property)
+    }
+    found |= {name: getattr(value, name) for name in names}
+    for name, field in getattr(kind, "__pydantic_fields__", {}).items():
+        if field.exclude:
+            found.pop(name, None)
+    return found | (value.model_extra or {}) if isinstance(value, BaseModel) else found
+
+
+def _differences(
+    given: Any, back: Any, path: Path, seen: dict[tuple[int, int], object]
+) -> Iterator[tuple[Path, str]]:
+    """``seen`` ends cycles. It keeps the pairs alive, so that no others get their ids."""
+    kind = type(given)
+    if given is back or (kind in _SIMPLE and kind is type(back) and given == back):
+        return
+    if (pair := (id(given), id(back))) in seen:
+        return
+    seen[pair] = given, back
+    if kind is not type(back) and not _may_replace(given, back):
+        yield path, f"{kind.__name__} would be read back as {type(back).__name__}"
+    elif isinstance(given, (datetime, time)) and not _keeps_zone(given, back):
+        cure = "convert it to UTC, and keep the zone in a field of type ZoneInfo"
+        yield path, f"this {kind.__name__} would be read back without its time zone: {cure}"
+    elif (pairs := _pairs(given, back)) is None:
+        yield path, f"this {kind.__name__} would be read back with another value"
+    else:
+        for step, part, part_back in pairs:
+            yield from _differences(part, part_back, path + step, seen)
+
+
+def _may_replace(given: Any, back: Any) -> bool:
+    """Whether a value of another type will do, if their parts are the same."""
+    if fields_of(given) is not None:
+        return _origin(given) is _origin(back)
+    return (isinstance(given, Mapping) and isinstance(back, Mapping)) or _is_equal(given, back)
+
+
+def _origin(value: Any) -> Any:
+    """The class of a value: ``Page`` for the generic model ``Page[int]``."""
+    return getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
+
+
+def _keeps_zone(given: datetime | time, back: datetime | time) -> bool:
+    """Only the offset is stored, which is all there is to a zone whose clocks never change."""
+    if given.tzinfo is None or given.tzinfo == back.tzinfo:
+        return True
+    offset = given.tzinfo.utcoffset(None)
+    return offset is not None and offset == back.utcoffset()
+
+
+def _pairs(given: Any, back: Any) -> list[tuple[Path, Any, Any]] | None:
+    """The corresponding parts, each with its step of the path. None if the two differ in more than
+    these parts."""
+    if isinstance(given, SECRETS):
+        return [((), given.get_secret_value(), back.get_secret_value())]
+    if (fields := fields_of(given)) is not None:
+        others = fields_of(back) or {}
+        if not fields.keys() <= others.keys():
+            return None
+        return [((name,), part, others[name]) for name, part in fields.items()]
+    if isinstance(given, (list, tuple, deque)):
+        if len(given) != len(back) or (isinstance(given, deque) and given.maxlen != back.maxlen):
+            return None
+        return [((at,), part, back[at]) for at, part in enumerate(list(given))]
+    if isinstance(given, (Mapping, set, frozenset)):
+        keys = {key: key for key in back}
+        if keys.keys() != set(given):
+            return None
+        pairs: list[tuple[Path, Any, Any]] = [((), key, keys[key]) for key in given]
+        if isinstance(given, Mapping):
+            pairs += [((key,), part, back[key]) for key, part in given.items()]
+        return pairs
+    return _state(given, back)
+
+
+def _state(given: Any, back: Any) -> list[tuple[Path, Any, Any]] | None:
+    """``_pairs`` for a value that has neither fields nor items."""
+    if _is_equal(given, back):
+        is_local = isinstance(given, (datetime, time)) and given.tzinfo is None
+        return None if is_local and given.fold != back.fold else []
+    kind: Any = type(given)
+    if kind.__eq__ is object.__eq__:
+        return [((), given.__getstate__(), back.__getstate__())]
+    if hasattr(given, "tolist"):  # an array
+        return [((), given.tolist(), back.tolist())]
+    return None if _is_equal(given, given) or _is_equal(back, back) else []  # NaN
+
+
+def _is_equal(one: Any, other: Any) -> bool:
+    with ignoring(TypeError, ValueError):  # arrays have no truth value
+        return bool(one == other)
+    return False

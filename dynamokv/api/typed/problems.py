@@ -1,0 +1,75 @@
+"""Descriptions of errors that name fields and types, but no values, which may be secret.
+
+Rules:
+    - Of a message that the application's code has made, only the parts are shown that stand in that
+      code literally. The rest may come from the value.
+    - No error with one of these descriptions is chained to the original, which quotes the value.
+"""
+
+from __future__ import annotations
+
+import re
+import traceback
+from typing import Any, Final
+
+from pydantic import ValidationError
+
+from dynamokv.api.typed.differences import Path
+
+PROBLEMS_SHOWN_MAX: Final = 5
+"""A list may have a problem in each of its items."""
+
+HIDDEN: Final = "..."
+
+_LITERAL_LENGTH_MIN: Final = 3
+"""Shorter literals occur in a secret by chance."""
+
+_FROM_THE_VALUE: Final = ("error", "tag")
+"""Parameters of pydantic's messages. The others describe the type."""
+
+
+def describe(error: BaseException, schema: object) -> str:
+    """What is wrong with a value of the type that has this core schema."""
+    if not isinstance(error, ValidationError):
+        return f"{type(error).__name__}: {_literal_parts(error)}"
+    found = error.errors(include_input=False)
+    problems = [at(it["loc"], _message(it), schema) for it in found[:PROBLEMS_SHOWN_MAX]]
+    if len(found) > PROBLEMS_SHOWN_MAX:
+        problems.append(f"and {len(found) - PROBLEMS_SHOWN_MAX} more")
+    return "; ".join(problems)
+
+
+def at(path: Path, problem: str, schema: object) -> str:
+    """A problem with its place. In a type with secrets, the keys of dicts may be among them."""
+    steps, text = [str(step) for step in path], repr(schema)
+    if "Secret" in text:
+        steps = [str(it) if type(it) is int or repr(it) in text else HIDDEN for it in path]
+    return f"{'.'.join(steps)}: {problem}" if steps else problem
+
+
+def _message(problem: Any) -> str:
+    if "url" not in problem:  # a ``PydanticCustomError``, whose text may be anything
+        return f"Input is not valid ({problem['type']})"
+    message: str = problem["msg"]
+    for name in _FROM_THE_VALUE:
+        quoted = problem.get("ctx", {}).get(name, "")
+        shown = _literal_parts(quoted) if isinstance(quoted, BaseException) else HIDDEN
+        if str(quoted):
+            message = message.replace(str(quoted), shown, 1)
+    return message
+
+
+def _literal_parts(error: BaseException) -> str:
+    """The message of an error. If parts of it are hidden, the place where it was raised follows."""
+    message, places = str(error), [*traceback.walk_tb(error.__traceback__)]
+    if not places:
+        return HIDDEN
+    frame, line = places[-1]
+    literals = [it for it in frame.f_code.co_consts if isinstance(it, str)]
+    if message in literals:
+        return message
+    literals = [it for it in literals if len(it) >= _LITERAL_LENGTH_MIN]
+    pattern = "|".join(map(re.escape, sorted(literals, key=len, reverse=True)))
+    parts = re.split(f"({pattern})", message) if literals else [message]
+    shown = "".join(part if number % 2 else part and HIDDEN for number, part in enumerate(parts))
+    return f"{shown} (raised in {frame.f_code.co_qualname}, line {line})"
