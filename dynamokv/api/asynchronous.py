@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, overload
 
-from dynamokv.api import batches, calls, listing, updates
+from dynamokv.api import batches, calls, listing, updates, waiting
 from dynamokv.api.blocking import BlockingStore, Bucket, CopiedBucket
 from dynamokv.api.calls import Call, Items, Key, Level, Scope
 from dynamokv.api.copies import copied
@@ -15,7 +15,7 @@ from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.replies import receipt_in
 from dynamokv.api.resolvers import Resolver, ResolverName
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
 
@@ -96,10 +96,9 @@ class AsyncStore(Handle, Generic[V]):
         session, scope = self._session, self._scope
         if not session.opened:
             await self._open()
-        if consistency is not None or scope.level == 1:
-            record = calls.read_here(session, scope, key, consistency, timeout)
-            if record is not None:
-                return calls.value_of(scope, record, default, calls.NO_SEAL)
+        record = calls.read_here(session, scope, key, consistency, timeout)
+        if record is not None:
+            return calls.value_of(scope, record, default, calls.NO_SEAL)
         request = calls.get_request(scope, key, consistency, timeout)
         return calls.value_in(scope, await session.request(request), default)
 
@@ -556,10 +555,12 @@ class AsyncStore(Handle, Generic[V]):
         key: Callable[..., object] | None = None,
         name: str | None = None,
         lock_ttl: Duration = 10.0,
+        max_wait: Duration | None = None,
     ) -> CacheDecorator:
         """Return a decorator that caches the results of a function, method or coroutine function.
         When many callers miss at once, one of them computes for the whole ring. If the ring is
-        unreachable, the function runs. ``function.invalidate(...)`` discards one result.
+        unreachable, the function runs. ``function.invalidate(...)`` discards one result, and
+        ``function.invalidate_all()`` all of them.
 
         Args:
             ttl: seconds until a result expires; None uses the bucket's default, or keeps it.
@@ -567,13 +568,15 @@ class AsyncStore(Handle, Generic[V]):
                 all arguments do.
             name: identifies the function in all processes. By default, its module and name do.
             lock_ttl: seconds after which another caller takes over from one that has crashed.
+            max_wait: seconds after which a caller stops waiting for another one, and runs the
+                function itself. None waits for as long as the other computes.
 
         Raises:
-            UsageError: an option is invalid, or the function cannot be cached.
+            UsageError: an option is invalid, the function cannot be cached, or it needs a ``name``.
         """
         from dynamokv.api.cached.decorator import CacheDecorator
 
-        return CacheDecorator(self, ttl, key, name, lock_ttl)
+        return CacheDecorator(self, ttl, key, name, lock_ttl, max_wait)
 
     def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()
@@ -586,22 +589,9 @@ class AsyncStore(Handle, Generic[V]):
                 yield one
 
     async def _run(self, call: Call[T]) -> T:
-        session = self._session
-        if not session.opened:
+        if not self._session.opened:
             await self._open()
-        try:
-            request = next(call)
-            while True:
-                if type(request) is list:
-                    request = call.send(await session.requests(request))
-                else:
-                    request = call.send(await session.request(request))
-        except StopIteration as done:
-            result: T = done.value
-            return result
-        except BaseException:
-            call.close()  # now, so that an interrupted write tells the local copies
-            raise
+        return await waiting.run_async(self._session, call)
 
     async def _open(self) -> None:
         """Called by the first call of a store that is not open."""

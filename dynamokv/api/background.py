@@ -13,12 +13,15 @@ from typing import Any, Final, Self
 
 from dynamokv.api import calls
 from dynamokv.api.copies.metrics import with_own_metrics
-from dynamokv.api.node import AsyncNode, Node
+from dynamokv.api.node import AsyncNode, Node, RealMember
 from dynamokv.api.sessions.lazy import LazySession
+from dynamokv.api.sessions.opener import Life, Opener, StillJoining
 from dynamokv.api.sessions.session import Session
+from dynamokv.config import NodeConfig
 from dynamokv.durations import Duration
 from dynamokv.runtime import metrics, owners
-from dynamokv.runtime.startup.joining import Joining
+from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.status import node_status
 
 STARTUP_WAIT_SECONDS: Final = 3.0
 """How long a start waits for the join. A ring refuses wrong settings sooner, and a liveness probe
@@ -37,34 +40,35 @@ def _checked(startup_wait: Duration | None) -> float | None:
     return None if startup_wait is None else calls.milliseconds("startup_wait", startup_wait) / 1000
 
 
-class BackgroundAsyncNode(AsyncNode):
+class _Joining(RealMember):
+    """A member that reports on itself before it has joined."""
+
+    def status(self) -> dict[str, Any]:
+        """The state of this member, also while it joins."""
+        return self._session.view_join(_status, self.config) or super().status()
+
+    def metrics(self) -> dict[str, Any]:
+        """The figures of this member, also while it joins."""
+        return self._session.view_join(_metrics, self) or super().metrics()
+
+    def ring(self) -> dict[str, Any]:
+        """The owners of each partition; none before this member has found its ring."""
+        return self._session.view_join(lambda join: owners.ring(_member(join))) or super().ring()
+
+
+class BackgroundAsyncNode(_Joining, AsyncNode):
     """An ``AsyncNode`` whose first start returns after ``startup_wait`` seconds at the latest."""
 
     def __init__(self, address: str | None, startup_wait: Duration | None, **settings: Any) -> None:
         super().__init__(address, **settings)
-        self._startup_wait = _checked(startup_wait)
+        self._session.opener.startup_wait = _checked(startup_wait)
 
     async def start(self) -> Self:
         """Begin to join. A second call returns when this member can serve."""
-        if self._session.join is not None:
+        if self._session.life is not Life.NEW:
             return await super().start()
-        await self._session.open_soon(self._startup_wait)
+        await self._session.start_in_background()
         return self
-
-    def status(self) -> dict[str, Any]:
-        """The state of this member, also while it joins."""
-        join = self._session.joining
-        return super().status() if join is None else join.status(self.config)
-
-    def metrics(self) -> dict[str, Any]:
-        """The figures of this member, also while it joins."""
-        join = self._session.joining
-        return super().metrics() if join is None else _metrics(join, self)
-
-    def ring(self) -> dict[str, Any]:
-        """The owners of each partition; none before this member has found its ring."""
-        join = self._session.joining
-        return super().ring() if join is None else owners.ring(join.member())
 
     async def _open(self) -> None:
         if calls_wait_for_join.get() and self._session.joining is not None:
@@ -72,7 +76,7 @@ class BackgroundAsyncNode(AsyncNode):
         await super()._open()
 
 
-class BackgroundNode(Node):
+class BackgroundNode(_Joining, Node):
     """A ``Node`` whose constructor returns after ``startup_wait`` seconds at the latest."""
 
     def __init__(self, address: str | None, startup_wait: Duration | None, **settings: Any) -> None:
@@ -84,30 +88,39 @@ class BackgroundNode(Node):
         session = super()._new_session(seconds)
         if self._first is None:
             self._first = session
-            session.startup_wait = self._startup_wait
+            session.opener.startup_wait = self._startup_wait
         elif not self._first.opened:
-            session.startup_wait = CHILD_WAIT_SECONDS
+            session.opener.startup_wait = CHILD_WAIT_SECONDS
         return session
 
-    def status(self) -> dict[str, Any]:
-        """The state of this member, also while it joins."""
-        return self._session.view_join(Joining.status, self.config) or super().status()
 
-    def metrics(self) -> dict[str, Any]:
-        """The figures of this member, also while it joins."""
-        return self._session.view_join(_metrics, self) or super().metrics()
+def _member(join: Opener) -> Runtime:
+    """The member that is starting. Raises ``Unavailable``, with the reason, if there is none."""
+    runtime = join.starting
+    if join.life is Life.FAILED:
+        raise join.refusal()
+    if runtime is None or runtime.closed:
+        raise StillJoining(1, 0, (), "joining: this member is opening its store")
+    if runtime.committer is None:
+        text = "joining: this process waits for the shared member of its host"
+        raise StillJoining(1, 0, (), text)
+    return runtime
 
-    def ring(self) -> dict[str, Any]:
-        """The owners of each partition; none before this member has found its ring."""
-        return self._session.view_join(lambda join: owners.ring(join.member())) or super().ring()
+
+def _status(join: Opener, config: NodeConfig) -> dict[str, Any]:
+    """Until the join is over, the process never reports that it is ready."""
+    found = node_status(_member(join), config)
+    reason = found["not_ready_because"] or "joining: this member is connecting to the other members"
+    waits = {"healthy": False, "ready": False, "not_ready_because": reason}
+    return {**found, **waits, "state": "joining"}
 
 
-def _metrics(join: Joining, node: AsyncNode | Node) -> dict[str, Any]:
-    return with_own_metrics(metrics.node_metrics(join.member(), node.config), node._session)
+def _metrics(join: Opener, node: RealMember) -> dict[str, Any]:
+    return with_own_metrics(metrics.node_metrics(_member(join), node.config), node._session)
 
 
 def join_error(store: object) -> Exception | None:
     """What has ended the background join of this store without success, or None."""
     session = getattr(store, "_session", None)
     join = session.joining if isinstance(session, (Session, LazySession)) else None
-    return None if join is None else join.error
+    return join.error if join is not None and join.life is Life.FAILED else None

@@ -22,7 +22,9 @@ from dynamokv.api.replies import error_of, put_error, receipt_of
 from dynamokv.api.resolvers import keep_all
 from dynamokv.api.values import encode_value
 from dynamokv.durations import Duration
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
+from dynamokv.wire.context import SEAL_BYTES
 
 T = TypeVar("T")
 
@@ -39,7 +41,10 @@ def batch_get(
     result: BatchResult[Any] = BatchResult()
     names = names_of(scope, keys, result)
     deadline = scope.clock.monotonic() + budget_ms / 1000
-    for wanted in _parts(list(names)):
+    missed = _collect_copies(session, scope, names, default, result, level)
+    if not missed:
+        return result
+    for wanted in _parts(missed):
         groups = session.group([names[key] for key in wanted], [0] * len(wanted), writes=False)
         at_once = len(groups)
         while groups and (left_ms := _left_ms(scope, deadline)):
@@ -63,7 +68,39 @@ def batch_get(
             if timeout is None:
                 deadline = scope.clock.monotonic() + budget_ms / 1000
     fail_unsent(names, result)
+    put_in_order(names, result)
     return result
+
+
+def _collect_copies(
+    session: Session,
+    scope: Scope,
+    names: dict[Key, bytes],
+    default: Any,
+    result: BatchResult[Any],
+    level: int,
+) -> list[Key]:
+    """Put the keys that the table of copies has into the result. Returns the others."""
+    if level not in calls.LEASED_LEVELS:
+        return list(names)
+    missed = []
+    for key, name in names.items():
+        if (copy := session.copy_of(name)) is None:
+            missed.append(key)
+            continue
+        try:
+            result[key] = calls.value_of(scope, copy[SEAL_BYTES:], default, copy[:SEAL_BYTES])
+        except Exception as error:  # a resolver of the application may raise anything
+            raise_interrupt(error)
+            result.errors[key] = error
+    return missed
+
+
+def put_in_order(keys: Iterable[Key], result: BatchResult[Any]) -> None:
+    """Give the result the caller's order, whichever keys were answered first."""
+    for key in keys:
+        if key in result:
+            result[key] = result.pop(key)
 
 
 def _collect(
@@ -85,6 +122,7 @@ def _collect(
         try:
             result[key] = calls.value_of(scope, record, default, seal)
         except Exception as error:  # a resolver of the application may raise anything
+            raise_interrupt(error)
             result.errors[key] = error
     return count
 
@@ -222,6 +260,7 @@ def pairs_of(items: Items) -> dict[Key, Any]:
     try:
         return dict(items)  # type: ignore[arg-type]
     except (TypeError, ValueError) as error:
+        raise_interrupt(error)
         raise errors.UsageError(
             f"batch_put takes a mapping, or pairs of a key and a value: {error}"
         ) from error
@@ -239,7 +278,8 @@ def names_of(scope: Scope, keys: Iterable[Key], result: BatchResult[Any]) -> dic
         except errors.InvalidKey as error:
             try:
                 result.errors[key] = error
-            except TypeError:
+            except TypeError as unhashable:
+                raise_interrupt(unhashable)
                 raise error from None  # not hashable, so it cannot be a key of ``errors`` either
             continue
         if key not in names and name in taken:

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, overload
 
-from dynamokv.api import batches, calls, listing, updates
+from dynamokv.api import batches, calls, listing, updates, waiting
 from dynamokv.api.calls import Call, Items, Key, Level, Scope
 from dynamokv.api.copies import copied
 from dynamokv.api.generics import V
@@ -14,7 +14,7 @@ from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.resolvers import Resolver, ResolverName
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
 
@@ -99,7 +99,11 @@ class BlockingStore(Handle, Generic[V]):
             ReadFailed, Unavailable: too few replicas answered.
             SiblingsError: the key has several values, and the bucket's resolver is ``keep_all``.
         """
-        return self._run(calls.get(self._session, self._scope, key, default, consistency, timeout))
+        scope = self._scope
+        record = calls.read_here(self._session, scope, key, consistency, timeout)
+        if record is not None:
+            return calls.value_of(scope, record, default, calls.NO_SEAL)
+        return self._run(calls.get(scope, key, default, consistency, timeout))
 
     def read(
         self,
@@ -540,10 +544,12 @@ class BlockingStore(Handle, Generic[V]):
         key: Callable[..., object] | None = None,
         name: str | None = None,
         lock_ttl: Duration = 10.0,
+        max_wait: Duration | None = None,
     ) -> CacheDecorator:
         """Return a decorator that caches the results of a function, method or coroutine function.
         When many callers miss at once, one of them computes for the whole ring. If the ring is
-        unreachable, the function runs. ``function.invalidate(...)`` discards one result.
+        unreachable, the function runs. ``function.invalidate(...)`` discards one result, and
+        ``function.invalidate_all()`` all of them.
 
         Args:
             ttl: seconds until a result expires; None uses the bucket's default, or keeps it.
@@ -551,13 +557,15 @@ class BlockingStore(Handle, Generic[V]):
                 all arguments do.
             name: identifies the function in all processes. By default, its module and name do.
             lock_ttl: seconds after which another caller takes over from one that has crashed.
+            max_wait: seconds after which a caller stops waiting for another one, and runs the
+                function itself. None waits for as long as the other computes.
 
         Raises:
-            UsageError: an option is invalid, or the function cannot be cached.
+            UsageError: an option is invalid, the function cannot be cached, or it needs a ``name``.
         """
         from dynamokv.api.cached.decorator import CacheDecorator
 
-        return CacheDecorator(self, ttl, key, name, lock_ttl)
+        return CacheDecorator(self, ttl, key, name, lock_ttl, max_wait)
 
     # --- written by hand --------------------------------------------------------------------------
 
@@ -591,21 +599,7 @@ class BlockingStore(Handle, Generic[V]):
             yield from self._run(page(found, self._session))
 
     def _run(self, call: Call[T]) -> T:
-        session = self._session
-        session.running()
-        try:
-            request = next(call)
-            while True:
-                if type(request) is list:
-                    request = call.send(session.call_all(request))
-                else:
-                    request = call.send(session.call(request))
-        except StopIteration as done:
-            result: T = done.value
-            return result
-        except BaseException:
-            call.close()  # now, so that an interrupted write tells the local copies
-            raise
+        return waiting.run(self._session, call)
 
 
 class Bucket(BlockingStore[V]):

@@ -1,20 +1,19 @@
 """The client calls, each implemented once: from the caller's arguments to requests, and from
 replies to results.
 
-A call is a generator. It yields a request, or a list of requests to run together, and receives the
-replies. Its return value is the result. So the blocking and the asyncio API differ only in how they
-wait, and contain no logic. ``get`` and ``put`` are also available as two halves, because in the
-asyncio API a generator would cost as much as a message.
+A call is a generator, which ``waiting`` runs. It yields requests, and receives the replies. Its
+return value is the result. So the blocking and the asyncio API differ only in how they wait.
+``get`` and ``put`` are also available as two halves, because in the asyncio API a generator would
+cost as much as a message.
 """
 
 from __future__ import annotations
 
-import os
 from collections.abc import Generator, Iterable, Mapping
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 from weakref import ref
 
-from dynamokv import errors, limits
+from dynamokv import errors, forks, limits
 from dynamokv.api.generics import V
 from dynamokv.api.receipts import Entry, Receipt
 from dynamokv.api.replies import error_of, hex_of, receipt_in
@@ -31,6 +30,7 @@ from dynamokv.api.values import CBOR, TypedSerializer, decode_value, encode_valu
 from dynamokv.classes import NamedTuple
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.durations import Duration, timedelta
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.ports import Clock, Serializer
 from dynamokv.runtime.clocks import SystemClock
 from dynamokv.types import Consistency
@@ -54,6 +54,8 @@ _new: Final = tuple.__new__
 NO_SEAL = bytes(SEAL_BYTES)
 SYSTEM_CLOCK = SystemClock()
 ONE: Final = Consistency.ONE
+LEASED_LEVELS: Final = frozenset({ONE, Consistency.QUORUM})
+"""The levels that a copy under read leases serves in a ring of any size."""
 
 NO_ATOMIC_COPIES: Final = (
     "an atomic bucket has no max_stale, because its reads must see every earlier write: use "
@@ -67,6 +69,10 @@ class Session(Protocol):
     def read_here(self, name: bytes) -> bytes | None:
         """The record in this process's own replica, ``b""`` for none. ``None`` if this process does
         not own the key."""
+        ...
+
+    def copy_of(self, name: bytes) -> bytes | None:
+        """The copy of a key under read leases, if this process has one."""
         ...
 
     def group(self, names: list[bytes], sizes: list[int], *, writes: bool) -> list[list[int]]:
@@ -83,7 +89,7 @@ class Copies(Protocol):
 
 
 _PROCESS_COPIES: Final[dict[ref[Copies], None]] = {}
-os.register_at_fork(after_in_child=_PROCESS_COPIES.clear)
+forks.in_child(_PROCESS_COPIES.clear)
 
 
 class Scope(NamedTuple):
@@ -192,7 +198,7 @@ class Scope(NamedTuple):
 
     def typed(self, annotation: object) -> Scope:
         """These settings, for values of this type. Raises ``UsageError`` if it is not supported."""
-        from dynamokv.api.typed import value_type  # it imports pydantic
+        from dynamokv.api.typed.value_type import value_type  # it imports pydantic
 
         return self._replace(serializer=TypedSerializer(value_type(annotation), self.serializer))
 
@@ -218,18 +224,9 @@ def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> 
 
 
 def get(
-    session: Session,
-    scope: Scope,
-    key: Key,
-    default: Any,
-    consistency: Level | None,
-    timeout: Duration | None,
+    scope: Scope, key: Key, default: Any, consistency: Level | None, timeout: Duration | None
 ) -> Call[Any]:
-    """The value, siblings resolved."""
-    if consistency is not None or scope.level == ONE:
-        record = read_here(session, scope, key, consistency, timeout)
-        if record is not None:
-            return value_of(scope, record, default, NO_SEAL)
+    """The value, siblings resolved, if ``read_here`` has not found it."""
     return value_in(scope, (yield get_request(scope, key, consistency, timeout)), default)
 
 
@@ -247,15 +244,20 @@ def get_request(
 def read_here(
     session: Session, scope: Scope, key: Key, consistency: Level | None, timeout: Duration | None
 ) -> bytes | None:
-    """The record in this process's own replica, ``b""`` for none, if that is enough for this
-    ``get``. ``None`` otherwise. It comes without a context."""
+    """The record in this process's own replica or in the table of copies, ``b""`` for none, if that
+    is enough for this ``get``. ``None`` otherwise. It comes without a context."""
     if timeout is not None:
         scope.budget_of(timeout)
-    if consistency is not ONE and scope.level_of(consistency) != ONE:
+    level = scope.level if consistency is None else consistency
+    if consistency is not None and consistency is not ONE:
+        level = scope.level_of(consistency)
+    if level not in LEASED_LEVELS or scope.resolver is keep_all:
         return None
-    if scope.resolver is keep_all:
-        return None
-    return session.read_here(scope.name(key))
+    name = scope.name(key)
+    if level == ONE and (record := session.read_here(name)) is not None:
+        return record
+    copy = session.copy_of(name)
+    return None if copy is None else copy[SEAL_BYTES:]
 
 
 def value_in(scope: Scope, reply: m.GetDone | m.Failed, default: Any) -> Any:
@@ -463,7 +465,7 @@ def ask_status(scope: Scope) -> Call[dict[str, Any]]:
     document = yield from _ask(scope)
     found: dict[str, Any] = document["status"]
     if "healthy_at" in document:  # members of earlier versions do not send it
-        found["healthy"] = scope.level in document["healthy_at"]
+        found["healthy"] = scope.level in document["healthy_at"] and not found.get("split")
     return found
 
 
@@ -477,7 +479,11 @@ def _ask(scope: Scope) -> Call[dict[str, Any]]:
     reply = yield m.StatusRequest(0, 0, scope.budget_ms)
     if type(reply) is not m.StatusReply:
         raise error_of(reply)
-    document: dict[str, Any] = codec.decode(reply.document)
+    try:
+        document: dict[str, Any] = codec.decode(reply.document)
+    except ValueError as error:
+        raise_interrupt(error)
+        raise
     return document
 
 

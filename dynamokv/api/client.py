@@ -5,21 +5,18 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self, Unpack
+from typing import TYPE_CHECKING, Self, Unpack
 
 from dynamokv.api import calls
-from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.defaults import DEFAULT_CLUSTER, NO_ADDRESSES, given
 from dynamokv.api.handles import AsyncClosing, ThreadHandle
-from dynamokv.api.management import AsyncManagement, BlockingManagement
+from dynamokv.api.management import AsyncClientRole, BlockingClientRole
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.session import Session
 from dynamokv.api.views import ClientView
 from dynamokv.config import ClientConfig
 from dynamokv.durations import Duration
-from dynamokv.runtime import owners
 from dynamokv.runtime.startup.client import open_client
-from dynamokv.wire.messages import Management
 
 if TYPE_CHECKING:
     from dynamokv.config.keywords import ClientOverrides
@@ -45,7 +42,7 @@ def _session(config: ClientConfig, seconds: float) -> Session:
     return Session(opener, hint, switch_interval=config.switch_interval)
 
 
-class DistributedKVStore(AsyncManagement, AsyncClosing):
+class DistributedKVStore(AsyncClientRole, AsyncClosing):
     """The asyncio client of a ring. It stores no data, sends each call to a member that stores the
     key, and fails over to other members. It connects at its first call, or in ``async with``. The
     arguments are those of ``connect``."""
@@ -84,39 +81,11 @@ class DistributedKVStore(AsyncManagement, AsyncClosing):
         """Close this client's connections, within 2 seconds. Later calls raise ``ClosedError``."""
         await self._session.close()
 
-    async def leave(self, member: str, *, timeout: Duration | None = None) -> None:
-        """Remove a running member from the ring permanently, and wait until the other members have
-        copied its data. Afterwards, you can stop the member's process.
-
-        Args:
-            member: the member's address, or a prefix of its id.
-            timeout: seconds to wait; None waits until the data is copied.
-
-        Raises:
-            ChangeRefused: there is no such member, or it is the ring's last member.
-            ChangeTimeout: the timeout passed. The removal continues in the background.
-        """
-        await self._manage(Management.LEAVE, [member], timeout)
-
-    async def status(self) -> dict[str, Any]:
-        """Ask any reachable member for its status: a dict with its health, its storage, and which
-        members are up or down. Raises ``QuorumError`` if no member answers."""
-        return await self._run(calls.ask_status(self._scope))
-
-    async def metrics(self) -> dict[str, Any]:
-        """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
-        lag and event counters. Raises ``QuorumError`` if no member answers."""
-        return with_own_metrics(await self._run(calls.ask_metrics(self._scope)), self._session)
-
-    async def ring(self) -> dict[str, Any]:
-        """Return a dict that says which members store each partition of the key space."""
-        return owners.ring(await self._session.open())
-
     async def _open(self) -> None:
         await self._session.open()
 
 
-class Client(BlockingManagement, ThreadHandle):
+class Client(BlockingClientRole, ThreadHandle):
     """The blocking, thread-safe client of a ring. It stores no data, and sends each call to a
     member that stores the key. ``Client(...)`` is the same as ``connect(...)``."""
 
@@ -145,34 +114,6 @@ class Client(BlockingManagement, ThreadHandle):
         seconds = calls.milliseconds("timeout", timeout) / 1000
         client._session = LazySession(partial(_session, config, seconds), THREAD_NAME, key)
         return client
-
-    def leave(self, member: str, *, timeout: Duration | None = None) -> None:
-        """Remove a running member from the ring permanently, and wait until the other members have
-        copied its data. Afterwards, you can stop the member's process.
-
-        Args:
-            member: the member's address, or a prefix of its id.
-            timeout: seconds to wait; None waits until the data is copied.
-
-        Raises:
-            ChangeRefused: there is no such member, or it is the ring's last member.
-            ChangeTimeout: the timeout passed. The removal continues in the background.
-        """
-        self._manage(Management.LEAVE, [member], timeout)
-
-    def status(self) -> dict[str, Any]:
-        """Ask any reachable member for its status: a dict with its health, its storage, and which
-        members are up or down. Raises ``QuorumError`` if no member answers."""
-        return self._run(calls.ask_status(self._scope))
-
-    def metrics(self) -> dict[str, Any]:
-        """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
-        lag and event counters. Raises ``QuorumError`` if no member answers."""
-        return with_own_metrics(self._run(calls.ask_metrics(self._scope)), self._session)
-
-    def ring(self) -> dict[str, Any]:
-        """Return a dict that says which members store each partition of the key space."""
-        return self._session.view(owners.ring)
 
 
 def connect(

@@ -1,4 +1,4 @@
-"""Base classes of handles: no copying, ``with`` and ``async with``, and a member's rate limits."""
+"""Base classes of handles: no copying, ``with`` and ``async with``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.session import Session
 from dynamokv.errors import UsageError
 from dynamokv.runtime.thread import LoopThread
-from dynamokv.types import RateLimit
 
 
 class Handle:
@@ -55,13 +54,14 @@ class ThreadHandle(Closing):
             JoinError, StorageError: connecting failed. The next call retries.
             HandleError: the handle is closed.
         """
-        self._session.running()
+        self._session.open_now()
         return self
 
     def close(self) -> None:
         """Close this client or member, within 2 seconds. A closed member stays in the ring, and
-        resumes when restarted with the same data directory. If the object came from ``from_url``,
-        its shared connection stays open until all objects that use it are closed."""
+        resumes when restarted with the same data directory, unless ``leave_on_exit`` is set. If the
+        object came from ``from_url``, its shared connection stays open until all objects that use
+        it are closed."""
         self._session.end()
 
 
@@ -81,30 +81,3 @@ class AsyncClosing(ABC):
 
     async def __aexit__(self, *exception: object) -> None:
         await self.aclose()
-
-
-class Limiting(ABC):
-    """A member whose rate limits can change."""
-
-    @abstractmethod
-    def _limit(
-        self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
-    ) -> None:
-        """Change the settings of the member, and apply them."""
-
-    def limit_rate(
-        self,
-        limit: RateLimit | str | float | None,
-        *,
-        bucket: str | None = None,
-        each_client: bool = False,
-    ) -> None:
-        """Set or remove a rate limit of this member while it runs. Calls over the limit raise
-        ``RateLimited``.
-
-        Args:
-            limit: for example ``"100/s"`` or ``"100/s 5MiB/s burst 0.5s"``; None removes the limit.
-            bucket: the name of a bucket, to limit only the calls for that bucket.
-            each_client: True applies the limit to each client separately.
-        """
-        self._limit(limit, bucket, each_client)

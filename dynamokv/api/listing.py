@@ -19,7 +19,7 @@ from typing import Any, Final
 from dynamokv.api import batches
 from dynamokv.api.calls import Call, Key, Scope, is_shown
 from dynamokv.api.read_ahead import ReadAhead
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records

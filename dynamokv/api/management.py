@@ -1,22 +1,29 @@
-"""Membership calls, which members and clients have and buckets do not.
+"""The calls that members and clients have, and buckets do not. Real handles, their blocking views
+and simulated handles all inherit them from here.
 
-``python -m tests.api.generate_blocking`` writes the public methods of ``BlockingManagement``.
+``python -m tests.api.generate_blocking`` writes the public methods of the blocking classes.
 """
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any
 
 from dynamokv import limits
+from dynamokv.api import calls
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.calls import milliseconds
-from dynamokv.api.sessions.session import BlockingAccess, Session
+from dynamokv.api.copies.metrics import with_own_metrics
+from dynamokv.api.sessions.access import BlockingAccess
+from dynamokv.api.sessions.session import Session
 from dynamokv.config.parsing import member
 from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
+from dynamokv.interrupts import raise_interrupt
+from dynamokv.runtime import owners
 from dynamokv.runtime.management import manage
+from dynamokv.types import RateLimit
 from dynamokv.wire.messages import Management
 
 PLAN_SECONDS = 10.0
@@ -56,7 +63,7 @@ class AsyncManagement(AsyncStore):
 
         Raises:
             ChangeRefused: nothing was changed; the message gives the reason.
-            ChangeTimeout: the timeout passed. The recovery continues in the background.
+            ChangeTimeout: the timeout passed. Call it again, unless ``status()`` shows the change.
         """
         await self._manage(Management.RECOVER, lost, timeout, accept_loss=accept_loss)
 
@@ -121,7 +128,7 @@ class BlockingManagement(BlockingStore):
 
         Raises:
             ChangeRefused: nothing was changed; the message gives the reason.
-            ChangeTimeout: the timeout passed. The recovery continues in the background.
+            ChangeTimeout: the timeout passed. Call it again, unless ``status()`` shows the change.
         """
         self._manage(Management.RECOVER, lost, timeout, accept_loss=accept_loss)
 
@@ -148,6 +155,144 @@ class BlockingManagement(BlockingStore):
         return self._session.run(lambda runtime: manage(runtime, action, names, seconds, **options))
 
 
+class MemberRole(ABC):
+    """The calls of a member that are never awaited."""
+
+    _session: Any
+
+    @property
+    @abstractmethod
+    def node_id(self) -> str:
+        """The unique id of this member in the ring, as a hexadecimal string."""
+
+    def ring(self) -> dict[str, Any]:
+        """Return a dict that says which members store each partition of the key space."""
+        found: dict[str, Any] = self._session.view(owners.ring)
+        return found
+
+    @abstractmethod
+    def _limit(
+        self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
+    ) -> None:
+        """Change the settings of the member, and apply them."""
+
+    def limit_rate(
+        self,
+        limit: RateLimit | str | float | None,
+        *,
+        bucket: str | None = None,
+        each_client: bool = False,
+    ) -> None:
+        """Set or remove a rate limit of this member while it runs. Calls over the limit raise
+        ``RateLimited``.
+
+        Args:
+            limit: for example ``"100/s"`` or ``"100/s 5MiB/s burst 0.5s"``; None removes the limit.
+            bucket: the name of a bucket, to limit only the calls for that bucket.
+            each_client: True applies the limit to each client separately.
+        """
+        self._limit(limit, bucket, each_client)
+
+
+class AsyncMemberRole(AsyncManagement, MemberRole):
+    """A member in the asyncio API."""
+
+    async def leave(self, *, timeout: Duration | None = None) -> None:
+        """Remove this member from the ring permanently, and wait until the other members have
+        copied its data. Afterwards, close this handle; its data directory can be deleted.
+
+        Args:
+            timeout: seconds to wait; None waits until the data is copied.
+
+        Raises:
+            ChangeRefused: this is the ring's last member.
+            ChangeTimeout: the timeout passed. The removal continues while this member runs.
+        """
+        await self._manage(Management.LEAVE, [self.node_id], timeout)
+
+
+class BlockingMemberRole(BlockingManagement, MemberRole):
+    """A member in the blocking API."""
+
+    def leave(self, *, timeout: Duration | None = None) -> None:
+        """Remove this member from the ring permanently, and wait until the other members have
+        copied its data. Afterwards, close this handle; its data directory can be deleted.
+
+        Args:
+            timeout: seconds to wait; None waits until the data is copied.
+
+        Raises:
+            ChangeRefused: this is the ring's last member.
+            ChangeTimeout: the timeout passed. The removal continues while this member runs.
+        """
+        self._manage(Management.LEAVE, [self.node_id], timeout)
+
+
+class AsyncClientRole(AsyncManagement):
+    """A client in the asyncio API."""
+
+    async def leave(self, member: str, *, timeout: Duration | None = None) -> None:
+        """Remove a running member from the ring permanently, and wait until the other members have
+        copied its data. Afterwards, you can stop the member's process.
+
+        Args:
+            member: the member's address, or a prefix of its id.
+            timeout: seconds to wait; None waits until the data is copied.
+
+        Raises:
+            ChangeRefused: there is no such member, or it is the ring's last member.
+            ChangeTimeout: the timeout passed. The removal continues in the background.
+        """
+        await self._manage(Management.LEAVE, [member], timeout)
+
+    async def status(self) -> dict[str, Any]:
+        """Ask any reachable member for its status: a dict with its health, its storage, and which
+        members are up or down. Raises ``QuorumError`` if no member answers."""
+        return await self._run(calls.ask_status(self._scope))
+
+    async def metrics(self) -> dict[str, Any]:
+        """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
+        lag and event counters. Raises ``QuorumError`` if no member answers."""
+        return with_own_metrics(await self._run(calls.ask_metrics(self._scope)), self._session)
+
+    async def ring(self) -> dict[str, Any]:
+        """Return a dict that says which members store each partition of the key space."""
+        await self._run(calls.nothing())
+        return owners.ring(self._session.running())
+
+
+class BlockingClientRole(BlockingManagement):
+    """A client in the blocking API."""
+
+    def leave(self, member: str, *, timeout: Duration | None = None) -> None:
+        """Remove a running member from the ring permanently, and wait until the other members have
+        copied its data. Afterwards, you can stop the member's process.
+
+        Args:
+            member: the member's address, or a prefix of its id.
+            timeout: seconds to wait; None waits until the data is copied.
+
+        Raises:
+            ChangeRefused: there is no such member, or it is the ring's last member.
+            ChangeTimeout: the timeout passed. The removal continues in the background.
+        """
+        self._manage(Management.LEAVE, [member], timeout)
+
+    def status(self) -> dict[str, Any]:
+        """Ask any reachable member for its status: a dict with its health, its storage, and which
+        members are up or down. Raises ``QuorumError`` if no member answers."""
+        return self._run(calls.ask_status(self._scope))
+
+    def metrics(self) -> dict[str, Any]:
+        """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
+        lag and event counters. Raises ``QuorumError`` if no member answers."""
+        return with_own_metrics(self._run(calls.ask_metrics(self._scope)), self._session)
+
+    def ring(self) -> dict[str, Any]:
+        """Return a dict that says which members store each partition of the key space."""
+        return self._session.view(owners.ring)
+
+
 def checked(
     names: Sequence[str], timeout: Duration | None, *, newcomers: int = 0, accept_loss: bool = False
 ) -> tuple[list[str], float | None]:
@@ -160,8 +305,9 @@ def checked(
         )
     if type(accept_loss) is not bool:
         raise UsageError(f"accept_loss must be True or False, not {accept_loss!r}")
-    seconds = None if timeout is None else milliseconds("timeout", timeout) / 1000
+    seconds = None if timeout is None else calls.milliseconds("timeout", timeout) / 1000
     try:
         return [member(name) for name in names], seconds
     except ValueError as error:
+        raise_interrupt(error)
         raise UsageError(f"member {error}; a prefix of its id also works") from None

@@ -2,28 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
+from abc import abstractmethod
+from collections.abc import Hashable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self, Unpack, cast
+from typing import TYPE_CHECKING, Any, Literal, Self, Unpack, cast
 
 from dynamokv.api import calls
 from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.defaults import DEFAULT_CLUSTER, DEFAULT_WEIGHT, NO_ADDRESSES, given
-from dynamokv.api.handles import AsyncClosing, Limiting, ThreadHandle
-from dynamokv.api.management import AsyncManagement, BlockingManagement
+from dynamokv.api.handles import AsyncClosing, ThreadHandle
+from dynamokv.api.management import AsyncMemberRole, BlockingMemberRole, MemberRole
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.session import Session
 from dynamokv.api.views import NodeView
 from dynamokv.config import NodeConfig
 from dynamokv.config.parsing import rate_limit
+from dynamokv.config.url import load_member
 from dynamokv.durations import Duration
-from dynamokv.runtime import metrics, owners, status
+from dynamokv.runtime import metrics, status, uwsgi
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.rate_limits import apply_limits, changed
 from dynamokv.runtime.startup.member import open_node
 from dynamokv.runtime.startup.rejoin import rejoin
 from dynamokv.types import RateLimit
-from dynamokv.wire.messages import Management
 
 if TYPE_CHECKING:
     from dynamokv.config.keywords import NodeOverrides
@@ -41,47 +42,85 @@ def load_config(
     zone: str | None,
     weight: int,
     config: NodeConfig | str | Path | None,
+    timeout: Duration,
     overrides: NodeOverrides,
-) -> NodeConfig:
-    """The settings of a member. Arguments that were not given come from the environment, the file
-    and the defaults."""
+) -> tuple[NodeConfig, float]:
+    """The settings of a member, and the seconds to wait for its join. Arguments that were not given
+    come from the URL, the environment, the file and the defaults."""
     explicit = given(
         {
-            "address": address,
             "seeds": seeds,
             "data_dir": data_dir,
             "cluster": cluster,
             "zone": zone,
             "weight": weight,
+            "config": config,
         }
     )
-    return NodeConfig.load(config, **explicit, **overrides)
+    found, in_url = load_member(address, {**explicit, **overrides})
+    if timeout is JOIN_SECONDS:
+        timeout = in_url or timeout
+    return found, calls.milliseconds("timeout", timeout) / 1000
 
 
 def _session(node: AsyncNode | Node, seconds: float, hint: str) -> Session:
-    """The session of a member. Only a member without a data directory can rejoin as a new one."""
+    """The session of a member. By default, only one in memory can rejoin as a new one."""
     interval = node.config.switch_interval
     if node.config.shared:
         from dynamokv.runtime.shared.host import open_shared  # most members are not shared
 
         return Session(lambda: open_shared(node.config, seconds), hint, switch_interval=interval)
-    in_memory = node.config.data_dir is None
-    again = (lambda lost: rejoin(lost, node.config, seconds)) if in_memory else None
+    rejoins = node.config.data_dir is None or node.config.remove_after or node.config.leave_on_exit
+    again = (lambda lost: rejoin(lost, node.config, seconds)) if rejoins else None
     return Session(lambda: open_node(node.config, seconds), hint, again, switch_interval=interval)
 
 
-def _limiter(
-    node: AsyncNode | Node, limit: RateLimit | str | float | None, bucket: str | None, each: bool
-) -> Callable[[Runtime], None]:
-    """Change a rate limit in the configuration. Returns what has to be done with the runtime."""
-    node.config = config = changed(node.config, limit, bucket, each)
-    if not config.shared:
-        return lambda runtime: apply_limits(runtime, config)
-    parsed = None if limit is None else rate_limit(limit)
-    return lambda runtime: cast("WorkerRuntime", runtime).change_limit(parsed, bucket, each)
+class RealMember(MemberRole):
+    """What ``Node`` and ``AsyncNode`` share."""
+
+    config: NodeConfig
+    _session: Session | LazySession
+
+    @abstractmethod
+    def _told(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
+        """What the shared member reports; None if this member is not shared."""
+
+    def _running(self) -> Runtime:
+        return self._session.running()
+
+    @property
+    def address(self) -> str:
+        """The ``host:port`` at which other members and clients reach this member."""
+        return self._running().address
+
+    @property
+    def node_id(self) -> str:
+        """The unique id of this member in the ring, as a hexadecimal string."""
+        return self._running().node_id.hex()
+
+    def status(self) -> dict[str, Any]:
+        """Return a dict with this member's health, its storage, and which members are up or
+        down."""
+        return self._told("status") or self._session.view(status.node_status, self.config)
+
+    def metrics(self) -> dict[str, Any]:
+        """Return a dict of this member's latencies, disk use, replication lag and event
+        counters."""
+        found = self._told("metrics") or self._session.view(metrics.node_metrics, self.config)
+        return with_own_metrics(found, self._session)
+
+    def _limit(
+        self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
+    ) -> None:
+        self.config = config = changed(self.config, limit, bucket, each_client)
+        if config.shared:
+            change = None if limit is None else rate_limit(limit), bucket, each_client
+            self._session.view(lambda runtime: cast("WorkerRuntime", runtime).change_limit(*change))
+        else:
+            self._session.view(apply_limits, config)
 
 
-class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
+class AsyncNode(RealMember, AsyncMemberRole, AsyncClosing):
     """A member of the ring, which stores its share of the data and runs on the current asyncio
     event loop. It takes the arguments of ``join``, and joins in ``async with`` or ``start()``."""
 
@@ -100,11 +139,10 @@ class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
         timeout: Duration = JOIN_SECONDS,
         **overrides: Unpack[NodeOverrides],
     ) -> None:
-        self.config = load_config(
-            address, seeds, data_dir, cluster, zone, weight, config, overrides
+        self.config, seconds = load_config(
+            address, seeds, data_dir, cluster, zone, weight, config, timeout, overrides
         )
         self._scope = calls.scope_of(self.config)
-        seconds = calls.milliseconds("timeout", timeout) / 1000
         self._session = _session(
             self,
             seconds,
@@ -126,54 +164,11 @@ class AsyncNode(AsyncManagement, Limiting, AsyncClosing):
     async def aclose(self) -> None:
         """Stop this member, within 2 seconds. The member still belongs to the ring, and resumes
         when it is restarted with the same data directory. To remove it permanently, call
-        ``leave``."""
+        ``leave``, or set ``leave_on_exit``, with which this call takes longer."""
         await self._session.close()
 
-    async def leave(self, *, timeout: Duration | None = None) -> None:
-        """Remove this member from the ring permanently, and wait until the other members have
-        copied its data. Afterwards, close this handle; its data directory can be deleted.
-
-        Args:
-            timeout: seconds to wait; None waits until the data is copied.
-
-        Raises:
-            ChangeRefused: this is the ring's last member.
-            ChangeTimeout: the timeout passed. The removal continues while this member runs.
-        """
-        await self._manage(Management.LEAVE, [self.node_id], timeout)
-
-    def _limit(
-        self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
-    ) -> None:
-        _limiter(self, limit, bucket, each_client)(self._session.running())
-
-    @property
-    def address(self) -> str:
-        """The ``host:port`` at which other members and clients reach this member."""
-        return self._session.running().address
-
-    @property
-    def node_id(self) -> str:
-        """The unique id of this member in the ring, as a hexadecimal string."""
-        return self._session.running().node_id.hex()
-
-    def status(self) -> dict[str, Any]:
-        """Return a dict with this member's health, its storage, and which members are up or
-        down."""
-        return self._session.running().told("status") or status.node_status(
-            self._session.running(), self.config
-        )
-
-    def metrics(self) -> dict[str, Any]:
-        """Return a dict of this member's latencies, disk use, replication lag and event
-        counters."""
-        runtime = self._session.running()
-        found = runtime.told("metrics") or metrics.node_metrics(runtime, self.config)
-        return with_own_metrics(found, self._session)
-
-    def ring(self) -> dict[str, Any]:
-        """Return a dict that says which members store each partition of the key space."""
-        return owners.ring(self._session.running())
+    def _told(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
+        return self._running().told(part)
 
     async def _refresh(self) -> None:
         await refresh(self)
@@ -185,7 +180,7 @@ async def refresh(node: AsyncNode) -> None:
         await cast("WorkerRuntime", node._session.running()).refresh()
 
 
-class Node(BlockingManagement, Limiting, ThreadHandle):
+class Node(RealMember, BlockingMemberRole, ThreadHandle):
     """A member of the ring, which stores its share of the data and runs on a background thread. Its
     methods block and are thread-safe. ``Node(...)`` is the same as ``join(...)``."""
 
@@ -204,15 +199,17 @@ class Node(BlockingManagement, Limiting, ThreadHandle):
         timeout: Duration = JOIN_SECONDS,
         **overrides: Unpack[NodeOverrides],
     ) -> None:
-        self.config = load_config(
-            address, seeds, data_dir, cluster, zone, weight, config, overrides
+        self.config, seconds = load_config(
+            address, seeds, data_dir, cluster, zone, weight, config, timeout, overrides
         )
         self._scope = calls.scope_of(self.config)
-        seconds = calls.milliseconds("timeout", timeout) / 1000
         if self.config.shared:
             # A forked child opens it again.
             self._session = LazySession(lambda: self._new_session(seconds), THREAD_NAME)
-            self._session.open()
+            if uwsgi.is_preloading():
+                self._session.keep_open()
+            else:
+                self._session.open()
         else:
             self._session = self._new_session(seconds)
             self._session.start(THREAD_NAME)
@@ -229,56 +226,9 @@ class Node(BlockingManagement, Limiting, ThreadHandle):
     def _new_session(self, seconds: float) -> Session:
         return _session(self, seconds, "this member was not started")
 
-    def leave(self, *, timeout: Duration | None = None) -> None:
-        """Remove this member from the ring permanently, and wait until the other members have
-        copied its data. Afterwards, close this handle; its data directory can be deleted.
-
-        Args:
-            timeout: seconds to wait; None waits until the data is copied.
-
-        Raises:
-            ChangeRefused: this is the ring's last member.
-            ChangeTimeout: the timeout passed. The removal continues while this member runs.
-        """
-        self._manage(Management.LEAVE, [self.node_id], timeout)
-
-    def _limit(
-        self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
-    ) -> None:
-        self._session.view(_limiter(self, limit, bucket, each_client))
-
-    @property
-    def address(self) -> str:
-        """The ``host:port`` at which other members and clients reach this member."""
-        return self._running().address
-
-    @property
-    def node_id(self) -> str:
-        """The unique id of this member in the ring, as a hexadecimal string."""
-        return self._running().node_id.hex()
-
-    def status(self) -> dict[str, Any]:
-        """Return a dict with this member's health, its storage, and which members are up or
-        down."""
-        if self.config.shared:
-            return self._run(calls.ask_status(self._scope))
-        return self._session.view(status.node_status, self.config)
-
-    def metrics(self) -> dict[str, Any]:
-        """Return a dict of this member's latencies, disk use, replication lag and event
-        counters."""
-        if self.config.shared:
-            found = self._run(calls.ask_metrics(self._scope))
-        else:
-            found = self._session.view(metrics.node_metrics, self.config)
-        return with_own_metrics(found, self._session)
-
-    def ring(self) -> dict[str, Any]:
-        """Return a dict that says which members store each partition of the key space."""
-        return self._session.view(owners.ring)
-
-    def _running(self) -> Runtime:
-        return self._session.running()
+    def _told(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
+        ask = calls.ask_status if part == "status" else calls.ask_metrics
+        return self._run(ask(self._scope)) if self.config.shared else None
 
 
 def join(
@@ -299,7 +249,8 @@ def join(
     the other processes join it. Without ``seeds``, this process creates a ring of its own.
 
     Args:
-        address: ``host:port`` to listen on; port 0 picks a free port.
+        address: ``host:port`` to listen on; port 0 picks a free port. With ``seeds`` and a secret,
+            the member finds its own address. Or the URL of a shared member, as for ``from_url``.
         seeds: addresses of members to contact. Give every member the same list.
         data_dir: the directory for this member's identity and data; None keeps both in memory.
         cluster: the ring's name.

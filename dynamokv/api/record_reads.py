@@ -6,7 +6,7 @@ from itertools import repeat
 
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.replies import error_of
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 from dynamokv.errors import ReadFailed
 from dynamokv.wire import messages as m
 

@@ -26,6 +26,7 @@ from dynamokv.api.receipts import Receipt
 from dynamokv.api.replies import error_of
 from dynamokv.api.values import PLAIN, decode_value
 from dynamokv.durations import Duration
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.ports import Serializer
 from dynamokv.wire import messages as m
 
@@ -81,7 +82,8 @@ def encoded(value: object, serializer: Serializer) -> bytes | None:
     """The encoded value; ``None`` if the serializer fails."""
     try:
         return serializer.dumps(value)
-    except Exception:  # an application's serializer, or a default that is never stored
+    except Exception as error:  # an application's serializer, or a default that is never stored
+        raise_interrupt(error)
         return None
 
 

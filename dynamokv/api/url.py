@@ -1,44 +1,18 @@
-"""Connection URLs: ``from_url`` makes a client or a shared member from one setting.
-
-Rules:
-    - No error repeats the URL, because it may hold a secret.
-    - A secret anywhere but in the parameter ``secret`` is refused. After a mistyped separator it
-      would become part of another setting, which errors and logs show.
-"""
+"""``from_url``: a client or a shared member from one setting (``config/url.py``)."""
 
 from __future__ import annotations
 
-import math
-import re
 from collections.abc import Hashable
 from dataclasses import fields
-from typing import TYPE_CHECKING, Any, Final, Unpack
-from urllib.parse import unquote
+from typing import TYPE_CHECKING, Unpack
 
 from dynamokv.api.client import CONNECT_SECONDS, Client
-from dynamokv.classes import NamedTuple
-from dynamokv.config import ClientConfig, NodeConfig, parsing
-from dynamokv.config.sources import refuse_unknown
-from dynamokv.errors import ConfigError
-from dynamokv.security.secret import SECRET_PREFIX
+from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.config.url import load
 
 if TYPE_CHECKING:
     from dynamokv.api.node import Node
     from dynamokv.config.keywords import UrlSettings
-
-FORMS: Final = (
-    "write dynamokv://host:port,host:port for a client, or dynamokv:///absolute/data/dir for the "
-    "shared member of a directory"
-)
-
-_SECRETS: Final = ("secret", "secret_file")
-
-
-class Url(NamedTuple):
-    """What a URL says: whether it names a member, and its settings as text."""
-
-    is_member: bool
-    settings: dict[str, Any]
 
 
 def from_url(url: str, **settings: Unpack[UrlSettings]) -> Client | Node:
@@ -52,99 +26,24 @@ def from_url(url: str, **settings: Unpack[UrlSettings]) -> Client | Node:
     Args:
         url: ``dynamokv://host:port,host:port`` for a client, or ``dynamokv:///absolute/data/dir``
             for a member that the processes of this host share. Query parameters are the settings of
-            ``connect`` or ``join``, as in ``?cluster=shop&timeout=5``.
+            ``connect`` or ``join``, as in ``?seeds=10.0.0.1,10.0.0.2&secret_file=/etc/secret``.
         settings: further settings as keywords. They override the URL's parameters.
 
     Raises:
         ConfigError: the URL or a setting is invalid.
     """
-    is_member, found = parse(url)
-    if any(name in settings for name in _SECRETS):
-        found = {name: value for name, value in found.items() if name not in _SECRETS}
-    found.update(settings)
-    kind = NodeConfig if is_member else ClientConfig
-    known = {"config", "timeout", *(field.name for field in fields(kind))}
-    refuse_unknown(found, known, f"option of a {'member' if is_member else 'client'}: ")
-    source, timeout = found.pop("config", None), found.pop("timeout", None)
-    if not is_member:
-        client = ClientConfig.load(source, **found)
-        seconds = _seconds(timeout, CONNECT_SECONDS)
-        return Client._lazy(client, seconds, _key(client, seconds))
+    config, timeout = load(url, settings)
+    if isinstance(config, ClientConfig):
+        seconds = timeout or CONNECT_SECONDS
+        return Client._lazy(config, seconds, key_of(config, seconds))
 
     from dynamokv.api.node import JOIN_SECONDS, Node  # a client does not load the store
 
-    member = NodeConfig.load(source, **found)
-    if not member.shared and "shared" not in found:
-        # Only now, so that the environment or the file can say "attach".
-        member = NodeConfig.load(member, shared=True)
-    seconds = _seconds(timeout, JOIN_SECONDS)
-    return Node._lazy(member, seconds, _key(member, seconds))
+    seconds = timeout or JOIN_SECONDS
+    return Node._lazy(config, seconds, key_of(config, seconds))
 
 
-def parse(url: object) -> Url:
-    """The parts of a URL. Raises ``ConfigError`` if it has neither of the two forms."""
-    if not isinstance(url, str):
-        raise ConfigError(f"the URL must be text, not {type(url).__name__}: {FORMS}")
-    parts = re.fullmatch(r"(?is)([a-z][a-z0-9+.-]{0,30})://([^/?]*)([^?]*)\??(.*)", url.strip())
-    if parts is None:
-        raise ConfigError(f"the URL does not begin with dynamokv://: {FORMS}")
-    scheme, hosts, path, query = parts.groups()
-    if scheme.lower() != "dynamokv":
-        raise ConfigError(f"the URL begins with {scheme}://, which is another protocol: {FORMS}")
-    if "#" in url:
-        raise ConfigError("the dynamokv URL contains '#': write that character as %23")
-    if hosts and "@" in hosts + path:
-        raise ConfigError("the URL takes no user or password: pass the ring's secret as ?secret=")
-    if hosts and path not in ("", "/"):
-        raise ConfigError(f"the URL has both a host and a path: {FORMS}")
-    if not hosts and not path.strip("/"):
-        raise ConfigError(f"the URL has neither a host nor a directory: {FORMS}")
-    name, value = ("nodes", hosts) if hosts else ("data_dir", path)
-    settings: dict[str, Any] = {name: _without_secret(_decoded(value))}
-    for parameter in filter(None, query.split("&")):
-        name, value = _parameter(parameter)
-        if name in settings:
-            raise ConfigError(
-                f"the URL gives {name} twice: give it once, as a comma-separated list"
-            )
-        settings[name] = value
-    return Url(not hosts, settings)
-
-
-def _parameter(text: str) -> tuple[str, str]:
-    name, equals, value = map(_decoded, text.replace("+", " ").partition("="))
-    if not name or not equals:
-        raise ConfigError("a parameter of the URL is not name=value: write ?cluster=shop&timeout=5")
-    return _without_secret(name), value if name == "secret" else _without_secret(value)
-
-
-def _decoded(text: str) -> str:
-    try:
-        return unquote(text, errors="strict")
-    except UnicodeError:
-        raise ConfigError("the URL has %-escapes that are not UTF-8: write '%' as %25") from None
-
-
-def _without_secret(text: str) -> str:
-    if SECRET_PREFIX in text.lower() or "secret=" in text.lower():
-        raise ConfigError(
-            "the URL has a secret outside of the parameter 'secret': check that '?' precedes the "
-            "first parameter, and that '&' separates the parameters"
-        )
-    return text
-
-
-def _seconds(timeout: object, default: float) -> float:
-    try:
-        seconds = default if timeout is None else parsing.seconds(timeout)
-    except ValueError as error:
-        raise ConfigError(f"timeout {error}") from None
-    if math.isnan(seconds) or seconds <= 0:
-        raise ConfigError(f"timeout must be a positive number of seconds, not {timeout!r}")
-    return seconds
-
-
-def _key(config: ClientConfig | NodeConfig, seconds: float) -> Hashable:
+def key_of(config: ClientConfig | NodeConfig, seconds: float) -> Hashable:
     """Equal for handles that can share a connection. Each handle applies its own serializer."""
     names = [field.name for field in fields(config) if field.name != "serializer"]
     return (type(config), seconds, *(getattr(config, name) for name in names))

@@ -36,10 +36,11 @@ import cbor2
 
 from dynamokv import limits
 from dynamokv.errors import SerializationError, ValueTooLarge
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.ports import Serializer
 
 if TYPE_CHECKING:
-    from dynamokv.api.typed import ValueType
+    from dynamokv.api.typed.value_type import ValueType
 
 PLAIN = frozenset({type(None), bool, int, float, str, bytes})
 """Immutable types that contain no other values."""
@@ -188,8 +189,12 @@ class TypedSerializer:
         self.inner = inner
 
     def to_plain(self, value: object) -> Any:
-        """The plain form. A custom serializer may support no other types than JSON's."""
-        return self.value_type.to_plain(value, prefer_json=self.inner is not CBOR)
+        """The plain form. Raises ``InvalidValue`` unless the value is read back the same."""
+        # A custom serializer may support no other types than JSON's.
+        plain = self.value_type.to_plain(value, prefer_json=self.inner is not CBOR)
+        stored = self._discreetly(encode_value, plain)
+        self.value_type.check(value, self._discreetly(decode_value, stored))
+        return plain
 
     def dumps(self, value: object, /) -> bytes:
         """The stored form, with its mark."""
@@ -197,7 +202,21 @@ class TypedSerializer:
 
     def loads(self, data: bytes, /) -> object:
         """The value of a stored form."""
-        return self.value_type.from_plain(decode_value(data, self.inner))
+        return self.value_type.from_plain(self._discreetly(decode_value, data))
+
+    def _discreetly(self, convert: Callable[[Any, Serializer], Any], given: object) -> Any:
+        """Encode or decode a plain form, whose secrets are ordinary text. So the error of a custom
+        serializer, which may quote them, is neither repeated nor chained."""
+        try:
+            return convert(given, self.inner)
+        except SerializationError as error:
+            if self.inner is CBOR or error.__cause__ is None:
+                raise
+            reason = self.value_type.describe(error.__cause__)
+        raise SerializationError(
+            f"the custom serializer cannot {'store' if convert is encode_value else 'read'} a "
+            f"value of {self.value_type.name}: {reason}"
+        )
 
 
 def encode_value(value: object, serializer: Serializer) -> bytes:
@@ -210,6 +229,7 @@ def encode_value(value: object, serializer: Serializer) -> bytes:
     try:
         data = serializer.dumps(value)
     except Exception as error:  # an application's serializer may raise anything
+        raise_interrupt(error)
         if type(serializer) is TypedSerializer:
             raise
         cure = (
@@ -254,9 +274,9 @@ def decode_value(data: bytes, serializer: Serializer) -> Any:
             )
         return serializer.loads(data)
     except Exception as error:  # as above
+        raise_interrupt(error)
         if type(serializer) is TypedSerializer:
             raise
-        _raise_interrupt(error)
         if data.startswith(SET_HEADER):
             raise SerializationError(
                 "the key holds a set, not an ordinary value: read it with kv.sets(name).get(key)"
@@ -265,14 +285,6 @@ def decode_value(data: bytes, serializer: Serializer) -> Any:
             f"a stored value of {len(data)} bytes cannot be read back: {error}; was it put with "
             "another serializer?"
         ) from error
-
-
-def _raise_interrupt(error: BaseException) -> None:
-    """Raise a ``KeyboardInterrupt`` or ``SystemExit`` that cbor2 has wrapped in its own error."""
-    while error.__cause__ is not None and isinstance(error, cbor2.CBORError):
-        error = error.__cause__
-    if not isinstance(error, Exception):
-        raise error from None
 
 
 @cache
@@ -368,7 +380,8 @@ def _check_atom(value: object) -> None:
 def _reads_back(value: object) -> bool:
     try:
         return bool(_load_closed(_dumps(value)) == value)
-    except cbor2.CBORError:
+    except cbor2.CBORError as error:
+        raise_interrupt(error)
         return False
 
 

@@ -10,12 +10,17 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
-from dynamokv.api.handles import Limiting
-from dynamokv.api.management import AsyncManagement, BlockingManagement
-from dynamokv.api.sessions.session import STUCK, VIEW_SECONDS
+from dynamokv.api.management import (
+    AsyncManagement,
+    BlockingClientRole,
+    BlockingManagement,
+    BlockingMemberRole,
+)
+from dynamokv.api.sessions.requests import STUCK, VIEW_SECONDS
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.durations import Duration
 from dynamokv.errors import ReadFailed
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.types import RateLimit
 from dynamokv.wire.messages import Management
 
@@ -52,6 +57,7 @@ class _View(BlockingManagement):
         try:
             return self._view.await_on_loop(function, self._scope.budget_ms / 1000 + VIEW_SECONDS)
         except TimeoutError as error:
+            raise_interrupt(error)
             if type(error) is TimeoutError:
                 raise ReadFailed(1, 0, (), STUCK) from None
             raise
@@ -64,7 +70,7 @@ class _View(BlockingManagement):
         return result
 
 
-class ClientView(_View):
+class ClientView(_View, BlockingClientRole):
     """The blocking view of a ``DistributedKVStore``."""
 
     @property
@@ -73,12 +79,8 @@ class ClientView(_View):
         config: ClientConfig = self._handle.config
         return config
 
-    def leave(self, member: str, *, timeout: Duration | None = None) -> None:
-        """Remove a running member from the ring permanently, as ``Client.leave`` does."""
-        self._manage(Management.LEAVE, [member], timeout)
 
-
-class NodeView(_View, Limiting):
+class NodeView(_View, BlockingMemberRole):
     """The blocking view of an ``AsyncNode``."""
 
     @property
@@ -96,10 +98,6 @@ class NodeView(_View, Limiting):
     def node_id(self) -> str:
         """The unique id of this member in the ring, as a hexadecimal string."""
         return str(self._handle.node_id)
-
-    def leave(self, *, timeout: Duration | None = None) -> None:
-        """Remove this member from the ring permanently, as ``Node.leave`` does."""
-        self._manage(Management.LEAVE, [self.node_id], timeout)
 
     def _limit(
         self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool

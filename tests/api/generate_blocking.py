@@ -17,10 +17,17 @@ TWINS = (
     ("atomic/asynchronous.py", "AsyncAtomicBucket", "atomic/blocking.py", "AtomicBucket"),
     ("sets/asynchronous.py", "AsyncSetBucket", "sets/blocking.py", "SetBucket"),
     ("management.py", "AsyncManagement", "management.py", "BlockingManagement"),
+    ("management.py", "AsyncMemberRole", "management.py", "BlockingMemberRole"),
+    ("management.py", "AsyncClientRole", "management.py", "BlockingClientRole"),
 )
 ASYNCIO_ONLY = {"blocking"}
 BLOCKING_ONLY = {"asyncio"}
-BY_HAND = {"BlockingStore.get", "BlockingStore.put", "BlockingStore.bucket"}
+BY_HAND = {
+    "BlockingStore.get",
+    "BlockingStore.put",
+    "BlockingStore.bucket",
+    "BlockingClientRole.ring",
+}
 """Methods whose bodies really differ. Only their signatures and docstrings are copied."""
 
 REPLACEMENTS = (
@@ -28,7 +35,6 @@ REPLACEMENTS = (
     (r"\bAsyncStore\b", "BlockingStore"),
     (r"\bAsync(?=[A-Z])", ""),
     (r"\.asynchronous\b", ".blocking"),
-    (r"\brun_steps_async\b", "run_steps"),
     (r"\bfor (\w+) in (.+):\n +yield \1\n", r"yield from \2\n"),
 )
 

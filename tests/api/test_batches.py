@@ -43,6 +43,9 @@ class Session:
     def read_here(self, name: bytes) -> bytes | None:
         return None
 
+    def copy_of(self, name: bytes) -> bytes | None:
+        return None
+
     def group(self, names: list[bytes], sizes: list[int], *, writes: bool) -> list[list[int]]:
         return [list(range(len(names)))]
 
@@ -139,6 +142,7 @@ VALUE = os.urandom(limits.VALUE_BYTES_MAX - 5)
 COUNT = limits.FRAME_BYTES_MAX // limits.VALUE_BYTES_MAX + 10
 
 
+@pytest.mark.slow
 def test_a_client_reads_more_than_a_frame_holds() -> None:
     keys = [f"k{number}" for number in range(COUNT)]
     with dynamokv.join(durability="os") as node, dynamokv.connect([node.address]) as client:

@@ -44,6 +44,7 @@ def subscriptions(ring):
     return sum(node.metrics()["subscriptions"] for node in ring)
 
 
+@pytest.mark.slow
 def test_subscribers_get_what_is_published_later_in_order_and_unmarked(ring, kv):
     publishers = [*ring, ring.client()]
     assert kv.publish("news", "too early") is None
@@ -94,7 +95,8 @@ def test_channels_are_added_and_removed(ring, kv):
         messages.add("c", "b")
         for channel in "abc":
             ring[0].publish(channel, 2)
-        assert drain(messages) == [Message(2, b"b"), Message(2, "c")]
+        # Two channels may have two owners, so their messages have no order.
+        assert sorted(drain(messages), key=str) == [Message(2, "c"), Message(2, b"b")]
         assert messages.channels == [b"b", "c"]
 
 
@@ -127,6 +129,7 @@ def test_messages_go_on_when_the_owner_that_fans_out_fails_and_returns(ring, fau
     assert drain(messages) == [Message(4, "news", missed=True), Message(5, "news", missed=False)]
 
 
+@pytest.mark.slow
 def test_no_loss_is_unmarked_while_members_join(ring):
     names, publisher = [f"channel {number}" for number in range(8)], ring.client()
     subscribed = {name: ring[1].subscribe(name) for name in names}
@@ -143,6 +146,7 @@ def test_no_loss_is_unmarked_while_members_join(ring):
             assert following.value == one.value + 1 or following.missed
 
 
+@pytest.mark.slow
 def test_without_a_majority_both_calls_raise_and_go_on_after_healing(ring):
     messages = ring[1].subscribe("news")
     ring.partition([1])
@@ -251,3 +255,14 @@ def test_metrics_count_messages_and_a_dropped_subscription_leaves_nothing(ring, 
 def test_bad_arguments_are_named(ring, call, text):
     with pytest.raises(dynamokv.DynamoKVError, match=text):
         call(ring[0])
+
+
+def test_further_subscribers_cause_no_marks():
+    """The two answers that a new subscription causes arrive at one moment."""
+    with Ring(1) as ring:
+        kv = ring.client()
+        messages, others = kv.subscribe("news"), []
+        for number in range(20):
+            others.append(kv.subscribe("news"))
+            kv.publish("news", number)
+            assert next(messages) == Message(number, "news", missed=False)

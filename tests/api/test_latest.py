@@ -86,6 +86,7 @@ def test_the_newest_value_is_shown_while_it_lives() -> None:
         assert 0 < (entry.ttl or 0) <= 5, "its own, though the older one stays"
 
 
+@pytest.mark.slow
 def test_it_stays_away_when_all_that_is_dead_was_collected() -> None:
     """A tombstone that went before the sibling that it hides would show that one again."""
     with Ring(3, tombstone_grace=1) as ring:

@@ -65,6 +65,7 @@ def test_a_listing_goes_on_after_a_key(ring: Ring, kv: Any) -> None:
     assert list(kv.keys(after=shown[-1])) == []
 
 
+@pytest.mark.slow
 def test_items_have_the_values(kv: Any) -> None:
     assert dict(kv.items("user:")) == {key: number for number, key in enumerate(KEYS)}
     assert dict(kv)["other"] == 1
@@ -162,6 +163,7 @@ def test_a_member_that_missed_writes_hides_none() -> None:
         assert set(c) == set(a) == set(KEYS[25:100])
 
 
+@pytest.mark.slow
 def test_the_ring_may_grow_and_shrink_meanwhile() -> None:
     with Ring(3) as ring:
         ring[0].batch_put(dict.fromkeys(KEYS, 1))

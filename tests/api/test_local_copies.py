@@ -10,10 +10,12 @@ import math
 import pytest
 
 import dynamokv
+from dynamokv import backup
 from dynamokv.api.calls import Copies
 from dynamokv.api.copies import cache
 from dynamokv.testing import Ring
 from tests.api.simulated_stores import FACES, face_of
+from tests.api.test_watch import snapshot
 
 
 @pytest.fixture
@@ -139,6 +141,20 @@ def test_copies_are_not_used_after_the_machine_was_suspended(ring, kv):
     hit(ring, flags, "k")
 
 
+def test_copies_follow_a_ring_that_went_back(ring):
+    kv = ring.client()
+    kv.bucket("flags").batch_put({"changed": "saved", "deleted": "saved"})
+    go_back, keys = snapshot(ring), ("changed", "deleted", "created")
+    flags = copied(ring, kv, *keys, max_stale=60)
+    flags.batch_put({"changed": "lost", "created": "lost"})
+    flags.delete("deleted")
+    assert [flags.get(key) for key in keys] == ["lost", None, "lost"]
+    go_back()
+    ring.advance(3)
+    assert [flags.get(key) for key in keys] == ["saved", "saved", None]
+    assert [hit(ring, flags, key) for key in keys] == ["saved", "saved", None]
+
+
 def mute_watches(monkeypatch):
     """News no longer reaches the copies, which still count as confirmed."""
     monkeypatch.setattr(cache._Listener, "on_state", lambda *_: None)
@@ -152,6 +168,18 @@ WRITES = {
     "batch_put": (lambda bucket: bucket.batch_put({"other": 0, "k": 2}), 2),
     "batch_delete": (lambda bucket: bucket.batch_delete(["other", "k"]), None),
 }
+
+
+def test_an_own_restore_is_seen_before_the_watch_reports_it(ring, monkeypatch, tmp_path):
+    kv = ring.client()
+    kv.bucket("flags").batch_put({"changed": "saved", "deleted": "saved"})
+    backup.create(kv, tmp_path, share=1)
+    kv.bucket("flags").put("changed", "later")
+    kv.bucket("flags").delete("deleted")
+    flags = copied(ring, kv, "changed", "deleted", max_stale=60)
+    mute_watches(monkeypatch)
+    backup.restore(kv, tmp_path, overwrite=True)
+    assert [flags.get("changed"), flags.get("deleted")] == ["saved", "saved"]
 
 
 @pytest.mark.parametrize("face", FACES)

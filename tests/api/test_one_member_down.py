@@ -52,6 +52,7 @@ def stores(request):
         yield [*others, client]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "calls", [ordinary_keys, atomic_keys, sets_and_locks, watches_and_channels]
 )

@@ -12,6 +12,8 @@ from dynamokv.testing import Ring, SimulatedNode
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.schedule import MILLISECOND
 
+pytestmark = pytest.mark.slow
+
 COUNT = 200
 
 

@@ -12,6 +12,7 @@ import pytest
 
 import dynamokv
 from dynamokv import AsyncNode, DistributedKVStore
+from dynamokv.contrib import web
 from dynamokv.protocol.effects import Send
 from dynamokv.ring.record import MemberState
 from dynamokv.runtime.loop import Runtime
@@ -29,15 +30,13 @@ def test_a_restart_with_settings_of_another_ring_is_refused(
         dynamokv.join("127.0.0.1:0", data_dir=tmp_path, **setting).close()
 
 
-@pytest.mark.xfail(
-    strict=True, reason="the only member of a ring does not ask its seeds for their ring"
-)
 def test_a_member_of_another_ring_is_refused_by_its_seeds(tmp_path: Path) -> None:
     dynamokv.join("127.0.0.1:0", data_dir=tmp_path).close()
     with dynamokv.join("127.0.0.1:0") as ring, pytest.raises(dynamokv.ClusterMismatch):
         dynamokv.join("127.0.0.1:0", seeds=[ring.address], data_dir=tmp_path).close()
 
 
+@pytest.mark.slow
 def test_a_member_without_a_data_directory_comes_back_and_is_bootstrapped() -> None:
     a = dynamokv.join("127.0.0.1:0")
     b = dynamokv.join("127.0.0.1:0", seeds=[a.address])
@@ -61,14 +60,14 @@ def test_a_member_without_a_data_directory_comes_back_and_is_bootstrapped() -> N
             member.close()
 
 
-@pytest.mark.xfail(strict=True, reason="it serves, though no member can reach it")
+@pytest.mark.slow
 def test_a_process_that_is_not_at_its_advertised_address_gets_no_place() -> None:
     with dynamokv.join("127.0.0.1:0") as a, dynamokv.join("127.0.0.1:0", seeds=[a.address]) as b:
         gone, node_id = b.address, b.node_id
         b.close()
         with pytest.raises(dynamokv.JoinTimeout, match=f"checking which process runs at {gone}"):
             dynamokv.join("127.0.0.1:0", advertise=gone, seeds=[a.address], timeout=1.5)
-        assert node_id in a.status()["members"]
+        assert a.status()["members"].keys() <= {a.node_id, node_id}
 
 
 def start(folder: Path, addresses: list[str]) -> list[dynamokv.Node]:
@@ -80,6 +79,7 @@ def start(folder: Path, addresses: list[str]) -> list[dynamokv.Node]:
         return list(pool.map(join, range(3)))
 
 
+@pytest.mark.slow
 def test_members_find_each_other_through_their_seeds(tmp_path: Path) -> None:
     ids: list[set[str]] = []
     for turn in range(2):
@@ -131,6 +131,7 @@ async def restarted_under_writes(folder: Path) -> int:
     return done
 
 
+@pytest.mark.slow
 def test_a_rolling_restart_fails_no_call(tmp_path: Path) -> None:
     """The requests that a closing member was coordinating were lost, and with them a write in
     thousands: no client could tell whether it had taken effect."""
@@ -189,3 +190,54 @@ def test_closing_ends_the_attempt() -> None:
     b.close()
     with pytest.raises(dynamokv.ClosedError):
         b.get("key")
+
+
+def test_a_host_without_seeds_says_that_it_is_a_ring_of_its_own(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    url = f"dynamokv://{tmp_path}"
+    with dynamokv.from_url(url) as kv, dynamokv.from_url(url, timeout=29) as other:
+        notice = kv.status()["alone"]
+        assert "ring of its own" in notice
+        assert other.status()["healthy"]
+    assert [it.levelname for it in caplog.records if it.getMessage() == notice] == ["WARNING"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ours", [0, 2])
+def test_a_member_is_not_healthy_while_a_seed_runs_another_ring(tmp_path: Path, ours: int) -> None:
+    """It stays ready if the other ring has fewer than half of the seeds."""
+    here, there, absent = free_addresses(3)
+    dynamokv.join(here, data_dir=tmp_path).close()
+    seeds = [there, *[here, absent][:ours]]
+    with dynamokv.join(here, seeds=seeds, data_dir=tmp_path) as kv, dynamokv.connect([here]) as c:
+        assert (kv.status()["healthy"], kv.status()["alone"]) == (True, "")
+        with dynamokv.join(there):
+            until(lambda: kv.status()["split"], "the other ring is noticed")
+            for status in (kv.status(), c.status()):
+                assert (status["healthy"], status["ready"]) == (False, bool(ours))
+                assert there in status["split"]
+                assert web.answer("/readyz", {"status": status}).status == (200 if ours else 503)
+        until(lambda: kv.status()["healthy"], "the other ring is gone")
+
+
+@pytest.mark.slow
+def test_a_client_follows_a_ring_that_is_founded_again() -> None:
+    """The lock would be renewed, and the copy be too old, only after minutes."""
+    [address] = free_addresses(1)
+    with dynamokv.join(address) as member, dynamokv.connect([address], request_timeout=60) as kv:
+        kv["key"] = "old"
+        seen, lock = kv.read("key"), kv.lock("lock", ttl=36_000)
+        copies = kv.bucket("copies", max_stale=3600)
+        copies["key"] = "old"
+        until(lambda: copies["key"] and kv.metrics()["local_copy_hits"], "a copy is used")
+        assert lock.acquire()
+        member.close()
+        with dynamokv.join(address, partitions=2):
+            until(lambda: not lock.held, "the holder is told")
+            assert not kv.wait("key", seen).exists
+            assert copies.get("key") is None
+            for number in range(20):
+                kv["key"] = number
+                assert kv["key"] == number
+            assert kv.lock("lock").acquire(timeout=30)

@@ -13,12 +13,14 @@ from random import Random
 import pytest
 
 import dynamokv
+from dynamokv.api.atomic.turns import Turn
 from dynamokv.api.sets import stored
 from dynamokv.api.sets.calls import SET_BYTES_MAX, Change, items_of
 from dynamokv.api.values import CBOR, decode_value
+from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX
 from dynamokv.causality.vector_clock import Dot, Version
 from dynamokv.testing.ring import Ring
-from dynamokv.wire.messages import Failed
+from dynamokv.wire.messages import Failed, PutDone, PutError
 from tests.api.shared_workers import runner, sharing
 from tests.api.simulated_stores import FACES, Face, face_of
 
@@ -108,6 +110,7 @@ def test_an_emptied_set_is_collected(key):
         assert rows.read(key).context == absent
 
 
+@pytest.mark.slow
 def test_listings_show_the_sets_that_have_items(simulated, carts):
     for key in ("list-full", "list-deleted", "list-emptied", "list-half"):
         carts.add(key, 1, 2)
@@ -305,9 +308,12 @@ class SharedWrite:
         scope = store.sets("carts")._scope
         self.changes = [Change(scope, key, [item], (), None, None, None) for item in "ab"]
         self.first, self.second = [change.in_turn(self.session) for change in self.changes]
-        self.call = next(self.first)
+        ahead = Turn(self.session.connection, scope.name(key))
+        ahead.enter()
+        next(self.first)
         next(self.second)
-        self.put = self.call.send(self.session.call(next(self.call)))
+        ahead.leave()
+        self.put = self.first.send(self.session.call(next(self.first)))
 
 
 def test_a_change_is_not_acknowledged_by_fallback_replicas(key):
@@ -326,7 +332,7 @@ def test_a_change_is_not_acknowledged_by_fallback_replicas(key):
 def test_the_write_of_a_cancelled_caller_is_repeated_and_counts_once(simulated, carts, key):
     shared = SharedWrite(simulated[0], key)
     shared.first.close()
-    simulated[0]._run(next(shared.second))
+    simulated[0]._run(shared.second)
     shared.second.close()
     assert carts.get(key) == {"a", "b"}
     carts.discard(key, "b")
@@ -334,15 +340,55 @@ def test_the_write_of_a_cancelled_caller_is_repeated_and_counts_once(simulated, 
     assert merged(simulated, key) == {"a"}
 
 
+def test_a_shared_write_that_was_applied_is_not_sent_again(simulated, carts, key):
+    shared = SharedWrite(simulated[0], key)
+    shared.session.call(shared.put)
+    shared.first.close()
+    carts_there = simulated[1].sets("carts")
+    carts_there.discard(key, "b")
+    call = shared.second
+    put = call.send(shared.session.call(next(call)))
+    assert put.values != shared.put.values
+    with pytest.raises(StopIteration):
+        call.send(shared.session.call(put))
+    shared.second.close()
+    assert merged(simulated, key) == {"a"}
+
+
+def test_a_shared_write_that_a_busy_set_has_forgotten_is_indeterminate(simulated, key):
+    shared = SharedWrite(simulated[0], key)
+    shared.session.call(shared.put)
+    shared.first.close()
+    carts = simulated[1].sets("carts")
+    carts.delete(key)
+    for number in range(RECENT_ADDS_MAX):
+        carts.add(key, number)
+    with pytest.raises(dynamokv.Indeterminate, match="does not show"):
+        simulated[0]._run(shared.second)
+    shared.second.close()
+    assert merged(simulated, key) == {*range(RECENT_ADDS_MAX)}
+
+
+def test_a_refused_repetition_does_not_become_a_second_add(simulated, key):
+    shared = SharedWrite(simulated[0], key)
+    shared.first.close()
+    call = shared.second
+    assert call.send(shared.session.call(next(call))).values == shared.put.values
+    with pytest.raises(dynamokv.Indeterminate, match="does not show"):
+        call.send(PutDone(0, 1, 2, [], False, [], [b""], [PutError.SIBLINGS]))
+    shared.second.close()
+
+
 def test_a_caller_whose_change_may_be_written_by_another_gets_indeterminate(simulated, key):
     shared = SharedWrite(simulated[0], key)
     simulated.advance(10)
     with pytest.raises(dynamokv.Indeterminate, match="may take effect"), shared.changes[1]:
-        simulated[0]._run(next(shared.second))
+        simulated[0]._run(shared.second)
     shared.first.close()
     shared.second.close()
 
 
+@pytest.mark.slow
 def test_a_worker_loses_no_change_when_its_member_is_killed(tmp_path):
     with sharing(2, data_dir=str(tmp_path)) as workers:
         running = runner(workers)

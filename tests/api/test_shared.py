@@ -29,6 +29,7 @@ TAKEOVER_SECONDS = 5.0
 """Far above what it takes, for busy machines. The benchmark measures it."""
 
 
+@pytest.mark.slow
 def test_processes_with_one_directory_are_one_member(tmp_path: Path) -> None:
     with sharing(3, data_dir=str(tmp_path)) as workers:
         first, second, third = workers
@@ -42,6 +43,7 @@ def test_processes_with_one_directory_are_one_member(tmp_path: Path) -> None:
         runner(workers)
 
 
+@pytest.mark.slow
 def test_another_process_takes_over_from_one_that_was_killed(tmp_path: Path) -> None:
     """Under the same identity, and without losing a call that was under way."""
     with sharing(3, data_dir=str(tmp_path)) as workers:
@@ -49,16 +51,17 @@ def test_another_process_takes_over_from_one_that_was_killed(tmp_path: Path) -> 
         for number in range(2):
             running = runner(workers)
             workers.remove(running)
-            for worker in workers:
+            for at, worker in enumerate(workers):
                 worker.begin(
-                    f"[kv.put('key {number}', n, timeout=30) and n for n in range(300)][-1]"
+                    f"[kv.put('key {number} {at}', n, timeout=30) and n for n in range(300)][-1]"
                 )
             running.kill()
             assert [worker.answer() for worker in workers] == [299] * len(workers)
             assert runner(workers).ask("kv.node_id") == identity
-        assert workers[0].ask("[kv.get(f'key {n}') for n in range(2)]") == [299, 299]
+        assert workers[0].ask("[kv.get(f'key {n} 0') for n in range(2)]") == [299, 299]
 
 
+@pytest.mark.slow
 def test_a_process_that_stops_hands_over_first(tmp_path: Path) -> None:
     with sharing(2, data_dir=str(tmp_path)) as workers:
         running = runner(workers)
@@ -69,6 +72,7 @@ def test_a_process_that_stops_hands_over_first(tmp_path: Path) -> None:
         assert workers[0].ask("runs()")
 
 
+@pytest.mark.slow
 def test_without_a_directory_they_share_an_address() -> None:
     """The data outlives each process, and not the last one."""
     [address] = free_addresses(1)
@@ -87,6 +91,7 @@ def test_without_both_it_says_what_is_missing() -> None:
         dynamokv.join(shared=True)
 
 
+@pytest.mark.slow
 def test_a_long_path_has_a_short_socket(tmp_path: Path) -> None:
     folder = tmp_path / ("x" * 60) / ("y" * 60)
     with sharing(2, data_dir=str(folder)) as [first, second]:
@@ -102,6 +107,7 @@ def test_the_socket_is_closed_to_other_users(tmp_path: Path) -> None:
     assert not (tmp_path / "MEMBER.sock").exists()
 
 
+@pytest.mark.slow
 def test_a_member_that_is_not_shared_keeps_its_directory(tmp_path: Path) -> None:
     with (
         dynamokv.join(data_dir=tmp_path),
@@ -218,6 +224,7 @@ def test_a_handle_goes_on_in_a_forked_child(tmp_path: Path) -> None:
         assert child.exitcode == 0
 
 
+@pytest.mark.slow
 def test_a_new_process_joins_while_others_come_and_go(tmp_path: Path) -> None:
     settings = {"durability": "os", "data_dir": str(tmp_path)}
     with sharing(2, **settings) as workers:
@@ -262,14 +269,14 @@ def test_a_start_that_is_cancelled_at_its_end_leaves_nothing_open(
 ) -> None:
     async def cancelled() -> None:
         node = dynamokv.AsyncNode(data_dir=tmp_path, shared=shared)
-        opener = node._session._opener
+        opener = node._session._open_runtime
 
         async def opened() -> Any:
             runtime = await opener()
             asyncio.get_running_loop().call_soon(task.cancel)  # a timer of the same round
             return runtime
 
-        node._session._opener = opened
+        node._session._open_runtime = opened
         task = asyncio.create_task(node.start())
         with pytest.raises(asyncio.CancelledError):
             await task
@@ -362,6 +369,7 @@ def start(folder: Path, *command: str) -> subprocess.Popen[bytes]:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "command"),
     [
@@ -397,6 +405,7 @@ def test_web_servers(tmp_path: Path, source: str, command: str) -> None:
             server.terminate()
 
 
+@pytest.mark.slow
 def test_celery(tmp_path: Path) -> None:
     (tmp_path / "tasks.py").write_text(TASKS)
     for name in ("queue", "results"):
@@ -417,6 +426,7 @@ def test_celery(tmp_path: Path) -> None:
             worker.terminate()
 
 
+@pytest.mark.slow
 def test_a_server_whose_processes_do_not_share_is_warned_once(tmp_path: Path) -> None:
     (tmp_path / "web.py").write_text(ALONE)
     [address] = free_addresses(1)

@@ -3,12 +3,15 @@
 import os
 from contextlib import closing
 
+import pytest
+
 import dynamokv
 from dynamokv.storage.lsm import engine
 
 VALUES = {f"key {number}": os.urandom(1000) for number in range(1500)}
 
 
+@pytest.mark.slow
 def test_a_newcomer_gets_its_rows_as_streams_and_keeps_them(tmp_path, monkeypatch):
     monkeypatch.setattr(engine, "CHILD_BYTES_MIN", 0)
     settings = {"partitions": 4, "durability": "os", "request_timeout": 30}

@@ -97,6 +97,7 @@ def test_threads_of_one_handle_get_their_own_answers_and_lose_no_write(handles, 
     assert len(list(kv.keys())) == THREADS * (ROUNDS + 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("durable", [False, True], ids=["memory", "lsm"])
 def test_readers_of_an_engine_never_see_an_older_row_than_was_applied(tmp_path, durable):
     options = LSMOptions(memtable_bytes=32 * KiB, cache_bytes=128 * KiB)

@@ -73,6 +73,7 @@ def test_a_concurrent_logout_stays() -> None:
         assert [kv.touch("session", 600) for kv in ring] == [False] * 3
 
 
+@pytest.mark.slow
 def test_an_owner_that_missed_it_learns_of_it() -> None:
     with Ring(3) as ring:
         a, _, c = ring

@@ -145,6 +145,7 @@ def test_a_default_that_cannot_be_stored_is_only_handed_over(kv: Face, key: str)
 # --- expiry ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_value_expires_when_it_would_have(ring: Ring, kv: Face, key: str) -> None:
     """However long functions take, and whatever becomes of the clocks meanwhile."""
     kv.put(key, 0, ttl=60)
@@ -187,6 +188,7 @@ def test_what_expires_during_an_update_hides_nothing_that_was_put_meanwhile(
     assert ring[2].get(key) == "meanwhile"
 
 
+@pytest.mark.slow
 def test_a_nested_update_stays_beside_the_outer_one(ring: Ring, key: str) -> None:
     kv = ring[0]
     kv.put(key, [], ttl=60)

@@ -16,9 +16,10 @@ import dynamokv
 from dynamokv import ClosedError, ConfigError, from_url
 from dynamokv.api import client as clients
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.sessions import lazy
+from dynamokv.api.sessions.opener import Opener
 from dynamokv.api.sessions.session import Session
-from dynamokv.api.url import parse
+from dynamokv.config.url import parse
+from dynamokv.contrib.wsgi import join_in_background
 from tests import waiting
 from tests.documents import ROOT
 
@@ -62,7 +63,7 @@ def test_keywords_override_the_url_and_the_url_the_environment(monkeypatch):
         ("redis://:hunter2@a:6379/0", "begins with redis://"),
         ("dynamokv://", "neither a host nor a directory"),
         ("dynamokv:///", "neither a host nor a directory"),
-        ("dynamokv://a", "host:port"),
+        ("dynamokv://a:", "host:port"),
         ("dynamokv://a:1/0", "both a host and a path"),
         ("dynamokv://me:hunter2@a:1", "no user or password"),
         ("dynamokv://a:1#b", "%23"),
@@ -184,14 +185,14 @@ def test_equal_settings_share_a_connection_that_the_last_handle_closes(url, atte
 def test_concurrent_callers_share_an_error_and_the_next_call_tries_again(
     url, attempts, monkeypatch
 ):
-    waiters, wait = [], lazy._Connection.wait
-    monkeypatch.setattr(lazy._Connection, "wait", lambda it: waiters.append(0) or wait(it))
+    waiters, wait = [], Opener.wait
+    monkeypatch.setattr(Opener, "wait", lambda *its: waiters.append(0) or wait(*its))
     lost = dynamokv.JoinTimeout("no member answered")
     attempts.errors.append(lost)
     attempts.go_on.clear()
     with from_url(url) as kv, ThreadPoolExecutor(CALLERS) as pool:
         calls = [pool.submit(kv.get, "k") for _ in range(CALLERS)]
-        waiting.until(lambda: len(waiters) == CALLERS - 1, "the others wait")
+        waiting.until(lambda: len(waiters) == CALLERS, "all wait")
         attempts.go_on.set()
         assert [call.exception() for call in calls] == [lost] * CALLERS
         assert attempts.count == 1
@@ -201,7 +202,7 @@ def test_concurrent_callers_share_an_error_and_the_next_call_tries_again(
 def test_an_interrupted_opening_is_left_to_the_next_caller(url, monkeypatch):
     with from_url(url) as kv:
         with monkeypatch.context() as patch:
-            patch.setattr(Session, "start", lambda *_: sys.exit())
+            patch.setattr(Session, "begin", lambda *_: sys.exit())
             with pytest.raises(SystemExit):
                 kv.start()
         assert kv.get("k") is None
@@ -234,6 +235,7 @@ print(bucket["last"])
 """
 
 
+@pytest.mark.slow
 def test_buckets_and_locks_work_in_forked_children(tmp_path):
     quiet = ("-W", "ignore::DeprecationWarning")  # of forks beside a thread, from Python 3.12 on
     command = [sys.executable, *quiet, "-c", FORKING, str(tmp_path)]
@@ -253,9 +255,23 @@ threading.Thread(target=work).start()
 """
 
 
+@pytest.mark.slow
 def test_a_shared_member_opens_after_the_main_thread_has_ended(tmp_path):
     ended = subprocess.run(
         [sys.executable, "-c", AFTER_THE_MAIN_THREAD, f"dynamokv://{tmp_path}"],
         cwd=ROOT, capture_output=True, text=True, timeout=waiting.SECONDS, check=False,
     )  # fmt: skip
     assert (ended.stdout, ended.stderr) == ("1\n", "")
+
+
+def test_join_and_the_web_adapters_take_the_url_of_a_member(tmp_path) -> None:
+    url = f"dynamokv://{tmp_path}?seeds=10.0.0.1,10.0.0.2&secret_file=/secret&zone=a&timeout=2"
+    member = dynamokv.AsyncNode(url, zone="b")
+    assert member.config == dynamokv.from_url(url, zone="b").config
+    assert member.config.seeds == ("10.0.0.1:7401", "10.0.0.2:7401")
+    with pytest.raises(dynamokv.ConfigError, match="names a client"):
+        dynamokv.join("dynamokv://10.0.0.1")
+    with pytest.raises(dynamokv.JoinTimeout, match=r"within 0\.05 s"):
+        dynamokv.join(f"dynamokv://{tmp_path}?shared=attach&timeout=50ms")
+    with join_in_background(f"dynamokv://{tmp_path}", startup_wait=None) as kv:
+        assert (kv.config.shared, kv.config.data_dir) == (True, tmp_path)

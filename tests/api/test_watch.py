@@ -11,6 +11,7 @@ from dynamokv.api.feeds import subscriptions
 from dynamokv.protocol.effects import Changed, Written
 from dynamokv.testing import Ring
 from tests.api.simulated_stores import FACES, face_of
+from tests.api.test_channels import owners_of
 
 
 @pytest.fixture
@@ -106,6 +107,7 @@ def test_a_watch_without_a_majority_raises_and_continues_after_healing(ring, kin
     assert next(watch).value == 1
 
 
+@pytest.mark.slow
 def test_short_waits_without_a_majority_do_not_claim_that_nothing_has_changed(ring):
     seen, watch = ring[1].read("k"), ring[1].watch("k")
     next(watch)
@@ -169,6 +171,67 @@ def test_wait_never_returns_a_state_from_before_the_seen_one(ring):
     ring[0].put("k", "new", consistency="ONE")
     seen = ring[0].read("k", consistency="ONE")
     assert ring[1].wait("k", seen, timeout=2) is None
+
+
+def test_wait_raises_if_the_only_owner_of_the_seen_state_stays_away():
+    with Ring(4) as ring:
+        owner, other, _ = owners_of(ring, "k")
+        owner.put("k", "old", consistency="ALL")
+        ring.partition([owner])
+        ring.advance(2)
+        owner.put("k", "new", consistency="ONE")
+        with pytest.raises(dynamokv.ReadFailed, match="earlier state than the seen one"):
+            other.wait("k", owner.read("k", consistency="ONE"), timeout=30)
+
+
+def snapshot(ring):
+    """Returns what starts the whole ring again from its disks as they are now."""
+    ring.advance(0.1)
+    disks = [node._session.machine.snapshot() for node in ring]
+
+    def go_back():
+        for node, disk in zip(ring, disks, strict=True):
+            ring.crash(node)
+            node._session.machine.restore(disk)
+        ring.heal()
+
+    return go_back
+
+
+@KINDS
+@pytest.mark.parametrize("change", ["put", "delete", "create"])
+def test_a_watch_shows_that_the_ring_went_back(ring, kind, change):
+    bucket = bucket_of(ring.client(), kind)
+    if change != "create":
+        bucket.put("k", "saved")
+    go_back, watch = snapshot(ring), bucket.watch("k")
+    saved = next(watch).value
+    bucket.delete("k") if change == "delete" else bucket.put("k", "lost")
+    watched, read = next(watch), bucket.read("k")
+    go_back()
+    assert bucket.get("k") == saved
+    for entry in (
+        watch.get(timeout=5),
+        bucket.wait("k", watched, timeout=0),
+        bucket.wait("k", read, timeout=0),
+    ):
+        assert entry is not None
+        assert entry.value == saved
+    assert watch.get(timeout=1) is None
+    bucket.put("k", "later")
+    assert next(watch).value == "later"
+
+
+def test_a_majority_is_enough_to_show_a_watch_that_the_ring_went_back(ring):
+    kv = ring.client()
+    kv.put("k", "saved")
+    go_back = snapshot(ring)
+    kv.put("k", "lost")
+    seen = kv.wait("k", None)
+    go_back()
+    ring.advance(5)
+    ring.crash(0)
+    assert kv.wait("k", seen, timeout=5).value == "saved"
 
 
 def test_watchers_of_one_key_each_get_every_latest_state(ring, kv):

@@ -3,22 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable
+from functools import partial
 from typing import Any, Generic, Never, overload
 
-from dynamokv.api import listing
+from dynamokv.api import listing, waiting
 from dynamokv.api.atomic import batches, calls, updates
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.atomic.calls import AsyncRun, AtomicEntry
-from dynamokv.api.atomic.turns import run_steps_async
-from dynamokv.api.blocking import Bucket
+from dynamokv.api.atomic.watcher import AtomicWatcher
 from dynamokv.api.calls import Items, Key, Scope, T
 from dynamokv.api.feeds.watch import AsyncWatch
-from dynamokv.api.feeds.watcher import AtomicWatcher
 from dynamokv.api.generics import V
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 from dynamokv.durations import Duration
 
 
@@ -37,7 +36,7 @@ class AsyncAtomicBucket(Handle, Generic[V]):
         """A blocking version of this object, for ``def`` handlers and other threads: call its
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         view = self._session.for_threads()
-        return AtomicBucket(Bucket(view, self._scope)._run, self._scope, view)
+        return AtomicBucket(partial(waiting.run, view), self._scope, view)
 
     @overload
     def keys(self, prefix: str = "", *, after: Key | None = None) -> AsyncIterator[str]: ...
@@ -96,7 +95,13 @@ class AsyncAtomicBucket(Handle, Generic[V]):
     async def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Return the current value of ``key``, or ``default`` if the key does not exist. Raises
         ``ReadFailed`` or ``Unavailable`` unless a majority of the key's replicas answers."""
-        return await self._run(calls.get(self._scope, key, default, timeout))
+        scope = self._scope
+        content = calls.content_here(self._session, scope, scope.name(key))
+        if content is None:
+            return await self._run(calls.get(scope, key, default, timeout))
+        if timeout is not None:
+            scope.budget_of(timeout)
+        return calls.decode(scope, content) if content else default
 
     async def read(
         self, key: Key, default: Any = None, *, timeout: Duration | None = None
@@ -209,8 +214,8 @@ class AsyncAtomicBucket(Handle, Generic[V]):
     async def pop(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Atomically delete ``key`` and return its value, or ``default`` if the key does not exist.
         Retries after a conflicting write; ``timeout`` and errors are those of ``update``."""
-        steps = updates.pop(self._session.connection, self._scope, key, default, timeout)
-        return await run_steps_async(steps, self._run, self._session)
+        call = updates.pop(self._session.connection, self._scope, key, default, timeout)
+        return await self._run(call)
 
     async def incr(
         self,
@@ -280,10 +285,10 @@ class AsyncAtomicBucket(Handle, Generic[V]):
             UsageError: ``fn`` changed the value in place and returned None. Nothing was written.
             Indeterminate, Unavailable: the write failed, as for ``put``.
         """
-        steps = updates.update(
+        call = updates.update(
             self._session.connection, self._scope, key, fn, default, ttl, timeout, renew
         )
-        value: V = await run_steps_async(steps, self._run, self._session)
+        value: V = await self._run(call)
         return value
 
     @overload
@@ -308,7 +313,9 @@ class AsyncAtomicBucket(Handle, Generic[V]):
     ) -> BatchResult[Any]:
         """Read many keys, and return a dict of their values, with ``default`` for missing keys.
         This is not a snapshot. If a key fails, its exception is put in the result's ``errors``."""
-        return await self._run(batches.batch_get(self._scope, keys, default, timeout))
+        return await self._run(
+            batches.batch_get(self._session, self._scope, keys, default, timeout)
+        )
 
     async def batch_put(
         self, items: Items[V], *, ttl: Duration | None = None, timeout: Duration | None = None

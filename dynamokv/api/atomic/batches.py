@@ -17,7 +17,7 @@ from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 from dynamokv.durations import Duration
 from dynamokv.wire.atomic import ANY_VERSION, Action
 
@@ -27,13 +27,31 @@ _GONE: Final = object()
 
 
 def batch_get(
-    scope: Scope, keys: Iterable[Key], default: Any, timeout: Duration | None
+    session: Access, scope: Scope, keys: Iterable[Key], default: Any, timeout: Duration | None
 ) -> Call[BatchResult[Any]]:
+    """Read many keys: from the table of copies, and the others from the ring."""
+    scope.budget_of(timeout)
+    result: BatchResult[Any] = BatchResult()
+    names, missed = batches.names_of(scope, keys, result), []
+    for key, name in names.items():
+        content = atomic_calls.content_here(session, scope, name)
+        if content is None:
+            missed.append(key)
+            continue
+        try:
+            result[key] = atomic_calls.decode(scope, content) if content else default
+        except errors.DynamoKVError as error:
+            result.errors[key] = error
 
     def get(key: Key, _: bytes, seconds: float | None) -> Call[Any]:
         return atomic_calls.get(scope, key, default, seconds)
 
-    return _batch(scope, keys, get, timeout)
+    if missed:
+        asked = yield from _batch(scope, missed, get, timeout)
+        result.update(asked)
+        result.errors |= asked.errors
+        batches.put_in_order(names, result)
+    return result
 
 
 def batch_put(
@@ -64,7 +82,7 @@ def batch_delete(
 def page_of_items(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, Any]]]:
     """The next page of keys, with their values."""
     keys = yield from pages.keys(session)
-    found = yield from batch_get(scope, keys, _GONE, None)
+    found = yield from batch_get(session, scope, keys, _GONE, None)
     found.raise_for_errors()
     return [(key, value) for key in keys if (value := found[key]) is not _GONE]
 
@@ -97,9 +115,7 @@ def _batch(
         calls = [_noted(key, call_of(key, content, left), result) for key, content in part.items()]
         yield from together(calls)
     batches.fail_unsent(names, result)
-    for key in names:
-        if key in result:
-            result[key] = result.pop(key)  # in the caller's order, also after a repeated request
+    batches.put_in_order(names, result)
     return result
 
 

@@ -6,18 +6,17 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Never, overload
 
-from dynamokv.api import listing
+from dynamokv.api import listing, waiting
 from dynamokv.api.atomic import batches, calls, updates
 from dynamokv.api.atomic.calls import AtomicEntry, Run
-from dynamokv.api.atomic.turns import run_steps
+from dynamokv.api.atomic.watcher import AtomicWatcher
 from dynamokv.api.calls import Items, Key, Scope, T
 from dynamokv.api.feeds.watch import Watch
-from dynamokv.api.feeds.watcher import AtomicWatcher
 from dynamokv.api.generics import V
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 from dynamokv.durations import Duration
 
 if TYPE_CHECKING:
@@ -41,10 +40,10 @@ class AtomicBucket(Handle, Generic[V]):
         """An asyncio version of this object, which shares its connection. Its calls can be awaited
         on any event loop, and never block that loop."""
         from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
-        from dynamokv.api.sessions.any_loop import for_tasks, run_call
+        from dynamokv.api.sessions.any_loop import for_tasks
 
         view = for_tasks(self._session)
-        return AsyncAtomicBucket(partial(run_call, view), self._scope, view)
+        return AsyncAtomicBucket(partial(waiting.run_async, view), self._scope, view)
 
     # --- generated: edit asynchronous.py ----------------------------------------------------------
 
@@ -97,7 +96,13 @@ class AtomicBucket(Handle, Generic[V]):
     def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Return the current value of ``key``, or ``default`` if the key does not exist. Raises
         ``ReadFailed`` or ``Unavailable`` unless a majority of the key's replicas answers."""
-        return self._run(calls.get(self._scope, key, default, timeout))
+        scope = self._scope
+        content = calls.content_here(self._session, scope, scope.name(key))
+        if content is None:
+            return self._run(calls.get(scope, key, default, timeout))
+        if timeout is not None:
+            scope.budget_of(timeout)
+        return calls.decode(scope, content) if content else default
 
     def read(
         self, key: Key, default: Any = None, *, timeout: Duration | None = None
@@ -210,8 +215,8 @@ class AtomicBucket(Handle, Generic[V]):
     def pop(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Atomically delete ``key`` and return its value, or ``default`` if the key does not exist.
         Retries after a conflicting write; ``timeout`` and errors are those of ``update``."""
-        steps = updates.pop(self._session.connection, self._scope, key, default, timeout)
-        return run_steps(steps, self._run, self._session)
+        call = updates.pop(self._session.connection, self._scope, key, default, timeout)
+        return self._run(call)
 
     def incr(
         self,
@@ -281,10 +286,10 @@ class AtomicBucket(Handle, Generic[V]):
             UsageError: ``fn`` changed the value in place and returned None. Nothing was written.
             Indeterminate, Unavailable: the write failed, as for ``put``.
         """
-        steps = updates.update(
+        call = updates.update(
             self._session.connection, self._scope, key, fn, default, ttl, timeout, renew
         )
-        value: V = run_steps(steps, self._run, self._session)
+        value: V = self._run(call)
         return value
 
     @overload
@@ -309,7 +314,7 @@ class AtomicBucket(Handle, Generic[V]):
     ) -> BatchResult[Any]:
         """Read many keys, and return a dict of their values, with ``default`` for missing keys.
         This is not a snapshot. If a key fails, its exception is put in the result's ``errors``."""
-        return self._run(batches.batch_get(self._scope, keys, default, timeout))
+        return self._run(batches.batch_get(self._session, self._scope, keys, default, timeout))
 
     def batch_put(
         self, items: Items[V], *, ttl: Duration | None = None, timeout: Duration | None = None
@@ -351,4 +356,6 @@ class AtomicBucket(Handle, Generic[V]):
             raise KeyError(key)
 
     def __contains__(self, key: Key) -> bool:
-        return self._run(calls.exists(self._scope, key))
+        scope = self._scope
+        content = calls.content_here(self._session, scope, scope.name(key))
+        return self._run(calls.exists(scope, key)) if content is None else bool(content)

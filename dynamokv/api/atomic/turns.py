@@ -4,8 +4,8 @@ Of many concurrent attempts only one can win, so the others would be wasted. Tur
 work: each write still names the version that it replaces. So a race in this file costs an attempt
 and never an update, and no lock is needed that a signal handler or a fork could find taken.
 
-A call that takes turns is a generator of steps: it yields a call to run, or a ``Wait``. The
-generator is always closed, also by a cancellation or Ctrl-C, so that its ``finally`` runs at once.
+A call that takes turns yields ``ForTurn``. It leaves its queue in a ``finally``, which ``waiting``
+runs at once after a cancellation or Ctrl-C.
 
 Rules:
     - A caller may reuse what the previous caller read or wrote, but only if that request was sent
@@ -20,21 +20,17 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
-from collections.abc import Callable, Generator
-from contextlib import suppress
+from collections.abc import Callable
 from functools import partial
 from itertools import count
 from threading import get_ident
-from typing import Any, Final, TypeAlias
+from typing import Final
 
-from dynamokv.api.atomic.calls import AsyncRun, Run
-from dynamokv.api.calls import Call
-from dynamokv.api.sessions.scheduler import Scheduler
-from dynamokv.api.sessions.session import Access
+from dynamokv import forks
+from dynamokv.api.waiting import Wait, settle
 from dynamokv.classes import NamedTuple
-from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.interrupts import ignoring, raise_interrupt
 from dynamokv.threads import check_may_wait
 
 TURN_SECONDS: Final = 0.25
@@ -68,7 +64,7 @@ class _Queue(list["Turn"]):
 
 
 _queues: dict[tuple[object, bytes], _Queue] = {}
-os.register_at_fork(after_in_child=_queues.clear)
+forks.in_child(_queues.clear)
 
 
 class Turn:
@@ -122,10 +118,10 @@ class Turn:
     def leave(self) -> None:
         """Leave the queue, and wake the next caller. It may be called again, by any thread."""
         queue = self._queue
-        try:  # noqa: SIM105 (every update would pay a microsecond for ``suppress``)
+        try:
             queue.remove(self)
-        except ValueError:
-            pass
+        except ValueError as error:
+            raise_interrupt(error)
         first = queue[:1]
         if not first:
             if _queues.get(self._key) is queue:
@@ -134,120 +130,48 @@ class Turn:
             wake()
 
 
-class Wait(NamedTuple):
-    """A pause of ``seconds``. With a ``turn``, the wait ends when that has come."""
+class ForTurn(Wait):
+    """A wait until the turn may have come, for at most ``seconds`` of real time."""
 
-    seconds: float
-    turn: Turn | None = None
+    def __init__(self, turn: Turn, seconds: float) -> None:
+        self._turn = turn
+        self._seconds = seconds
 
+    def wait(self) -> None:
+        check_may_wait()
+        turn, woken = self._turn, threading.Lock()
+        woken.acquire()
 
-Steps: TypeAlias = Generator[Call[Any] | Wait, Any, Any]
+        def wake() -> None:
+            with ignoring(RuntimeError):  # woken already
+                woken.release()
 
+        turn.wake = wake
+        ahead = turn.ahead
+        if ahead is None:
+            return
+        if ahead.thread == turn.thread:
+            # This call comes from that caller's function, or from a signal handler within it.
+            turn.leave()
+        else:
+            woken.acquire(timeout=self._seconds)
 
-def run_steps(steps: Steps, run: Run, session: Access) -> Any:
-    """The result of the steps, on this thread."""
-    try:
-        session.running()  # Connecting has a timeout of its own.
-        step = next(steps)
-        while True:
-            if not isinstance(step, Wait):
-                step = steps.send(run(step))
-                continue
-            if step.turn is None:
-                _pause(session.scheduler(), step.seconds)
-            else:
-                _wait_for_turn(step.turn, step.seconds)
-            step = next(steps)
-    except StopIteration as done:
-        return done.value
-    finally:
-        steps.close()
+    async def wait_async(self) -> None:
+        turn, loop = self._turn, asyncio.get_running_loop()
+        woken: asyncio.Future[None] = loop.create_future()
+        end = partial(settle, woken, None)
 
+        def wake() -> None:
+            with ignoring(RuntimeError):  # the loop is closed
+                if threading.get_ident() == turn.thread:
+                    end()
+                else:
+                    loop.call_soon_threadsafe(end)
 
-async def run_steps_async(steps: Steps, run: AsyncRun, session: Access) -> Any:
-    """The result of the steps, in this task."""
-    try:
-        if not session.opened:
-            await run(_nothing())  # Connecting has a timeout of its own.
-        step = next(steps)
-        while True:
-            if not isinstance(step, Wait):
-                step = steps.send(await run(step))
-                continue
-            if step.turn is None:
-                await _pause_async(session.scheduler(), step.seconds)
-            else:
-                await _wait_for_turn_async(step.turn, step.seconds)
-            step = next(steps)
-    except StopIteration as done:
-        return done.value
-    finally:
-        steps.close()
-
-
-def _nothing() -> Call[None]:
-    yield from ()
-
-
-def _pause(scheduler: Scheduler, seconds: float) -> None:
-    if seconds > 0:
-        with suppress(TimeoutError):
-            scheduler.wait(ThreadFuture(), seconds)
-
-
-async def _pause_async(scheduler: Scheduler, seconds: float) -> None:
-    if seconds > 0:
-        over = scheduler.new_future()
-
-        def begin() -> None:
-            scheduler.call_later(seconds, partial(_end, over))
-
-        scheduler.post(begin)
-        with suppress(TimeoutError):
-            await scheduler.wait_async(over, seconds)
-
-
-def _end(wait: asyncio.Future[None]) -> None:
-    if not wait.done():
-        wait.set_result(None)
-
-
-def _wait_for_turn(turn: Turn, seconds: float) -> None:
-    check_may_wait()
-    woken = threading.Lock()
-    woken.acquire()
-
-    def wake() -> None:
-        with suppress(RuntimeError):  # woken already
-            woken.release()
-
-    turn.wake = wake
-    ahead = turn.ahead
-    if ahead is None:
-        return
-    if ahead.thread == turn.thread:
-        # This call comes from that caller's function, or from a signal handler that interrupts it.
-        turn.leave()
-    else:
-        woken.acquire(timeout=seconds)
-
-
-async def _wait_for_turn_async(turn: Turn, seconds: float) -> None:
-    loop = asyncio.get_running_loop()
-    woken: asyncio.Future[None] = loop.create_future()
-    end = partial(_end, woken)
-
-    def wake() -> None:
-        with suppress(RuntimeError):  # the loop is closed
-            if threading.get_ident() == turn.thread:
-                end()
-            else:
-                loop.call_soon_threadsafe(end)
-
-    turn.wake = wake
-    if turn.ahead is not None:
-        timer = loop.call_later(seconds, end)
-        try:
-            await woken
-        finally:
-            timer.cancel()
+        turn.wake = wake
+        if turn.ahead is not None:
+            timer = loop.call_later(self._seconds, end)
+            try:
+                await woken
+            finally:
+                timer.cancel()

@@ -1,6 +1,6 @@
 """``update`` and ``pop`` of atomic keys: read, then write if the version is still the same.
 
-Each is a generator of steps (see ``turns``). Closing the generator ends its turn.
+The callers of one key take turns (see ``turns``). Closing a call ends its turn.
 
 Rules:
     - One deadline covers the wait for a turn, all attempts, and the backoff between them.
@@ -14,7 +14,6 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from copy import deepcopy
 from inspect import iscoroutine
 from random import Random
@@ -23,10 +22,11 @@ from typing import Any, Final, TypeAlias
 from dynamokv import errors
 from dynamokv.api import updates
 from dynamokv.api.atomic import calls
-from dynamokv.api.atomic.turns import TURN_SECONDS, Steps, Turn, Wait, next_number
-from dynamokv.api.calls import Key, Scope, milliseconds
+from dynamokv.api.atomic.turns import TURN_SECONDS, ForTurn, Seen, Turn, next_number
+from dynamokv.api.calls import Call, Key, Scope, milliseconds
 from dynamokv.api.values import PLAIN
 from dynamokv.durations import Duration
+from dynamokv.interrupts import ignoring
 from dynamokv.wire.atomic import Action
 
 STREAK_MAX: Final = 32
@@ -60,7 +60,7 @@ def update(
     ttl: Duration | None,
     timeout: Duration | None,
     renew: bool = False,
-) -> Steps:
+) -> Call[Any]:
     """Replace the value by ``fn(value)``, and return that."""
     if not callable(fn):
         raise errors.UsageError(f"fn of update() must be a function, not {fn!r}")
@@ -86,7 +86,9 @@ def update(
     return _Attempts(session, scope, key, timeout).run(change, ttl_ms, keeps_expiry=not renew)
 
 
-def pop(session: object, scope: Scope, key: Key, default: Any, timeout: Duration | None) -> Steps:
+def pop(
+    session: object, scope: Scope, key: Key, default: Any, timeout: Duration | None
+) -> Call[Any]:
     """Delete the value, and return it."""
 
     def change(content: bytes) -> tuple[bytes | None, Any]:
@@ -109,7 +111,7 @@ class _Attempts:
         self._lost = 0
         self._queue = session, scope.name(key)
 
-    def run(self, change: Change, ttl_ms: int, keeps_expiry: bool = True) -> Steps:
+    def run(self, change: Change, ttl_ms: int, keeps_expiry: bool = True) -> Call[Any]:
         # Created here, because a generator that never starts does not run its ``finally``.
         scope, key, turn = self._scope, self._key, Turn(*self._queue)
         try:
@@ -121,7 +123,7 @@ class _Attempts:
                     _, version, found, _, streak = seen
                 else:
                     number = next_number()
-                    done = yield calls.ask(scope, key, self._budget(), Action.READ)
+                    done = yield from calls.ask(scope, key, self._budget(), Action.READ)
                     version, found, streak = done.version, done.content, 0
                     turn.pass_on(number, version, found, 0.0, streak)
                 content, result = change(found)
@@ -130,7 +132,7 @@ class _Attempts:
                 options = (self._budget(), Action.WRITE, content, version, ttl_ms, keeps_expiry)
                 number, began = next_number(), self._now()
                 turn.forget()
-                done = yield calls.ask(scope, key, *options)
+                done = yield from calls.ask(scope, key, *options)
                 seconds = self._now() - began
                 if done.applied:
                     version = done.version if content else 0
@@ -141,19 +143,19 @@ class _Attempts:
         finally:
             turn.leave()
 
-    def _wait_for_turn(self, turn: Turn) -> Steps:
+    def _wait_for_turn(self, turn: Turn) -> Call[Seen | None]:
         """Returns what this caller may start from; None if it has to read."""
         while (ahead := turn.ahead) is not None:
             left = TURN_SECONDS
             while turn.ahead is ahead and left > 0:
-                wait = self._wait(left, turn)
-                yield wait
-                left -= wait.seconds
+                seconds = self._capped(left)
+                yield ForTurn(turn, seconds)
+                left -= seconds
             if turn.ahead is ahead:
                 ahead.leave()
         seen = turn.seen
         if seen is not None and seen.streak >= STREAK_MAX:
-            yield self._wait(min(PAUSE_IN_WRITES * seen.seconds, TURN_SECONDS / 2))
+            yield self._capped(min(PAUSE_IN_WRITES * seen.seconds, TURN_SECONDS / 2))
             return None
         return seen
 
@@ -173,15 +175,15 @@ class _Attempts:
             )
         return left
 
-    def _wait(self, seconds: float, turn: Turn | None = None) -> Wait:
-        """A wait that ends within the reserve at the latest."""
-        return Wait(min(seconds, self._left() - self._reserve / 2), turn)
+    def _capped(self, seconds: float) -> float:
+        """The seconds of a wait, which has to end within the reserve at the latest."""
+        return min(seconds, self._left() - self._reserve / 2)
 
-    def _backoff(self, write_seconds: float) -> Wait:
+    def _backoff(self, write_seconds: float) -> float:
         longest = max(write_seconds, BACKOFF_SECONDS_MIN) * 2 ** min(self._lost, 3)
         self._lost += 1
         # Seeded by the clock, so that a run in virtual time can be repeated.
-        return self._wait(Random(self._now()).random() * min(longest, BACKOFF_SECONDS_MAX))
+        return self._capped(Random(self._now()).random() * min(longest, BACKOFF_SECONDS_MAX))
 
 
 def _copy_of(default: Any) -> Any:
@@ -189,7 +191,7 @@ def _copy_of(default: Any) -> Any:
     recognised by its identity, so it stays the same object."""
     kind: Any = type(default)
     if kind not in PLAIN:
-        with suppress(Exception):  # an object of the application that cannot be copied
+        with ignoring(Exception):  # an object of the application that cannot be copied
             if kind.__eq__ is not object.__eq__ or default.__getstate__() is not None:
                 return deepcopy(default)
     return default

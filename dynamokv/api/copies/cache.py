@@ -184,7 +184,7 @@ class LocalCopies:
 
     def _follow(self, copy: Copy, hold: float) -> None:
         """Watch a key, or confirm it more often. With an infinite hold it needs no watch."""
-        self._scheduler.on_close[self._close] = None
+        self._scheduler.on_close[self._close] = self._scheduler.on_ring_lost[self._clear] = None
         if self._scheduler.closed:
             self._close()
         elif self._batch is None:
@@ -263,6 +263,9 @@ class LocalCopies:
     def _close(self) -> None:
         self._adds_from = inf
         self._registry.pop(self._reference, None)
+        self._clear()
+
+    def _clear(self) -> None:
         for copy in self._copies.copy().values():
             self._remove(copy)
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, Copies, Key, Level, Scope
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 from dynamokv.durations import Duration, timedelta
 from dynamokv.errors import UsageError
 from dynamokv.wire import messages as m

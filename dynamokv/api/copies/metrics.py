@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from dynamokv.api.calls import Copies
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 
 
 def with_own_metrics(metrics: dict[str, Any], session: Access) -> dict[str, Any]:

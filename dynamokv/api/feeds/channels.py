@@ -19,7 +19,7 @@ from typing import Final
 from dynamokv.api.feeds.keys import Listener, SharedName
 from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, Subscription, Subscriptions
 from dynamokv.api.sessions.scheduler import Scheduler
-from dynamokv.wire.channels import GAP, decode_message, is_message
+from dynamokv.wire.channels import GAP, SUBSCRIBED, decode_message, is_message
 from dynamokv.wire.polls import Feed
 
 PUBLISHERS_MAX: Final = 10_000
@@ -76,6 +76,9 @@ class _Channel(SharedName):
     def on_restart(self, subscription: Subscription) -> None:
         if subscription is self._present:
             self.on_record(subscription, GAP, b"")
+
+    def _note(self, record: bytes, seal: bytes) -> bool:
+        return record != SUBSCRIBED
 
     def _in_order(self, record: bytes) -> Iterator[bytes]:
         """What the listeners get for a message: itself, a gap, both or nothing."""

@@ -21,8 +21,8 @@ from dynamokv import limits
 from dynamokv.api.calls import Key, Scope
 from dynamokv.api.feeds.channels import Channels
 from dynamokv.api.feeds.subscriptions import Subscription
-from dynamokv.api.locks.lease import Future
 from dynamokv.api.sessions.scheduler import Action, Scheduler, Timer
+from dynamokv.api.waiting import Future, settle
 from dynamokv.errors import ClosedError, DynamoKVError, Unavailable
 from dynamokv.wire.channels import GAP, SUBSCRIBED
 
@@ -47,6 +47,7 @@ class Source:
         error: why the ring has ended its subscription, until it stands again.
         has_gap: messages may be missing before the next one that is put in.
         has_dropped: some are missing before the next one that is taken out.
+        adders: the calls that wait for it to stand. Only the scheduler uses them.
     """
 
     def __init__(self, inbox: Inbox, name: bytes, channel: Key) -> None:
@@ -56,6 +57,7 @@ class Source:
         self.is_wanted = True
         self.is_listening = self.stands = self.has_gap = self.has_dropped = False
         self.error: DynamoKVError | None = None
+        self.adders: dict[Future, None] = {}
         self._inbox = inbox
         self._subscription: Subscription | None = None
 
@@ -68,7 +70,7 @@ class Source:
             self._inbox.put(self, record)
         elif not self.stands or self.error:
             self.stands, self.error = True, None
-            self._inbox.on_standing()
+            self._inbox.on_standing(self)
 
     def on_silence(self, seconds: float, why: str) -> None:
         """``keys.Listener``."""
@@ -107,15 +109,16 @@ class Inbox:
         self.scheduler = scheduler
         self.patience = scope.budget_ms / 1000
         self._now = scope.clock.monotonic
-        # The mutex guards these, and the marks of the sources.
-        self._mutex = threading.Lock()
+        # The mutex guards these, and the marks of the sources. A signal handler may call again.
+        self._mutex = threading.RLock()
         self._sources = {name: Source(self, name, channel) for name, channel in inherited.items()}
         self._queue: deque[tuple[Source, bytes, bool]] = deque()
         self._bytes = 0
         self._has_gap = self._has_dropped = self._is_closed = False
         # Only the scheduler uses these.
         self._getters: dict[Future, Timer | None] = {}
-        self._adders: dict[Future, list[Source]] = {}
+        self._adders: dict[Future, set[Source]] = {}
+        self._troubled: dict[Source, None] = {}
         self._lapsed = list(self._sources.values())
         for source in self._lapsed:
             source.claims = 1
@@ -166,6 +169,14 @@ class Inbox:
             if name in self._sources:
                 self._sources[name].has_dropped = True
 
+    def put_back(self, name: bytes, record: bytes, is_marked: bool) -> None:
+        """The call that has just taken this message was interrupted. The next call gets it."""
+        with self._mutex:
+            if name in self._sources:
+                self._queue.appendleft((self._sources[name], record, is_marked))
+                self._bytes += len(record)
+        self._post(self._wake_getters)
+
     def wait(self, seconds: float | None, future: Future) -> Action:
         """Tell the future when there is a message. Returns what gives up waiting."""
         self.scheduler.post(partial(self._wait, seconds, future))
@@ -197,37 +208,47 @@ class Inbox:
                 loser, dropped, _ = self._queue.popleft()
                 self._bytes -= len(dropped)
                 self._has_dropped = loser.has_dropped = True
-        for future in list(self._getters):
-            self._wake(future, True)
+        self._wake_getters()
 
     def note_gap(self, source: Source) -> None:
         """Messages of a channel may have been lost."""
         self._has_gap = source.has_gap = True
 
-    def on_standing(self) -> None:
+    def on_standing(self, source: Source) -> None:
         """A subscription stands, or is no longer wanted."""
-        for future, sources in list(self._adders.items()):
-            sources[:] = [it for it in sources if it.is_wanted and (it.error or not it.stands)]
-            if not sources:
-                del self._adders[future]
-                _tell(future, True)
+        for future in list(source.adders):
+            del source.adders[future]
+            self._adders[future].remove(source)
+            if not self._adders[future]:
+                self._end_adding(future, True)
 
     def fail(self, source: Source, error: DynamoKVError) -> None:
         """Give an error to the callers that depend on this channel."""
-        for future in [it for it, sources in self._adders.items() if source in sources]:
-            del self._adders[future]
-            _tell(future, error)
+        for future in list(source.adders):
+            self._end_adding(future, error)
         if source.stands:
+            self._troubled[source] = None
             if not source.is_listening:
                 self._lapsed.append(source)
             for future in list(self._getters):
                 self._wake(future, error)
 
     def _add(self, sources: list[Source], future: Future) -> None:
-        if self._admits(future):
-            self._adders[future] = list(sources)
-            self._listen(sources)
-            self.on_standing()
+        if not self._admits(future):
+            return
+        awaited = {it for it in sources if it.is_wanted and (it.error or not it.stands)}
+        if not awaited:
+            settle(future, True)
+            return
+        self._adders[future] = awaited
+        for source in awaited:
+            source.adders[future] = None
+        self._listen(sources)
+
+    def _end_adding(self, future: Future, result: bool | DynamoKVError) -> None:
+        for source in self._adders.pop(future):
+            del source.adders[future]
+        settle(future, result)
 
     def _wait(self, seconds: float | None, future: Future) -> None:
         if not self._admits(future):
@@ -242,19 +263,27 @@ class Inbox:
 
     def _admits(self, future: Future) -> bool:
         if self._is_closed or self.scheduler.closed:
-            _tell(future, ClosedError(CLOSED))
+            settle(future, ClosedError(CLOSED))
             return False
         self.scheduler.on_close[self._close] = None
         return True
 
     def _expire(self, future: Future) -> None:
-        troubles = (it.trouble() for it in self._sources.copy().values() if it.stands)
-        self._wake(future, next(filter(None, troubles), False))
+        for source in list(self._troubled):
+            if source.is_wanted and (error := source.trouble()):
+                self._wake(future, error)
+                return
+            del self._troubled[source]
+        self._wake(future, False)
+
+    def _wake_getters(self) -> None:
+        for future in list(self._getters):
+            self._wake(future, True)
 
     def _wake(self, future: Future, result: bool | DynamoKVError) -> None:
         if timer := self._getters.pop(future, None):
             timer.cancel()
-        _tell(future, result)
+        settle(future, result)
 
     def _listen(self, sources: list[Source]) -> None:
         channels = Channels.of(self.scheduler, self._now)
@@ -267,18 +296,14 @@ class Inbox:
         for source in sources:
             if source.is_listening:
                 Channels.of(self.scheduler, self._now).unlisten(source.name, source)
-        self.on_standing()
+            self._troubled.pop(source, None)
+            self.on_standing(source)
 
     def _close(self) -> None:
         self._is_closed = True
         self.scheduler.on_close.pop(self._close, None)
-        while self._adders:
-            _tell(self._adders.popitem()[0], ClosedError(CLOSED))
+        for future in list(self._adders):
+            self._end_adding(future, ClosedError(CLOSED))
         for future in list(self._getters):
             self._wake(future, ClosedError(CLOSED))
         self._unlisten(list(self._sources.copy().values()))
-
-
-def _tell(future: Future, result: bool | DynamoKVError) -> None:
-    if not future.done():
-        future.set_result(result)

@@ -2,9 +2,12 @@
 
 Everything here runs on the scheduler of the process.
 
-Rule: a new listener gets a state that is confirmed up to its arrival. So it gets a new
-subscription, which replaces the old one with its first record. Listeners that arrive meanwhile
-share the one after that.
+Rules:
+    - A new listener gets a state that is confirmed up to its arrival. So it gets a new
+      subscription, which replaces the old one with its first record. Listeners that arrive
+      meanwhile share the one after that.
+    - The arrival of a listener takes the same work, however many others there are. They hear of
+      that first record only if it is news to them.
 """
 
 from __future__ import annotations
@@ -82,30 +85,38 @@ class SharedName:
         self._on_unused = on_unused
         self._present: Subscription | None = None
         self._next: Subscription | None = None
-        # Listeners with their hold times: of the present subscription, the next, and the one after.
-        self._served: dict[Listener, float] = {}
-        self._starting: dict[Listener, float] = {}
-        self._queued: dict[Listener, float] = {}
+        # The listeners of the present subscription, the next, and the one after.
+        self._served: dict[Listener, None] = {}
+        self._starting: dict[Listener, None] = {}
+        self._queued: dict[Listener, None] = {}
+        # The hold times of the few listeners that ask for less than the usual one.
+        self._holds: dict[Listener, float] = {}
+        self._state: tuple[bytes, bytes] | None = None
 
     def add(self, listener: Listener, hold: float) -> None:
         """Begin to report to a listener."""
-        self._queued[listener] = hold
+        self._queued[listener] = None
+        if hold < HOLD_SECONDS:
+            self._holds[listener] = hold
         self._go_on()
 
     def remove(self, listener: Listener) -> None:
         """Report no more to a listener."""
-        for listeners in (self._served, self._starting, self._queued):
+        for listeners in (self._served, self._starting, self._queued, self._holds):
             listeners.pop(listener, None)
         self._go_on()
 
     def on_record(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
-        """Pass a record on. The first one of a new subscription ends the old one."""
+        """Pass a record on. The first one of a new subscription replaces the old one."""
+        is_news, told = self._note(record, seal), self._served
         if subscription is self._next:
             if self._present is not None:
-                self._present.cancel()
-            self._present, self._next = subscription, None
-            self._served, self._starting = self._served | self._starting, {}
-        for listener in list(self._served):
+                self._subscriptions.renew(self._present, subscription)
+            self._present = subscription = self._present or subscription
+            newcomers, self._starting, self._next = self._starting, {}, None
+            self._served.update(newcomers)
+            told = self._served if is_news else newcomers
+        for listener in list(told):
             if listener in self._served:
                 listener.on_state(subscription, record, seal)
         self._go_on()
@@ -125,9 +136,18 @@ class SharedName:
             self._present, failed, self._served = None, self._served, {}
         else:
             self._next, failed, self._starting = None, self._starting, {}
-        for listener in failed:
-            listener.on_error(error)
+        self._fail(failed, error)
         self._go_on()
+
+    def _note(self, record: bytes, seal: bytes) -> bool:
+        """Take note of a record. Returns whether it tells the earlier listeners anything."""
+        before, self._state = self._state, (record, seal)
+        return before != self._state
+
+    def _fail(self, listeners: dict[Listener, None], error: DynamoKVError) -> None:
+        for listener in listeners:
+            self._holds.pop(listener, None)
+            listener.on_error(error)
 
     def _go_on(self) -> None:
         """End the subscriptions without listeners, and begin one for those that are queued."""
@@ -140,10 +160,9 @@ class SharedName:
         if self._next is None and self._queued:
             queued, self._queued = self._queued, {}
             try:
-                hold = min((self._served | queued).values())
+                hold = min(self._holds.values(), default=HOLD_SECONDS)
                 self._next, self._starting = self._subscriptions.add(self.name, self, hold), queued
             except DynamoKVError as error:
-                for listener in queued:
-                    listener.on_error(error)
+                self._fail(queued, error)
         if self._present is None and self._next is None:
             self._on_unused(self)

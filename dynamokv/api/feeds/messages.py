@@ -2,28 +2,20 @@
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import Generic, Self, TypeAlias, overload
+from typing import Generic, Self, overload
 
-from dynamokv.api.calls import Key, nothing
+from dynamokv.api.calls import Call, Key, nothing
 from dynamokv.api.feeds.inbox import CLOSED, Inbox
-from dynamokv.api.feeds.watch import Store, seconds_to_wait
+from dynamokv.api.feeds.watch import BaseFeed, Store, seconds_to_wait
 from dynamokv.api.generics import V
-from dynamokv.api.handles import Handle
-from dynamokv.api.locks.lease import Future
-from dynamokv.api.sessions.scheduler import Action
 from dynamokv.api.values import decode_value
+from dynamokv.api.waiting import run, run_async
 from dynamokv.durations import Duration
 from dynamokv.errors import ClosedError, DynamoKVError
-from dynamokv.runtime.thread import ThreadFuture
-from dynamokv.threads import check_may_wait
 from dynamokv.wire.channels import decode_message
-
-_Begin: TypeAlias = Callable[[Future], Action]
-"""Begins something that ends with the result of a future. Returns what gives it up."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +33,7 @@ class Message(Generic[V]):
     missed: bool = False
 
 
-class BaseSubscription(Handle, Generic[V]):
+class BaseSubscription(BaseFeed, Generic[V]):
     """What both kinds of subscription share."""
 
     _inbox: Inbox | None = None
@@ -71,12 +63,10 @@ class BaseSubscription(Handle, Generic[V]):
         self._closed = True
         self._stop()
 
-    def __del__(self) -> None:
-        self._stop()
-
     def _stop(self) -> None:
         if self._inbox is not None and not self._inbox.scheduler.is_inherited:
             self._inbox.close()
+        self._detach()
 
     def _named(self, channels: Iterable[Key]) -> dict[bytes, Key]:
         return {self._store._scope.name(channel): channel for channel in channels}
@@ -88,6 +78,7 @@ class BaseSubscription(Handle, Generic[V]):
         if inbox is None or inbox.scheduler is not scheduler:
             inherited = inbox.channels if inbox else {}
             inbox = self._inbox = Inbox(scheduler, self._store._scope, inherited)
+            self._ends_with(scheduler, inbox.close)
         return inbox
 
     def _check_open(self) -> None:
@@ -102,19 +93,25 @@ class BaseSubscription(Handle, Generic[V]):
         began = now()
         return lambda: None if seconds is None else max(0.0, began + seconds - now())
 
-    def _message(self, channel: Key, record: bytes, missed: bool) -> Message[V]:
+    def _add(self, inbox: Inbox, named: dict[bytes, Key]) -> Call[None]:
+        yield from self._wait(inbox.scheduler, partial(inbox.add, self._unstarted | named))
+        self._unstarted = {}
+
+    def _next(self, inbox: Inbox, left: Callable[[], float | None]) -> Call[Message[V] | None]:
+        while (taken := inbox.take()) is None:
+            if not (yield from self._wait(inbox.scheduler, partial(inbox.wait, left()))):
+                return None
+        channel, record, missed = taken
+        scope = self._store._scope
         try:
-            value = decode_value(decode_message(record)[3], self._store._scope.serializer)
+            value = decode_value(decode_message(record)[3], scope.serializer)
+            return Message(value, channel, missed)
         except DynamoKVError:
-            self._running().note_dropped(self._store._scope.name(channel))
+            inbox.note_dropped(scope.name(channel))
             raise
-        return Message(value, channel, missed)
-
-
-def _checked(result: bool | DynamoKVError) -> bool:
-    if isinstance(result, DynamoKVError):
-        raise copy.copy(result)  # several callers may get the same error
-    return result
+        except BaseException:  # of a signal handler
+            inbox.put_back(scope.name(channel), record, missed)
+            raise
 
 
 class Subscription(BaseSubscription[V]):
@@ -129,7 +126,7 @@ class Subscription(BaseSubscription[V]):
         """Subscribe to more channels. Returns when their subscriptions stand. The errors are those
         of ``get``; after one, none of the new channels is subscribed to."""
         named, inbox = self._named(channels), self._running()
-        self._wait(inbox, partial(inbox.add, named))
+        run(self._store._session, self._add(inbox, named))
 
     @overload
     def get(self, timeout: None = None) -> Message[V]: ...
@@ -154,21 +151,7 @@ class Subscription(BaseSubscription[V]):
             HandleError: the subscription or its store is closed.
         """
         left, inbox = self._deadline(timeout), self._running()
-        while (taken := inbox.take()) is None:
-            if not self._wait(inbox, partial(inbox.wait, left())):
-                return None
-        return self._message(*taken)
-
-    def _wait(self, inbox: Inbox, begin: _Begin) -> bool:
-        check_may_wait()
-        future = ThreadFuture()
-        give_up = begin(future)
-        try:
-            self._check_open()
-            return _checked(inbox.scheduler.wait(future, None))
-        except BaseException:
-            give_up()
-            raise
+        return run(self._store._session, self._next(inbox, left))
 
     def __iter__(self) -> Self:
         return self
@@ -198,9 +181,7 @@ class AsyncSubscription(BaseSubscription[V]):
         """Subscribe to more channels, as ``Subscription.add`` does."""
         named = self._named(channels)
         await self._store._run(nothing())
-        inbox = self._running()
-        await self._wait(inbox, partial(inbox.add, self._unstarted | named))
-        self._unstarted = {}
+        await run_async(self._store._session, self._add(self._running(), named))
 
     @overload
     async def get(self, timeout: None = None) -> Message[V]: ...
@@ -215,21 +196,7 @@ class AsyncSubscription(BaseSubscription[V]):
         if self._unstarted:
             await self.add()
         await self._store._run(nothing())
-        inbox = self._running()
-        while (taken := inbox.take()) is None:
-            if not await self._wait(inbox, partial(inbox.wait, left())):
-                return None
-        return self._message(*taken)
-
-    async def _wait(self, inbox: Inbox, begin: _Begin) -> bool:
-        future = inbox.scheduler.new_future()
-        give_up = begin(future)
-        try:
-            self._check_open()
-            return _checked(await inbox.scheduler.wait_async(future, None))
-        except BaseException:
-            give_up()
-            raise
+        return await run_async(self._store._session, self._next(self._running(), left))
 
     def __aiter__(self) -> Self:
         return self

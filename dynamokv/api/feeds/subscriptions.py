@@ -14,7 +14,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 from functools import partial
 from itertools import repeat
@@ -129,7 +129,10 @@ class Subscriptions:
         self._behind: dict[int, Subscription] = {}
         # The handles that have had no record in this session.
         self._unreported: set[int] = set()
+        # Those that the last answer has named as behind.
+        self._lagging: set[int] = set()
         self._silent: list[Subscription] = []
+        self._answers: deque[tuple[m.Poll, m.News | m.Failed]] = deque()
         self._backoff = BACKOFF_SECONDS[0]
         self._next_poll: Timer | None = None
         self._next_check: Timer | None = None
@@ -172,6 +175,14 @@ class Subscriptions:
                 del self._holds[subscription.hold]
             self._poller.drop(handle)
 
+    def renew(self, subscription: Subscription, successor: Subscription) -> None:
+        """Let a subscription continue in place of a later one for the same name, which has just had
+        its first record. So those who keep the earlier one need not be told."""
+        self.drop(subscription)
+        subscription.handle = handle = successor.handle
+        subscription.hold, subscription.silence = successor.hold, 0.0
+        self._all[handle] = self._behind[handle] = subscription
+
     def _poll_after(self, seconds: float) -> None:
         if self._next_poll is None:
             self._next_poll = self._scheduler.call_later(seconds, self._poll)
@@ -180,7 +191,13 @@ class Subscriptions:
         self._next_poll = None
         poll = self._poller.next_poll(self._now(), min(self._holds, default=HOLD_SECONDS))
         if poll is not None:
-            self._scheduler.poll(poll, _Answer(self._scheduler, partial(self._on_answer, poll)))
+            self._scheduler.poll(poll, _Answer(partial(self._queue_answer, poll)))
+
+    def _queue_answer(self, poll: m.Poll, answer: m.News | m.Failed) -> None:
+        """Handle an answer later, because the core is in mid-step. Timers of one moment have no
+        order, and answers that changed theirs would end the session."""
+        self._answers.append((poll, answer))
+        self._scheduler.call_later(0.0, lambda: self._on_answer(*self._answers.popleft()))
 
     def _on_answer(self, poll: m.Poll, answer: m.News | m.Failed) -> None:
         if not self._poller.awaits(poll):
@@ -201,14 +218,15 @@ class Subscriptions:
                 self._unreported.discard(handle)
                 subscription.started = True
                 subscription.subscriber.on_record(subscription, record, seal)
-        behind = self._unreported.union(news.behind)
+        lagged, self._lagging = self._lagging, set(news.behind)
         for handle in news.behind:
             if subscription := self._all.get(handle):
                 subscription.fall_behind()
                 self._behind[handle] = subscription
         self.confirmed = confirmed
-        for handle in self._behind.keys() - behind:
-            self._behind.pop(handle).catch_up()
+        for handle in lagged.union(news.handles) - self._lagging:
+            if handle in self._behind and handle not in self._unreported:
+                self._behind.pop(handle).catch_up()
 
     def _on_failure(self, poll: m.Poll, failed: m.Failed) -> None:
         error = error_of(failed)
@@ -264,17 +282,16 @@ class Subscriptions:
 
 
 class _Answer:
-    """Waits for the answer to a poll. It is handled later, because the core is in mid-step."""
+    """Waits for the answer to a poll."""
 
-    def __init__(self, scheduler: Scheduler, handle: Callable[[Any], None]) -> None:
-        self._scheduler = scheduler
+    def __init__(self, handle: Callable[[Any], None]) -> None:
         self._handle = handle
 
     def done(self) -> bool:
         return False
 
     def set_result(self, result: m.Message, /) -> None:
-        self._scheduler.call_later(0.0, partial(self._handle, result))
+        self._handle(result)
 
     def set_exception(self, exception: Exception, /) -> None:
         self.set_result(m.Failed.because(0, m.FailedCode.UNAVAILABLE, str(exception)))

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import copy
 import sys
+import weakref
+from collections.abc import Callable
+from functools import partial
 from typing import Any, Generic, Protocol, Self, TypeVar, overload
 
-from dynamokv.api.calls import Key, Scope, nothing
+from dynamokv.api.calls import Call, Key, Scope, nothing
 from dynamokv.api.feeds.watcher import Mark, State, Watcher
 from dynamokv.api.handles import Handle
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
+from dynamokv.api.sessions.scheduler import Action, Scheduler
+from dynamokv.api.waiting import Future, Until, run, run_async
 from dynamokv.durations import Duration, in_seconds
 from dynamokv.errors import ClosedError, DynamoKVError, UsageError
-from dynamokv.runtime.thread import ThreadFuture
-from dynamokv.threads import check_may_wait
+from dynamokv.interrupts import raise_interrupt
 
 E = TypeVar("E")
 
@@ -28,7 +32,54 @@ class Store(Protocol):
     def _run(self) -> Any: ...
 
 
-class BaseWatch(Handle, Generic[E]):
+class BaseFeed(Handle):
+    """A watch or a subscription. Its work on the scheduler ends when it is garbage collected.
+
+    It has no ``__del__``, where Python would drop the exception of a signal handler. So no code
+    runs when a closed one is collected."""
+
+    _finalizer: weakref.finalize[..., Any] | None = None
+
+    def _ends_with(self, scheduler: Scheduler, stop: Callable[[], None]) -> None:
+        """Call ``stop`` when this object is collected, except in a forked child."""
+        self._detach()
+        self._finalizer = weakref.finalize(self, _unless_inherited, scheduler, stop)
+        self._finalizer.atexit = False
+
+    def _detach(self) -> None:
+        if self._finalizer is not None:
+            self._finalizer.detach()
+
+    def _check_open(self) -> None:
+        """Raises ``ClosedError`` if this feed or its store is closed."""
+        raise NotImplementedError
+
+    def _wait(self, scheduler: Scheduler, begin: Callable[[Future], Action]) -> Call[Any]:
+        """The result of some work on the scheduler. ``begin`` returns what gives that work up."""
+        give_up: Action | None = None
+
+        def begin_unless_closed(future: Future) -> None:
+            nonlocal give_up
+            give_up = begin(future)
+            self._check_open()  # afterwards, or a concurrent ``close`` could miss this wait
+
+        try:
+            result = yield Until(scheduler, begin_unless_closed)
+            if isinstance(result, DynamoKVError):
+                raise copy.copy(result)  # several callers may get the same error
+            return result
+        except BaseException:
+            if give_up is not None:
+                give_up()
+            raise
+
+
+def _unless_inherited(scheduler: Scheduler, stop: Callable[[], None]) -> None:
+    if not scheduler.is_inherited:
+        stop()
+
+
+class BaseWatch(BaseFeed, Generic[E]):
     """What both kinds of watch share: the key, and the last state that the caller has got."""
 
     _watcher: Watcher | None = None
@@ -50,20 +101,18 @@ class BaseWatch(Handle, Generic[E]):
         self._closed = True
         self._stop()
 
-    def __del__(self) -> None:
-        self._stop()
-
     def _stop(self) -> None:
         if self._watcher is not None and not self._watcher.scheduler.is_inherited:
             self._watcher.stop()
+        self._detach()
 
-    def _running(self, timeout: Duration | None) -> tuple[Watcher, float | None]:
-        """The watcher in the present process, and the checked timeout."""
-        seconds = seconds_to_wait(timeout)
+    def _running(self) -> Watcher:
+        """The watcher in the present process."""
         scheduler = self._store._session.scheduler()
         if self._watcher is None or self._watcher.scheduler is not scheduler:
             self._watcher = self._kind(scheduler, self._store._scope, self._key)
-        return self._watcher, seconds
+            self._ends_with(scheduler, self._watcher.stop)
+        return self._watcher
 
     def _check_open(self) -> None:
         if self._closed:
@@ -71,14 +120,19 @@ class BaseWatch(Handle, Generic[E]):
             raise ClosedError("this watch was closed")
         self._store._session.tie(self)
 
-    def _entry(self, result: State | DynamoKVError | None) -> E | None:
-        if isinstance(result, DynamoKVError):
-            raise copy.copy(result)  # several callers may get the same error
+    def _next(self, seconds: float | None) -> Call[E | None]:
+        watcher = self._running()
+        look = partial(watcher.look, self._seen, seconds)
+        result: State | None = yield from self._wait(watcher.scheduler, look)
         if result is None:
             return None
-        # First, so that a value that cannot be decoded raises once, and the watch goes on.
+        try:
+            entry: E = result.entry(self._default)
+        except Exception as error:
+            raise_interrupt(error)
+            self._seen = result.mark  # a value that cannot be decoded raises once
+            raise
         self._seen = result.mark
-        entry: E = result.entry(self._default)
         return entry
 
 
@@ -108,17 +162,7 @@ class Watch(BaseWatch[E]):
             Overloaded: a rate limit, or the limit of watched keys, was reached.
             HandleError: the watch or its store is closed.
         """
-        watcher, seconds = self._running(timeout)
-        check_may_wait()
-        future = ThreadFuture()
-        give_up = watcher.look(self._seen, seconds, future)
-        try:
-            self._check_open()
-            result = watcher.scheduler.wait(future, None)
-        except BaseException:
-            give_up()
-            raise
-        return self._entry(result)
+        return run(self._store._session, self._next(seconds_to_wait(timeout)))
 
     def __iter__(self) -> Self:
         return self
@@ -154,16 +198,7 @@ class AsyncWatch(BaseWatch[E]):
         """Wait for the next state of the key, and return its entry, or None if the key has not
         changed within ``timeout`` seconds. The errors are those of ``Watch.get``."""
         await self._store._run(nothing())
-        watcher, seconds = self._running(timeout)
-        future = watcher.scheduler.new_future()
-        give_up = watcher.look(self._seen, seconds, future)
-        try:
-            self._check_open()
-            result = await watcher.scheduler.wait_async(future, None)
-        except BaseException:
-            give_up()
-            raise
-        return self._entry(result)
+        return await run_async(self._store._session, self._next(seconds_to_wait(timeout)))
 
     def __aiter__(self) -> Self:
         return self

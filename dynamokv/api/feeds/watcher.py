@@ -2,9 +2,10 @@
 
 Rules:
     - The caller keeps what it has seen. So a call that is cancelled or interrupted loses nothing.
-    - A state from before the seen one is skipped.
+    - A state from before the seen one is skipped, because a read may see a write before a majority
+      has it. But if the ring has lost the seen state, as after a start from older copies of its
+      data, the earlier state is a change. A read decides which it is.
     - Expiry is no write, so a timer notices it.
-    - The copies of an atomic key may be undecided, so a change of them only starts an atomic read.
     - "No change" is an answer only after the ring has confirmed a state. Silence is an error.
     - Values are decoded by the caller: its serializer never runs on the scheduler.
 """
@@ -18,30 +19,38 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv.api import calls
-from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.feeds.keys import WatchedKeys
 from dynamokv.api.feeds.subscriptions import CHECK_SECONDS, Subscription
-from dynamokv.api.locks.lease import Future
 from dynamokv.api.receipts import Entry, Receipt
+from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.scheduler import Scheduler, Task
+from dynamokv.api.waiting import Future, settle
 from dynamokv.causality.vector_clock import Context, dominates
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import (
     ClosedError,
     DynamoKVError,
-    Overloaded,
-    QuorumError,
     ReadFailed,
     UsageError,
 )
+from dynamokv.types import Consistency
+from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import Action
 from dynamokv.wire.context import context_in, token_of
 
 SECOND_LOOK_SECONDS: Final = 0.1
 """Pause before a doubtful state is looked at again: a failed atomic read, an expiry that the
-member's clock has not reached, or a missing key whose first write may be under way."""
+member's clock has not reached, or one from before the seen state, whose write may be under way."""
+
+CHECK_LOSS_SECONDS: Final = 1.0
+"""The longest wait for the read that decides whether the ring has lost a state, and the pause
+before the next one."""
+
+MAY_BE_LOST: Final = (
+    "a majority of the key's owners has an earlier state than the seen one, and the others do not "
+    "answer: read the key again, and wait with that entry"
+)
 
 NO_MAJORITY: Final = "no majority of the key's owners has confirmed the watch for {:.1f} s"
 
@@ -53,11 +62,13 @@ class Mark(NamedTuple):
         values: the number of its values; 0 if it does not exist.
         version: of an atomic key.
         context: of an ordinary key.
+        is_agreed: a majority of the owners has had it. That is unknown of the result of a read.
     """
 
     values: int
     version: int = 0
     context: Context = {}  # noqa: RUF012
+    is_agreed: bool = True
 
 
 class State(NamedTuple):
@@ -141,22 +152,44 @@ class Watcher(abc.ABC):
         self._looks.remove(look)
 
     def _next_state(self, look: _Look, seen: Mark | None, deadline: float) -> Call[State | None]:
-        was_absent = False
+        behind_since = inf
         while not look.is_over:
             look.has_news, pause = False, inf
             if self._latest is not None:
                 state = yield from self._state(*self._latest)
-                if seen is not None and _may_be_early(state.mark, seen) and not was_absent:
-                    was_absent, pause = True, SECOND_LOOK_SECONDS
-                elif seen is None or _follows(state.mark, seen):
+                if seen is None:
                     return state
-                elif self._now() >= deadline:
-                    return None
+                if not _differs(state.mark, seen):
+                    behind_since, pause = inf, self._until(state.expires_ms)
+                elif not _is_earlier(state.mark, seen):
+                    return state
+                elif behind_since == inf:
+                    behind_since = self._now()
+                    yield SECOND_LOOK_SECONDS
+                    continue
+                # Without any record, the key's tombstone has been collected.
+                elif not state.mark.context or (yield from self._is_lost(seen, behind_since)):
+                    return state
                 else:
-                    pause = min(deadline - self._now(), self._until(state.expires_ms))
+                    pause = CHECK_LOSS_SECONDS
+                if self._now() >= deadline:
+                    return None
+                pause = min(pause, deadline - self._now())
             if not look.has_news:
                 yield pause
         return None
+
+    def _is_lost(self, seen: Mark, since: float) -> Call[bool]:
+        """Whether the owners that would have a seen state lack it. Raises ``ReadFailed`` if too few
+        of them have answered for the store's timeout."""
+        scope, level = self._scope, Consistency.QUORUM if seen.is_agreed else Consistency.ALL
+        patience = scope.budget_ms / 1000
+        reply = yield calls.get_request(scope, self._key, level, min(patience, CHECK_LOSS_SECONDS))
+        if type(reply) is m.GetDone:
+            return not dominates(records.context_of(reply.records[0]), seen.context)
+        if self._now() >= since + patience:
+            raise ReadFailed(1, 0, [str(error_of(reply))], MAY_BE_LOST)
+        return False
 
     def _until(self, expires_ms: int) -> float:
         """Seconds until an expiry; a short pause if it is overdue."""
@@ -182,24 +215,18 @@ class _Look:
     def end(self, result: State | DynamoKVError | None) -> None:
         if not self.is_over:
             self.is_over = True
-            if not self._future.done():
-                self._future.set_result(result)
+            settle(self._future, result)
             self.wake()
 
 
-def _follows(mark: Mark, seen: Mark) -> bool:
-    """Whether a state differs from the seen one, and is not from before it."""
-    if mark == seen or not (mark.values or seen.values):
-        return False
-    return mark.context == seen.context or not (
-        mark.context and dominates(seen.context, mark.context)
-    )
+def _differs(mark: Mark, seen: Mark) -> bool:
+    """Whether a state is a change. The step from one absence to another is none."""
+    return mark[:3] != seen[:3] and bool(mark.values or seen.values)
 
 
-def _may_be_early(mark: Mark, seen: Mark) -> bool:
-    """Whether the owners have no record of a key that was seen. Either its tombstone has been
-    collected, or a read saw its first write before a majority had it."""
-    return bool(seen.values and seen.context and not mark.context)
+def _is_earlier(mark: Mark, seen: Mark) -> bool:
+    """Whether a state has only a part of the writes that the seen one has."""
+    return mark.context != seen.context and dominates(seen.context, mark.context)
 
 
 class KeyWatcher(Watcher):
@@ -209,8 +236,9 @@ class KeyWatcher(Watcher):
     def mark_of(entry: Any, name: bytes) -> Mark:
         """``Watcher.mark_of``."""
         if not isinstance(entry, Entry) or entry._name != name:
-            raise UsageError(_not_an_entry(entry, Entry))
-        return Mark(len(entry.values) if entry.exists else 0, 0, context_in(entry.context))
+            raise UsageError(not_an_entry(entry, Entry))
+        values, is_watched = len(entry.values) if entry.exists else 0, not entry.receipt.needed
+        return Mark(values, 0, context_in(entry.context), is_agreed=is_watched)
 
     def _state(self, record: bytes, seal: bytes) -> Call[State]:
         scope, wall_ms = self._scope, self._scope.clock.wall_ms()
@@ -225,41 +253,7 @@ class KeyWatcher(Watcher):
         )
 
 
-class AtomicWatcher(Watcher):
-    """The watcher of an atomic key."""
-
-    _read: tuple[object, State] | None = None
-    """The last state, and the report after which it was read."""
-
-    @staticmethod
-    def mark_of(entry: Any, name: bytes) -> Mark:
-        """``Watcher.mark_of``."""
-        if not isinstance(entry, atomic_calls.AtomicEntry):
-            raise UsageError(_not_an_entry(entry, atomic_calls.AtomicEntry))
-        return Mark(int(entry.exists), entry.version)
-
-    def _state(self, record: bytes, seal: bytes) -> Call[State]:
-        scope, report = self._scope, self._latest
-        if self._read is not None and self._read[0] is report:
-            state = self._read[1]
-            if not state.expires_ms or scope.clock.wall_ms() < state.expires_ms:
-                return state
-        until = self._now() + scope.budget_ms / 1000
-        while True:
-            try:
-                done = yield from atomic_calls.ask(scope, self._key, None, Action.READ)
-                break
-            except (QuorumError, Overloaded):
-                if self._now() >= until or self._keys is None:
-                    raise
-            yield SECOND_LOOK_SECONDS
-        mark = Mark(1, done.version) if done.applied else Mark(0)
-        expires_ms = done.expires_ms if done.applied else 0
-        state = State(mark, lambda default: atomic_calls.entry_of(scope, done, default), expires_ms)
-        self._read = report, state
-        return state
-
-
-def _not_an_entry(seen: object, kind: type) -> str:
+def not_an_entry(seen: object, kind: type) -> str:
+    """The message for a ``seen`` that is not an entry of the watched key."""
     what = "an entry of another key" if isinstance(seen, kind) else type(seen).__name__
     return f"seen must be None, or the result of read(), wait() or watch() for this key, not {what}"

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import inspect
 import threading
 import time
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol
 
-from dynamokv.api.locks.holder import Holder, Store, acquire_seconds, timeout_of
+from dynamokv.api.locks.holder import Holder, Store, timeout_of
 from dynamokv.api.locks.lease import REPLY_SECONDS, Lease
 from dynamokv.api.sessions.application_loop import running_loop
 from dynamokv.api.sessions.scheduler import Action, Scheduler, log
-from dynamokv.api.sessions.session import STUCK
+from dynamokv.api.waiting import run_async
 from dynamokv.durations import Duration
-from dynamokv.errors import DynamoKVError, Indeterminate, JoinTimeout, UsageError
+from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
+from dynamokv.interrupts import ignoring, raise_interrupt
 
 _tasks: set[asyncio.Task[None]] = set()
 """Running ``on_lost`` coroutines. The event loop holds only weak references to its tasks."""
@@ -32,7 +32,7 @@ class AsyncHolder(Holder):
     _store: _OpeningStore
 
     def _caller(self) -> object:
-        with contextlib.suppress(RuntimeError):  # a simulated ring also runs without a loop
+        with ignoring(RuntimeError):  # a simulated ring also runs without a loop
             if task := asyncio.current_task():
                 return task
         return threading.current_thread()
@@ -89,24 +89,12 @@ class AsyncHolder(Holder):
                         await self._store._open()
                     except JoinTimeout as error:
                         log.warning("cannot take the lock %r, and will try again: %s", name, error)
-        except TimeoutError:
+        except TimeoutError as error:
+            raise_interrupt(error)
             raise JoinTimeout(
                 f"cannot acquire the lock {name!r}: no member answered in time"
             ) from None
         return None if timeout is None else max(0.0, timeout - (time.monotonic() - began))
-
-    async def _acquire(self, lease: Lease, timeout: float | None) -> bool:
-        future = lease.scheduler.new_future()
-        try:
-            lease.acquire(timeout, future)
-            try:
-                result = await lease.scheduler.wait_async(future, acquire_seconds(timeout))
-            except TimeoutError:
-                raise Indeterminate(1, 0, (), STUCK) from None
-            return self._acquired(lease, result)
-        except BaseException:
-            lease.release()
-            raise
 
     async def _release(self, lease: Lease | None) -> None:
         if lease is None:
@@ -116,7 +104,7 @@ class AsyncHolder(Holder):
             return
         future = lease.scheduler.new_future()
         lease.release(future)
-        with contextlib.suppress(TimeoutError):
+        with ignoring(TimeoutError):
             await lease.scheduler.wait_async(future, self._release_seconds())
 
 
@@ -144,7 +132,7 @@ class AsyncLock(AsyncHolder):
             HandleError: the store is closed, or was opened before a fork.
         """
         timeout = await self._connect(timeout_of(blocking, timeout))
-        return await self._acquire(self._new_lease(timeout), timeout)
+        return await run_async(self._session, self._acquire(self._new_lease(timeout), timeout))
 
     async def release(self) -> None:
         """Release the lock. Logs a warning if the lock had already been lost, or if the ring is
@@ -183,7 +171,7 @@ class AsyncElection(AsyncHolder):
             log.warning("the election %r waits for a connection: %s", self._terms.name, error)
             self._connecting = asyncio.create_task(self._compete_once_connected())
         else:
-            await self._acquire(self._new_candidacy(), None)
+            await run_async(self._session, self._acquire(self._new_candidacy(), None))
         return self
 
     async def __aexit__(self, *exception: object) -> None:
@@ -195,6 +183,6 @@ class AsyncElection(AsyncHolder):
     async def _compete_once_connected(self) -> None:
         try:
             await self._connect(None)
-            await self._acquire(self._new_candidacy(), None)
+            await run_async(self._session, self._acquire(self._new_candidacy(), None))
         except DynamoKVError as error:
             log.error("cannot take part in the election %r: %s", self._terms.name, error)

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import contextlib
 import inspect
 import threading
 from collections.abc import Callable
 
 from dynamokv.api.calls import Key
-from dynamokv.api.locks.holder import Holder, Store, acquire_seconds, timeout_of
+from dynamokv.api.locks.holder import Holder, Store, timeout_of
 from dynamokv.api.locks.lease import Lease
-from dynamokv.api.sessions.session import STUCK
+from dynamokv.api.waiting import run
 from dynamokv.durations import Duration
-from dynamokv.errors import ClosedError, Indeterminate, UsageError
+from dynamokv.errors import ClosedError, UsageError
+from dynamokv.interrupts import ignoring
 from dynamokv.runtime.thread import ThreadFuture
-from dynamokv.threads import check_may_wait
 
 
 class BlockingHolder(Holder):
@@ -37,20 +36,6 @@ class BlockingHolder(Holder):
             if self._on_lost is not None:
                 self._on_lost()
 
-    def _acquire(self, lease: Lease, timeout: float | None) -> bool:
-        future = ThreadFuture()
-        try:
-            check_may_wait()
-            lease.acquire(timeout, future)
-            try:
-                result = lease.scheduler.wait(future, acquire_seconds(timeout))
-            except TimeoutError:
-                raise Indeterminate(1, 0, (), STUCK) from None
-            return self._acquired(lease, result)
-        except BaseException:
-            lease.release()
-            raise
-
     def _release(self, lease: Lease | None) -> None:
         if lease is None:
             return
@@ -58,7 +43,7 @@ class BlockingHolder(Holder):
         lease.release(future)
         if lease.scheduler.may_wait():
             # A loop that is blocked or stopped gives the lease back when it runs again.
-            with contextlib.suppress(TimeoutError, ClosedError):
+            with ignoring(TimeoutError, ClosedError):
                 lease.scheduler.wait(future, self._release_seconds())
 
 
@@ -86,7 +71,7 @@ class Lock(BlockingHolder):
             HandleError: the store is closed, or was opened before a fork.
         """
         timeout = timeout_of(blocking, timeout)
-        return self._acquire(self._new_lease(timeout), timeout)
+        return run(self._session, self._acquire(self._new_lease(timeout), timeout))
 
     def release(self) -> None:
         """Release the lock. Logs a warning if the lock had already been lost, or if the ring is
@@ -115,7 +100,7 @@ class Election(BlockingHolder):
     crashes, another candidate takes over."""
 
     def __enter__(self) -> Election:
-        self._acquire(self._new_candidacy(), None)
+        run(self._session, self._acquire(self._new_candidacy(), None))
         return self
 
     def __exit__(self, *exception: object) -> None:

@@ -22,9 +22,11 @@ from weakref import WeakSet
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.handles import Handle
-from dynamokv.api.locks.lease import REPLY_SECONDS, Candidacy, Lease, terms_of
+from dynamokv.api.locks.lease import NOT_ACQUIRED, REPLY_SECONDS, Candidacy, Lease, terms_of
+from dynamokv.api.sessions.access import Access
+from dynamokv.api.sessions.requests import ANSWER_GRACE_SECONDS, STUCK
 from dynamokv.api.sessions.scheduler import Scheduler, log
-from dynamokv.api.sessions.session import ANSWER_GRACE_SECONDS, Access
+from dynamokv.api.waiting import Until
 from dynamokv.durations import Duration, in_seconds
 from dynamokv.errors import DynamoKVError, UsageError
 from dynamokv.wire.atomic import Action
@@ -130,16 +132,26 @@ class Holder(Handle, abc.ABC):
                 )
         return lease
 
-    def _acquired(self, lease: Lease, result: DynamoKVError | bool) -> bool:
-        """The result of ``acquire``."""
-        if isinstance(result, DynamoKVError):
-            raise result
-        if result:
-            self._lease = lease
-            self._released_for.discard(lease.owner)
-            if self._caller() in self._handlers:
-                self._handlers[self._caller()] = lease
-        return result
+    def _acquire(self, lease: Lease, timeout: float | None) -> Call[bool]:
+        """Wait for a lease. It is given back if the wait ends early, even if it is taken later."""
+        # The event loop answers by the timeout, unless it is blocked, as in a paused process.
+        seconds = None if timeout is None else max(timeout, REPLY_SECONDS) + ANSWER_GRACE_SECONDS
+        try:
+            result = yield Until(lease.scheduler, partial(lease.acquire, timeout), seconds)
+            if isinstance(result, DynamoKVError):
+                raise result
+            if result is None:
+                lease.release()
+                log.warning(NOT_ACQUIRED, self._terms.name, STUCK)
+            elif result:
+                self._lease = lease
+                self._released_for.discard(lease.owner)
+                if self._caller() in self._handlers:
+                    self._handlers[self._caller()] = lease
+            return bool(result)
+        except BaseException:
+            lease.release()
+            raise
 
     def _to_release(self, *, must_be_held: bool) -> Lease | None:
         """The lease that a call of ``release`` ends; None if there is nothing to do."""
@@ -183,11 +195,6 @@ class Holder(Handle, abc.ABC):
     def _release_seconds(self) -> float:
         """The longest wait for a release: for a renewal in flight, its repetition, and a delete."""
         return 3 * self._terms.scope.budget_ms / 1000 + ANSWER_GRACE_SECONDS
-
-
-def acquire_seconds(timeout: float | None) -> float | None:
-    """The longest wait for the event loop, which answers by the timeout unless it is blocked."""
-    return None if timeout is None else max(timeout, REPLY_SECONDS) + ANSWER_GRACE_SECONDS
 
 
 def timeout_of(blocking: bool | Duration | None, timeout: Duration | None) -> float | None:

@@ -20,15 +20,16 @@ from __future__ import annotations
 
 import contextlib
 import math
-import os
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import Any, Final, Protocol, TypeVar
+from typing import Final, TypeVar
 
+from dynamokv import forks
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Key, Scope, milliseconds
 from dynamokv.api.locks.waiters import Waiters
 from dynamokv.api.sessions.scheduler import Scheduler, Task, Timer, log
+from dynamokv.api.waiting import Future, settle
 from dynamokv.classes import NamedTuple
 from dynamokv.durations import Duration
 from dynamokv.errors import ClosedError, DynamoKVError, Indeterminate, InvalidKey, UsageError
@@ -68,18 +69,6 @@ NOT_ACQUIRED: Final = "the lock %r was not acquired, because the ring could not 
 
 _NO_SUCH_VERSION: Final = 1
 """Versions are timestamps, so a write that expects this one is always refused."""
-
-
-class Future(Protocol):
-    """What a thread or a task waits for. Its result is a value, or an error to raise."""
-
-    def done(self) -> bool:
-        """Whether it has a result already, or was cancelled."""
-        ...
-
-    def set_result(self, result: Any, /) -> None:
-        """Wake the caller."""
-        ...
 
 
 class Terms(NamedTuple):
@@ -143,7 +132,7 @@ class Lease:
         self._now = terms.scope.clock.monotonic
         self._queue = queue
         self._on_lost = on_lost
-        self._pid = os.getpid()
+        self._origin = forks.origin()
         self._task = Task(scheduler, self._run())
         self._backoff_seconds = BACKOFF_SECONDS
         self._acquiring: Future | None = None
@@ -165,7 +154,7 @@ class Lease:
     @property
     def inherited(self) -> bool:
         """Whether this is a forked child's copy of its parent's lease."""
-        return self._pid != os.getpid()
+        return self._origin.is_inherited
 
     @property
     def held(self) -> bool:
@@ -224,6 +213,7 @@ class Lease:
             self._on_close()
             return
         self._queue.append(self)
+        self.scheduler.on_ring_lost[self._on_ring_lost] = None
         if self._deadline < math.inf:
             self._set_timer(max(self._deadline - self._now(), REPLY_SECONDS), self._time_out)
         self._join_waiters()
@@ -242,6 +232,7 @@ class Lease:
             yield from self._give_back(self._version, self._uncertain, self._leave)
         self._leave()
         self.scheduler.on_close.pop(self._on_close, None)
+        self.scheduler.on_ring_lost.pop(self._on_ring_lost, None)
 
     def _hold(self) -> Call[None]:
         """Take the lease, and renew it until it is released or lost."""
@@ -348,6 +339,9 @@ class Lease:
             f"it was not renewed in time ({self._error or 'no reply, or this process paused'})"
         )
 
+    def _on_ring_lost(self) -> None:
+        self._lose("the ring was founded again")
+
     def _lose(self, reason: str) -> None:
         if self._confirmed is not None:
             self._lost, self._confirmed = True, None
@@ -390,12 +384,12 @@ class Lease:
             if was_first and self._queue:
                 self._queue[0]._task.wake()
         while self._releasing:
-            _set(self._releasing.pop(), None)
+            settle(self._releasing.pop(), None)
 
     def _answer(self, result: DynamoKVError | bool) -> None:
         future, self._acquiring = self._acquiring, None
         if future is not None:
-            _set(future, result)
+            settle(future, result)
 
     # --- leaving nothing behind -------------------------------------------------------------------
 
@@ -517,8 +511,3 @@ def _with_token(call: Call[T], token: bytes, *, again: bool) -> Call[T]:
     except StopIteration as done:
         result: T = done.value
         return result
-
-
-def _set(future: Future, result: object) -> None:
-    if not future.done():
-        future.set_result(result)

@@ -16,7 +16,7 @@ from dynamokv.api.feeds.subscriptions import Subscription
 from dynamokv.api.feeds.watch import Store
 from dynamokv.api.locks.waiters import pause_after
 from dynamokv.errors import ClosedError, DynamoKVError
-from dynamokv.protocol.atomic.replica import latest
+from dynamokv.wire.registers import latest
 
 
 class Releases:

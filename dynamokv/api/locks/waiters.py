@@ -27,7 +27,7 @@ from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.errors import DynamoKVError
 from dynamokv.ports import Clock, Rng
 from dynamokv.protocol.atomic.leases import ttl_ms_of
-from dynamokv.protocol.atomic.replica import latest
+from dynamokv.wire.registers import latest
 
 OVERDUE: Final = 0.15
 """Share of its ``ttl`` after which a holder that has not renewed may be gone: three renewals."""

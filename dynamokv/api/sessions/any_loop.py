@@ -4,8 +4,7 @@ A call runs in the caller's task. Only its requests go to the connection's loop,
 come back through thread-safe futures.
 
 Rules:
-    - No method blocks the caller's loop. A connection is opened on a thread, one for all the tasks
-      that wait for it, and the attempt continues if they are cancelled.
+    - No method blocks the caller's loop. A connection is opened on its own thread.
     - Nothing belongs to a caller's loop after its call. So a loop may live for one call only.
 """
 
@@ -13,35 +12,24 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
-import threading
-from concurrent.futures import Future
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
-from dynamokv import resources
-from dynamokv.api.calls import Call
 from dynamokv.api.replies import error_without_answer
-from dynamokv.api.sessions.scheduler import Scheduler
-from dynamokv.api.sessions.session import (
+from dynamokv.api.sessions.access import Access, BlockingAccess, Feed
+from dynamokv.api.sessions.opener import Opener
+from dynamokv.api.sessions.requests import (
     ANSWER_GRACE_SECONDS,
     STUCK,
-    Access,
-    BlockingAccess,
-    Feed,
-    Session,
-    ViewSession,
+    before_sending,
     closed_error,
+    local_replies,
 )
+from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.api.sessions.session import Session, ViewSession
 from dynamokv.errors import ClosedError
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.runtime.loop import Runtime
-
-T = TypeVar("T")
-
-_attempts: dict[Access, Future[None]] = {}
-"""The connections that are being opened."""
-
-os.register_at_fork(after_in_child=_attempts.clear)
 
 
 def for_tasks(blocking: Access) -> Access:
@@ -49,48 +37,6 @@ def for_tasks(blocking: Access) -> Access:
     if isinstance(blocking, (BlockingAccess, ViewSession)):
         return AnyLoopSession(blocking)
     return cast("Access", blocking.connection)  # a simulated session serves any loop
-
-
-def connect_soon(access: Access) -> Future[None]:
-    """Open a connection on a thread, unless one does that already. Returns that attempt."""
-    if isinstance(access, AnyLoopSession) or (isinstance(access, Session) and not access.thread):
-        access = access.for_threads()
-    ours: Future[None] = Future()
-    ours.set_running_or_notify_cancel()  # so that no waiter can cancel it
-    attempt = _attempts.setdefault(access, ours)
-    if attempt is ours:
-        # Not one of the library's own threads, because those refuse to wait.
-        thread = threading.Thread(target=_open, args=[access], name="dynamokv-connect", daemon=True)
-        try:
-            resources.start_thread(thread)
-        except Exception as error:  # for all that wait
-            _attempts.pop(access).set_exception(error)
-    return attempt
-
-
-def _open(access: Access) -> None:
-    try:
-        access.running()
-    except BaseException as error:  # for all that wait
-        _attempts.pop(access).set_exception(error)
-    else:
-        _attempts.pop(access).set_result(None)
-
-
-async def run_call(session: Access, call: Call[T]) -> T:
-    """The result of a call, for a bucket that has no asyncio store to run it."""
-    if not session.opened:
-        await session.connect()
-    reply = None
-    with contextlib.closing(call):
-        while True:
-            try:
-                request = call.send(reply)
-            except StopIteration as done:
-                result: T = done.value
-                return result
-            ask = session.requests if type(request) is list else session.request
-            reply = await ask(request)
 
 
 class AnyLoopSession(Access):
@@ -118,6 +64,9 @@ class AnyLoopSession(Access):
     def scheduler(self) -> Scheduler:
         return self._session().scheduler_for_threads()
 
+    def copy_of(self, name: bytes) -> bytes | None:
+        return self._session().copy_for_others(name) if self._blocking.opened else None
+
     def tie(self, feed: Feed) -> None:
         self._blocking.tie(feed)
 
@@ -128,13 +77,16 @@ class AnyLoopSession(Access):
         return self._blocking.call_all(messages)
 
     async def connect(self) -> None:
-        await asyncio.wrap_future(connect_soon(self._blocking))
+        await self._blocking.connect()
+
+    def open_soon(self) -> Opener:
+        return self._blocking.open_soon()
 
     async def requests(self, messages: list[Any]) -> list[Any]:
-        try:
-            runtime, scheduler = self.running(), self.scheduler()
-        except ClosedError as error:
-            raise closed_error(error, messages, []) from None
+        runtime, scheduler = before_sending(messages, lambda: (self.running(), self.scheduler()))
+        if (local := local_replies(runtime, messages)) is not None:
+            await asyncio.sleep(0)
+            return local
         futures = [scheduler.new_future() for _ in messages]
         tickets: list[int] = []
         try:
@@ -152,6 +104,7 @@ class AnyLoopSession(Access):
             if isinstance(error, ClosedError):
                 raise closed_error(error, messages, tickets) from None
             if type(error) is TimeoutError:
+                raise_interrupt(error)
                 raise error_without_answer(messages, STUCK) from None
             raise
 

@@ -12,13 +12,14 @@ from __future__ import annotations
 
 import asyncio
 import math
-import os
 import time
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from dynamokv import forks
 from dynamokv.errors import ClosedError, UsageError
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.runtime.greenlets import is_beside
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.threads import check_may_wait
@@ -46,7 +47,8 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
     """The loop that runs on this thread, if there is one."""
     try:
         return asyncio.get_running_loop()
-    except RuntimeError:
+    except RuntimeError as error:
+        raise_interrupt(error)
         return None
 
 
@@ -55,12 +57,12 @@ class ApplicationLoop:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._pid = os.getpid()
+        self._origin = forks.origin()
 
     @property
     def alive(self) -> bool:
         """Whether the loop runs. False in a forked child, which has no copy of its thread."""
-        return self._loop.is_running() and self._pid == os.getpid()
+        return self._loop.is_running() and not self._origin.is_inherited
 
     @property
     def runs_here(self) -> bool:
@@ -78,7 +80,8 @@ class ApplicationLoop:
         """Schedule a callback on the loop. Raises ``ClosedError`` if the loop is closed."""
         try:
             self._loop.call_soon_threadsafe(callback, *arguments)
-        except RuntimeError:
+        except RuntimeError as error:
+            raise_interrupt(error)
             raise ClosedError(STOPPED) from None
 
     def wait(self, future: ThreadFuture, seconds: float | None) -> Any:
@@ -92,7 +95,8 @@ class ApplicationLoop:
         while True:
             try:
                 return future.wait(max(0.0, min(CHECK_SECONDS, deadline - time.monotonic())))
-            except TimeoutError:
+            except TimeoutError as error:
+                raise_interrupt(error)
                 if future.done():  # just now, or with an error of this type
                     return future.wait()
                 if not self.alive:

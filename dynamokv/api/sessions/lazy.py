@@ -5,75 +5,72 @@ process. Frameworks also make new backends for each thread or request. So lazy s
 equal keys share one connection in each process, and count references to it.
 
 Rules:
-    - Callers that need a connection while it is being opened wait for that attempt, and share its
-      error. With an attempt each, the last one would wait for the timeouts of all others.
-    - A failed attempt is forgotten, so the next call makes a new one.
-    - A signal handler that interrupts the opening, and calls in the same thread, would wait for
-      itself. It is refused.
-    - The lock is reentrant because of signal handlers. No thread waits while it holds the lock, and
-      a forked child gets a new one.
+    - A failed opening is forgotten, so the next call makes a new one.
+    - The lock is reentrant because of signal handlers. It is held only until the thread of a new
+      connection runs, and a forked child gets a new one.
 """
 
 from __future__ import annotations
 
-import os
 import threading
+import time
 from collections.abc import Callable, Coroutine, Hashable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, Final, TypeVar
 from weakref import WeakValueDictionary
 
+from dynamokv import forks
+from dynamokv.api.sessions.access import BlockingAccess, Feed
+from dynamokv.api.sessions.opener import Opener
+from dynamokv.api.sessions.requests import before_sending
 from dynamokv.api.sessions.scheduler import Scheduler
-from dynamokv.api.sessions.session import BlockingAccess, Feed, Session, closed_error
-from dynamokv.errors import ClosedError, UsageError
+from dynamokv.api.sessions.session import Session
+from dynamokv.errors import ClosedError, DynamoKVError
+from dynamokv.interrupts import ignoring
+from dynamokv.runtime import uwsgi
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.thread import CLOSED, LoopThread
 from dynamokv.threads import check_may_wait
 
-if TYPE_CHECKING:
-    from dynamokv.runtime.startup.joining import Joining
-
 T = TypeVar("T")
+
+FORK_SECONDS: Final = 3.0
+"""A fork waits until a connection is open, or has been opening for this long. By then the opening
+only waits for peers, and holds no lock that the child would inherit."""
 
 
 class _Connection:
-    """One attempt to open a session, and then that session.
-
-    Attributes:
-        users: the lazy sessions that have used it, and are not closed.
-        is_open: whether the attempt has succeeded in this process.
-        error: why it has failed; None if its thread was interrupted.
-    """
+    """A session, and the number of lazy sessions that have used it and are not closed."""
 
     def __init__(self, session: Session) -> None:
-        self.session = session
-        self.users = 0
-        self.is_open = False
-        self.error: Exception | None = None
-        self.opener = threading.get_ident()
-        self.attempted = threading.Event()
-
-    def wait(self) -> None:
-        """Wait for the attempt of another caller, and raise its error."""
-        if not self.attempted.is_set() and self.opener == threading.get_ident():
-            raise UsageError("this thread is still opening the connection: retry once it is open")
-        self.attempted.wait()
-        if self.error is not None:
-            raise self.error
+        self.session, self.opener, self.users = session, session.opener, 0
 
 
 _connections: dict[Hashable, _Connection] = {}
 _lock = threading.RLock()
 
 
+@forks.before_fork
+def _let_openings_settle() -> None:
+    for opener in [connection.opener for connection in list(_connections.values())]:
+        if opener.error is None:
+            with ignoring(DynamoKVError):
+                opener.wait(max(0.0, opener.made_at + FORK_SECONDS - time.monotonic()))
+
+
+@forks.in_child
 def _forget_parent() -> None:
     global _lock
     _lock = threading.RLock()
-    for connection in _connections.values():
-        connection.is_open = False
-    _connections.clear()
+    while _connections:
+        _connections.popitem()[1].opener.has_started = False
 
 
-os.register_at_fork(after_in_child=_forget_parent)
+def _close_connections() -> None:
+    """Their handles stay usable, and open new ones."""
+    while _connections:
+        connection = _connections.popitem()[1]
+        connection.session.end()
+        connection.opener.has_started = False
 
 
 class LazySession(BlockingAccess):
@@ -90,14 +87,63 @@ class LazySession(BlockingAccess):
         self._key = object() if key is None else key
         self._thread_name = thread_name
         self._connection: _Connection | None = None
-        self._closed = False
+        self._closed = self._persists = False
         self._feeds: WeakValueDictionary[int, Feed] = WeakValueDictionary()
 
     # --- life -------------------------------------------------------------------------------------
 
     def open(self) -> None:
-        """Open the connection of this process, unless it is open."""
-        self._session()
+        """Open the connection of this process. If that fails, the handle is closed."""
+        try:
+            self._session()
+        except BaseException:
+            self.end()
+            raise
+
+    def keep_open(self) -> None:
+        """``open_soon``, and retry until that succeeds, even if no call needs the connection."""
+        self._persists = True
+        uwsgi.in_workers(self.open_soon)
+
+    def open_soon(self) -> Opener:
+        forks.origin()  # a child that has not run its fork hooks does so now
+        with _lock:
+            if self._closed:
+                raise ClosedError(CLOSED)
+            connection = _connections.get(self._key)
+            if connection is None or connection.opener.is_over:
+                connection = self._new_connection()
+            connection.opener.persists |= self._persists
+            if connection is not self._connection:
+                connection.users += 1
+                self._connection = connection
+            return connection.opener
+
+    def _new_connection(self) -> _Connection:
+        if uwsgi.is_preloading():
+            uwsgi.when_loaded(_close_connections)
+        _connections.pop(self._key, None)
+        ours = _Connection(self._make())
+        ours.opener.persists = self._persists
+        try:
+            ours.session.begin(self._thread_name)
+            return _connections.setdefault(self._key, ours)
+        finally:
+            if _connections.get(self._key) is not ours:  # a signal handler has raised, or called
+                ours.session.end()
+
+    def wait_until_open(self, seconds: float | None = None) -> bool:
+        """Whether the connection opens within this time. Raises the error of the opening."""
+        check_may_wait()
+        opener, connection = self.open_soon(), self._connection
+        try:
+            return opener.wait(seconds)
+        finally:
+            if connection is not None and connection.opener.is_over:
+                connection.session.end()  # waits for its thread
+
+    async def connect(self) -> None:
+        await self.open_soon().wait_async()
 
     def end(self) -> None:
         """Refuse further calls, and close the connection unless another handle has used it."""
@@ -106,7 +152,8 @@ class LazySession(BlockingAccess):
             if connection is None:
                 return
             connection.users -= 1
-            is_last = not connection.users and self._unlist(connection)
+            if is_last := not connection.users and _connections.get(self._key) is connection:
+                del _connections[self._key]
         if is_last:
             connection.session.end()
             return
@@ -122,56 +169,19 @@ class LazySession(BlockingAccess):
 
     def _session(self) -> Session:
         """The open session of this process."""
-        while (connection := self._connection) is None or not connection.is_open:
-            self._connect()
+        while (connection := self._connection) is None or not connection.opener.has_started:
+            self.wait_until_open()
         return connection.session
-
-    def _connect(self) -> None:
-        """Take the connection of this process, or make an attempt to open it."""
-        check_may_wait()
-        ours = _Connection(self._make())
-        try:
-            with _lock:
-                if self._closed:
-                    raise ClosedError(CLOSED)
-                connection = _connections.setdefault(self._key, ours)
-                if connection is not self._connection:
-                    connection.users += 1
-                    self._connection = connection
-            if connection is ours:
-                ours.session.start(self._thread_name)
-                with _lock:
-                    # Otherwise its last user was closed meanwhile.
-                    ours.is_open = _connections.get(self._key) is ours
-            else:
-                connection.wait()
-        except Exception as error:
-            ours.error = error
-            raise
-        finally:
-            if not ours.is_open:
-                self._unlist(ours)
-            ours.attempted.set()
-            if not ours.is_open:
-                ours.session.end()
-
-    def _unlist(self, connection: _Connection) -> bool:
-        """Let no other handle take this connection. Returns whether one could have."""
-        with _lock:
-            is_listed = _connections.get(self._key) is connection
-            if is_listed:
-                del _connections[self._key]
-            return is_listed
 
     # --- calls ------------------------------------------------------------------------------------
 
     @property
     def opened(self) -> bool:
         connection = self._connection
-        return connection is not None and connection.is_open
+        return connection is not None and connection.opener.has_started
 
     @property
-    def joining(self) -> Joining | None:
+    def joining(self) -> Opener | None:
         return self._session().joining if self.opened else None
 
     @property
@@ -190,15 +200,16 @@ class LazySession(BlockingAccess):
         return self._session().scheduler()
 
     def parts(self) -> dict[type[Any], Any]:
+        with ignoring(ClosedError):
+            return self._session().parts() if self.opened else {}
+        return {}
+
+    def copy_of(self, name: bytes) -> bytes | None:
         connection = self._connection
-        return connection.session.parts() if connection and connection.is_open else {}
+        return connection.session.copy_of(name) if connection else None
 
     def call_all(self, messages: list[Any]) -> list[Any]:
-        try:
-            session = self._session()
-        except ClosedError as error:
-            raise closed_error(error, messages, []) from None
-        return session.call_all(messages)
+        return before_sending(messages, self._session).call_all(messages)
 
     def view(self, function: Callable[..., T], *arguments: Any) -> T:
         return self._session().view(function, *arguments)

@@ -15,13 +15,14 @@ import abc
 import asyncio
 import contextlib
 import math
-import os
 import threading
 from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeAlias
 
+from dynamokv import forks
 from dynamokv.api.calls import Call
 from dynamokv.api.sessions.application_loop import ApplicationLoop, running_loop
+from dynamokv.interrupts import ignoring
 from dynamokv.logs import get_logger
 from dynamokv.ports import Rng
 from dynamokv.runtime.calls.pending import Waiter
@@ -62,7 +63,7 @@ class ForeignFuture(asyncio.Future[Any]):
             if not self.done():
                 settle(outcome)
 
-        with contextlib.suppress(RuntimeError):  # its loop is closed
+        with ignoring(RuntimeError):  # its loop is closed
             self.get_loop().call_soon_threadsafe(deliver)
 
 
@@ -75,6 +76,7 @@ class Scheduler(abc.ABC):
         closed: whether the handle was closed.
         exiting: the interpreter is ending, so the application gets no more callbacks.
         on_close: what to call when the handle closes, in order of registration.
+        on_ring_lost: what to call when the process follows a ring that was founded again.
         tasks: the running tasks.
         parts: what a process has one of, such as its watched keys, by class.
     """
@@ -83,20 +85,26 @@ class Scheduler(abc.ABC):
         self.rng = rng
         self.closed = self.exiting = False
         self.on_close: dict[Action, None] = {}
+        self.on_ring_lost: dict[Action, None] = {}
         self.tasks: set[Task] = set()
         self.parts: dict[type[Any], Any] = {}
-        self._pid = os.getpid()
+        self._origin = forks.origin()
 
     @property
     def is_inherited(self) -> bool:
         """Whether this is a forked child's copy, which does not run."""
-        return self._pid != os.getpid()
+        return self._origin.is_inherited
 
     def close(self) -> None:
         """End all leases and subscriptions."""
         self.closed = True
         for action in list(self.on_close):
             action()
+
+    def lose_ring(self) -> None:
+        """End all leases and local copies, once the core has finished its step."""
+        for action in self.on_ring_lost:
+            self.call_later(0.0, action)
 
     @abc.abstractmethod
     def post(self, action: Action) -> None:
@@ -216,6 +224,7 @@ class LoopScheduler(Scheduler):
     def __init__(self, runtime: Runtime, thread: LoopThread | None) -> None:
         super().__init__(runtime.state.rng)
         self.runtime = runtime
+        runtime.on_ring_lost = self.lose_ring
         self._loop = runtime.loop
         self._thread = thread
         self._from_outside = thread or ApplicationLoop(runtime.loop)
@@ -225,7 +234,7 @@ class LoopScheduler(Scheduler):
         if self._thread is not None:
             self._thread.post(action)
         else:
-            with contextlib.suppress(RuntimeError):  # the loop is closed
+            with ignoring(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(action)
 
     def call_later(self, seconds: float, action: Action) -> Timer:

@@ -2,212 +2,93 @@
 
 A session is opened once, closed once, and refused after a fork. ``request`` and ``requests`` are
 for the runtime's event loop; ``call`` and ``call_all`` are for other threads. ``ViewSession``
-serves ``kv.blocking``: it lets threads use the session of an asyncio handle, and opens nothing
-itself.
+serves ``kv.blocking``: it lets threads use the session of an asyncio handle.
+
+Reads are answered from the member's table of copies where that is possible, in the calling thread.
+Each request is looked up there first. ``copy_of`` is a shorter way for the most frequent calls.
 """
 
 from __future__ import annotations
 
-import abc
 import asyncio
 import atexit
 import contextlib
-import os
 from collections.abc import Callable, Coroutine
 from functools import partial
-from itertools import compress
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
+from typing import Any, Final, TypeVar
 
-from dynamokv.api.replies import error_without_answer
-from dynamokv.api.sessions.application_loop import ApplicationLoop, LoopStopped, running_loop
-from dynamokv.api.sessions.scheduler import LoopScheduler, Scheduler
-from dynamokv.errors import (
-    ClosedDuringWrite,
-    ClosedError,
-    DynamoKVError,
-    ForkedError,
-    ReadFailed,
-    UsageError,
+from dynamokv import forks
+from dynamokv.api.sessions.access import BlockingAccess, ViewAccess
+from dynamokv.api.sessions.application_loop import ApplicationLoop, running_loop
+from dynamokv.api.sessions.opener import Life, Opener
+from dynamokv.api.sessions.requests import (
+    STUCK,
+    VIEW_SECONDS,
+    before_sending,
+    call_all_on,
+    closed_error,
+    local_replies,
+    local_reply,
 )
-from dynamokv.protocol.coordinator.batch import group
+from dynamokv.api.sessions.scheduler import LoopScheduler, Scheduler
+from dynamokv.errors import ClosedError, DynamoKVError, ForkedError, ReadFailed, UsageError
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.runtime import switch_interval
-from dynamokv.runtime.direct import DirectRuntime, Unfinished
+from dynamokv.runtime.greenlets import is_patched
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.owners import Process
-from dynamokv.runtime.thread import CLOSED, LoopThread, ThreadFuture
+from dynamokv.runtime.thread import CLOSED, LoopThread
 from dynamokv.threads import check_may_wait
 from dynamokv.wire import messages as m
-from dynamokv.wire.schema import is_repeated_write, is_write
-
-if TYPE_CHECKING:
-    from dynamokv.runtime.startup.joining import Joining
 
 T = TypeVar("T")
 
-ANSWER_GRACE_SECONDS = 2.0
-"""The loop answers every request by its deadline. A waiting thread allows this much more, and
-then reports that the loop is blocked."""
-
-VIEW_SECONDS = 5.0
-"""The same for status, metrics and ring, which the loop answers at once."""
-
-STUCK = "this process's event loop did not answer: is other code blocking it, or holding the GIL?"
-
-
-_pid = os.getpid()
-"""The process id, cached because each call checks it, and ``os.getpid`` is a system call."""
-
-
-def _note_fork() -> None:
-    global _pid
-    _pid = os.getpid()
-
-
-os.register_at_fork(after_in_child=_note_fork)
-
-
-class Feed(Protocol):
-    """A watch or a subscription."""
-
-    def _stop(self) -> None:
-        """Give the callers that wait a ``ClosedError``. Any thread may call."""
-
-
-class Access(abc.ABC):
-    """Access of the API classes to their process. ``Session`` runs it on an event loop, the
-    simulator (``testing``) in virtual time."""
-
-    @property
-    @abc.abstractmethod
-    def opened(self) -> bool:
-        """Whether the process is open."""
-
-    @property
-    def connection(self) -> object:
-        """The session that serves this access. Handles that share it take turns in their atomic
-        updates."""
-        return self
-
-    @abc.abstractmethod
-    def running(self) -> Process:
-        """The running process. Raises a ``HandleError`` if it is not open."""
-
-    @abc.abstractmethod
-    def scheduler(self) -> Scheduler:
-        """What runs the leases of the process. Raises as ``running`` does."""
-
-    def parts(self) -> dict[type[Any], Any]:
-        """``Scheduler.parts``, for any thread; none while the process is not open."""
-        return self.scheduler().parts
-
-    def read_here(self, name: bytes) -> bytes | None:
-        """The record in this process's own replica, ``b""`` for none. ``None`` if this process does
-        not own the key, or cannot read it. Any thread may call."""
-        return self.running().state.read_here(name)
-
-    def group(self, names: list[bytes], sizes: list[int], *, writes: bool) -> list[list[int]]:
-        """The positions of the names, grouped by the members that can serve them together. Any
-        thread may call."""
-        return group(self.running().state, names, sizes, writes=writes)
-
-    async def request(self, message: Any) -> Any:
-        """Run one request. If it is cancelled, its reply is dropped."""
-        return (await self.requests([message]))[0]
-
-    async def requests(self, messages: list[Any]) -> list[Any]:
-        """Run requests concurrently. When all are done, the first error is raised."""
-        raise NotImplementedError("this session is blocking, and cannot be awaited")
-
-    async def connect(self) -> None:
-        """Open the process for a task, if a call may do that. Raises as ``running`` does."""
-        self.running()
-
-    def tie(self, feed: Feed) -> None:  # noqa: B027
-        """Stop a feed when this handle closes, even if its connection stays open. Raises
-        ``ClosedError`` if that has happened."""
-
-    def for_threads(self) -> Access:
-        """The access of the blocking view of an asyncio handle."""
-        raise NotImplementedError("only asyncio handles have a blocking view")
-
-    def call(self, message: Any) -> Any:
-        """Run one request and wait for it."""
-        return self.call_all([message])[0]
-
-    @abc.abstractmethod
-    def call_all(self, messages: list[Any]) -> list[Any]:
-        """Run requests concurrently, and wait for all of them."""
-
-
-class ViewAccess(Access):
-    """Access of the blocking view of an asyncio handle. It refuses calls on the event loop."""
-
-    @abc.abstractmethod
-    def await_on_loop(
-        self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None
-    ) -> T:
-        """Run a coroutine function of the handle, and wait for its result. Raises ``TimeoutError``
-        after ``seconds``."""
-
-
-class BlockingAccess(Access):
-    """Access of a blocking handle to a real process, whose event loop runs on another thread."""
-
-    @abc.abstractmethod
-    def running(self) -> Runtime:
-        """The runtime. Raises a ``HandleError`` if it cannot be used."""
-
-    @abc.abstractmethod
-    def view(self, function: Callable[..., T], *arguments: Any) -> T:
-        """Call a function with the runtime on its loop, and wait for the result."""
-
-    @abc.abstractmethod
-    def run(self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
-        """Run a coroutine function with the runtime on its loop, and wait for the result."""
+HITS_IN_A_ROW: Final = 32
+"""After so many reads of the table, a task or a greenlet lets the others run. One of them may be
+the member, which has to renew its leases."""
 
 
 class Session(BlockingAccess):
     """The session of a real process.
 
     Args:
-        opener: opens the process.
+        open_runtime: opens the process.
         hint: what to do if it was not opened.
         again: opens it again after it has lost its place in the ring. None: it stays as it is.
         switch_interval: Python's switch interval is lowered to this while the session is open.
 
     Attributes:
         thread: runs the event loop for the blocking API; None for the asyncio API.
-        join: the join that ``open_soon`` has begun, also after its end.
-        startup_wait: seconds after which ``start`` leaves the join to the background; None: never.
+        opener: opens it in the background, after ``begin`` or ``start_in_background``.
         loop: the event loop that it is opened on; None while that is not known.
         opens_at_first_call: whether a call of the blocking view opens it.
     """
 
     def __init__(
         self,
-        opener: Callable[[], Coroutine[Any, Any, Runtime]],
+        open_runtime: Callable[[], Coroutine[Any, Any, Runtime]],
         hint: str,
         again: Callable[[Runtime], Coroutine[Any, Any, Runtime]] | None = None,
         *,
         switch_interval: float | None = None,
     ) -> None:
         self.thread: LoopThread | None = None
-        self.join: Joining | None = None
-        self.startup_wait: float | None = None
+        self.opener = Opener()
         self._switch_interval = switch_interval
         self.loop: ApplicationLoop | None = None
         self.opens_at_first_call = False
-        self._opener = opener
+        self._open_runtime = open_runtime
         self.hint = hint
         self._again = again
         self._rejoining: asyncio.Task[None] | None = None
-        self._pid = _pid
+        self._origin = forks.origin()
         self._runtime: Runtime | None = None
         self._scheduler: LoopScheduler | None = None
         self._opening: asyncio.Lock | None = None
         self._opener_task: asyncio.Task[Runtime] | None = None
         self._closing_task: asyncio.Task[None] | None = None
         self._closed = False
+        self._shares_thread = True
+        self._hits = 0
 
     # --- life -------------------------------------------------------------------------------------
 
@@ -219,40 +100,58 @@ class Session(BlockingAccess):
         return self._runtime is not None
 
     @property
-    def is_closed(self) -> bool:
-        return self._closed
+    def life(self) -> Life:
+        """Its state. One that has not begun to open before a fork belongs to the child as well."""
+        if self._closed:
+            return Life.CLOSED
+        life = self.opener.life if self._runtime is None else Life.OPEN
+        return Life.INHERITED if self._origin.is_parent and life is not Life.NEW else life
 
     @property
-    def is_of_parent(self) -> bool:
-        """Whether it was opened, or began to join, before a fork."""
-        return _pid != self._pid and (self._runtime is not None or self._is_joining)
+    def joining(self) -> Opener | None:
+        """The opener, from its beginning until it has succeeded or the session is closed."""
+        return self.opener if self.life in (Life.OPENING, Life.JOINING, Life.FAILED) else None
 
-    @property
-    def _is_joining(self) -> bool:
-        return self.join is not None and self._runtime is None and not self._closed
+    def begin(self, thread_name: str) -> None:
+        """Begin to open on a thread of its own, for the blocking API. The caller has to ``end`` the
+        session if this raises."""
+        self.thread = LoopThread(thread_name)
+        self._shares_thread = is_patched()
+        _started.add(self)
+        self.thread.post(self.opener.begin, self.open, self._on_failed)
 
-    @property
-    def joining(self) -> Joining | None:
-        """The background join of this process, unless it has succeeded or was closed."""
-        return self.join if self._is_joining and _pid == self._pid else None
+    def _on_failed(self) -> None:
+        """End the thread, because there may be no caller that waits."""
+        self.end()
+        _started.discard(self)
 
     def start(self, thread_name: str) -> None:
-        """Open on a thread of its own, for the blocking API."""
-        self.thread = thread = LoopThread(thread_name)
+        """``begin``, and wait for the opener."""
+        check_may_wait()
         try:
-            wait = self.startup_wait
-            thread.run(self.open if wait is None else partial(self.open_soon, wait))
-            _started.add(self)
+            self.begin(thread_name)
+            self.opener.wait()
         except BaseException:
             # If a signal handler interrupted the call at its end, the session may be open.
-            thread.end(self.close)
+            self.end()
+            raise
+
+    async def start_in_background(self) -> None:
+        """``start`` on the running loop."""
+        self.note_loop()
+        self._origin = forks.origin()
+        self.opener.begin(self.open)
+        try:
+            await self.opener.wait_async()
+        except BaseException:
+            await self.close()
             raise
 
     def end(self) -> None:
-        """Close what ``start`` has opened. A forked child has nothing to close."""
+        """Close what ``begin`` has opened. A forked child has nothing to close."""
         thread = self.thread
         if thread is not None and thread.alive:
-            thread.end(self.close)
+            thread.end(self.close, self._runtime.before_close_seconds if self._runtime else 0.0)
         if thread is None or not thread.alive:
             # Otherwise it is still closing, and the end of the interpreter waits for that.
             _started.discard(self)
@@ -261,22 +160,26 @@ class Session(BlockingAccess):
         """The runtime. Raises ``ForkedError`` or ``ClosedError`` if it cannot be used, and
         ``Unavailable`` during a background join."""
         runtime = self._runtime  # read once, because the loop's thread may close it
-        if runtime is not None and _pid == self._pid:
+        if runtime is not None and not self._origin.is_parent:
             return runtime
-        if self.is_of_parent:
+        if self.life is Life.INHERITED:
             raise ForkedError(
                 "this handle was opened before fork(), and threads and sockets do not survive a "
                 "fork: open a new one in the child (with gunicorn --preload: in post_fork; with "
-                "multiprocessing: use 'spawn', or open it there)"
+                "uWSGI: add --lazy-apps; with multiprocessing: use 'spawn', or open it there)"
             )
-        if self.join is not None and not self._closed:
-            raise self.join.refusal()
+        if self.joining is not None:
+            raise self.opener.refusal()
         raise ClosedError(CLOSED if self._closed else self.hint)
 
     def scheduler(self) -> Scheduler:
         # The usual case is tested inline: this is all that a hit of a local copy asks its handle.
         runtime = self._runtime
-        if runtime is None or _pid != self._pid or not (self.thread or runtime.calls.runs_here()):
+        if (
+            runtime is None
+            or self._origin.is_parent
+            or not (self.thread or runtime.calls.runs_here())
+        ):
             _ = self.here() if self.thread is None else self.running()
         assert self._scheduler is not None
         return self._scheduler
@@ -284,11 +187,28 @@ class Session(BlockingAccess):
     def parts(self) -> dict[type[Any], Any]:
         return {} if self._scheduler is None else self._scheduler.parts
 
+    def copy_of(self, name: bytes) -> bytes | None:
+        runtime = self._runtime
+        if runtime is None or (table := runtime.table) is None or self._origin.is_parent:
+            return None
+        if not self._shares_thread:
+            return table.get(name)
+        self._hits = hits = (self._hits + 1) % HITS_IN_A_ROW
+        return table.get(name) if hits and (self.thread or runtime.calls.runs_here()) else None
+
+    def copy_for_others(self, name: bytes) -> bytes | None:
+        """``copy_of`` for the callers of a view, which may be tasks or greenlets."""
+        runtime = self._runtime
+        if runtime is None or (table := runtime.table) is None or self._origin.is_parent:
+            return None
+        self._hits = hits = (self._hits + 1) % HITS_IN_A_ROW
+        return table.get(name) if hits else None
+
     def serves_this_thread(self) -> bool:
         """Whether it is open, and its event loop runs on another thread. This takes no system call,
         so it is quick enough for a hit of a local copy."""
         runtime = self._runtime
-        if runtime is None or _pid != self._pid:
+        if runtime is None or self._origin.is_parent:
             return False
         return runtime.loop.is_running() and not runtime.calls.runs_here()
 
@@ -318,28 +238,19 @@ class Session(BlockingAccess):
         session is closed meanwhile."""
         if self._closed or self._runtime is not None:
             return self.running()
-        if self._opening is None or _pid != self._pid:
-            # A handle that was created but not opened before a fork belongs to the child as well.
-            self._opening, self._pid = asyncio.Lock(), _pid
+        if self._opening is None or self._origin.is_inherited:
+            self._opening, self._origin = asyncio.Lock(), forks.origin()
         async with self._opening:
             if self._runtime is None and not self._closed:
                 self.note_loop()
-                await self._run(self._opener())
+                await self._run(self._open_runtime())
         return self.running()
 
-    async def open_soon(self, seconds: float | None) -> None:
-        """Begin to open the runtime, and wait at most ``seconds``. Raises errors of that time."""
-        from dynamokv.runtime.startup.joining import (
-            Joining,  # a client need not load a member's modules
-        )
+    async def connect(self) -> None:
+        _ = await self.open() if self.opens_at_first_call else self.running()
 
-        self.note_loop()
-        self.join, self._pid = Joining(self.open), _pid
-        try:
-            await self.join.wait(seconds)
-        except BaseException:
-            await self.close()
-            raise
+    def open_soon(self) -> Opener:
+        return self.for_threads().open_soon()
 
     async def _run(self, opener: Coroutine[Any, Any, Runtime]) -> None:
         """Take the runtime that this opens, unless the session is closed meanwhile."""
@@ -359,7 +270,7 @@ class Session(BlockingAccess):
             self._scheduler.runtime = runtime
             self._runtime = runtime  # after the scheduler, because other threads read it
             if self._again is not None:
-                self._runtime.on_place_lost = self._on_place_lost
+                runtime.when_place_is_lost(self._on_place_lost)
         finally:
             self._opener_task = None
 
@@ -376,11 +287,10 @@ class Session(BlockingAccess):
     async def close(self) -> None:
         """Close, even if the session is just being opened. Every call returns when all is closed. A
         forked child has nothing to close."""
-        if self.is_of_parent:
+        if self.life is Life.INHERITED:
             return
-        joining, self._closed = self.joining, True
-        if joining is not None:
-            await joining.stop()
+        self._closed = True
+        await self.opener.stop()
         if self._opener_task is not None and not self._opener_task.cancelling():
             # Cancel only once: a second time would interrupt its clean-up.
             self._opener_task.cancel()
@@ -407,6 +317,8 @@ class Session(BlockingAccess):
         try:
             if self._scheduler is not None:
                 await self._scheduler.drain()
+            if runtime.before_close is not None:
+                await runtime.before_close()
         finally:
             switch_interval.restore(self)
             await runtime.close()
@@ -415,11 +327,11 @@ class Session(BlockingAccess):
 
     async def request(self, message: Any) -> Any:
         runtime = self._runtime
-        if runtime is None or _pid != self._pid or not runtime.calls.runs_here():
-            try:
-                runtime = self.here()
-            except ClosedError as error:
-                raise closed_error(error, [message], []) from None
+        if runtime is None or self._origin.is_parent or not runtime.calls.runs_here():
+            runtime = before_sending([message], self.here)
+        if runtime.table is not None and (reply := local_reply(runtime, message)) is not None:
+            await asyncio.sleep(0)
+            return reply
         future: asyncio.Future[m.Message] = runtime.loop.create_future()
         ticket = runtime.calls.submit(message, future)
         try:
@@ -431,10 +343,10 @@ class Session(BlockingAccess):
             raise closed_error(error, [message], [ticket]) from None
 
     async def requests(self, messages: list[Any]) -> list[Any]:
-        try:
-            runtime = self.here()
-        except ClosedError as error:
-            raise closed_error(error, messages, []) from None
+        runtime = before_sending(messages, self.here)
+        if (local := local_replies(runtime, messages)) is not None:
+            await asyncio.sleep(0)
+            return local
         futures: list[asyncio.Future[m.Message]] = [runtime.loop.create_future() for _ in messages]
         tickets = [runtime.calls.submit(*pair) for pair in zip(messages, futures, strict=True)]
         try:
@@ -462,33 +374,29 @@ class Session(BlockingAccess):
     # --- from another thread ----------------------------------------------------------------------
 
     def call_all(self, messages: list[Any]) -> list[Any]:
-        try:
-            runtime, thread = self.running(), self.thread
-        except ClosedError as error:
-            raise closed_error(error, messages, []) from None
+        runtime, thread = before_sending(messages, self.running), self.thread
         assert thread is not None, "only blocking handles call from other threads"
         check_may_wait()
         return call_all_on(thread, runtime, messages)
 
     def view(self, function: Callable[..., T], *arguments: Any) -> T:
-        runtime, thread = self.running(), self.thread
-        assert thread is not None, "only blocking handles call from other threads"
-        try:
-            return thread.call(function, runtime, *arguments, seconds=VIEW_SECONDS)
-        except TimeoutError:
-            raise ReadFailed(1, 0, (), STUCK) from None
+        return self._view(function, self.running(), *arguments)
 
     def view_join(self, function: Callable[..., T], *arguments: Any) -> T | None:
-        """``view`` with the background join in place of the runtime. None if there is none."""
-        if self.joining is None or self.thread is None:
-            return None
+        """``view`` with the opener in place of the runtime. None unless the session is joining."""
 
-        def look() -> T | None:
-            return None if self.joining is None else function(self.joining, *arguments)
+        def view() -> T | None:
+            return None if self.joining is None else function(self.opener, *arguments)
 
+        return None if self.joining is None else self._view(view)
+
+    def _view(self, function: Callable[..., T], *arguments: Any) -> T:
+        if self.thread is None:  # an asyncio handle, whose callers are on the loop
+            return function(*arguments)
         try:
-            return self.thread.call(look, seconds=VIEW_SECONDS)
-        except TimeoutError:
+            return self.thread.call(function, *arguments, seconds=VIEW_SECONDS)
+        except TimeoutError as error:
+            raise_interrupt(error)
             raise ReadFailed(1, 0, (), STUCK) from None
 
     def run(self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
@@ -510,63 +418,6 @@ def _end_started() -> None:
         # A session that fails to close must not keep the others open.
         with contextlib.suppress(DynamoKVError):
             session.end()
-
-
-def call_all_on(
-    loop: LoopThread | ApplicationLoop, runtime: Runtime, messages: list[Any]
-) -> list[Any]:
-    """Run requests for a thread other than the loop's, and wait for all of them. A single request
-    takes the runtime's direct way, if there is one, as far as that leads."""
-    unfinished = None
-    if isinstance(runtime, DirectRuntime) and len(messages) == 1:
-        reply = runtime.call_directly(messages[0])
-        if not isinstance(reply, Unfinished):
-            return [reply]
-        unfinished, messages = reply, [reply.request]
-    thread_futures = [ThreadFuture() for _ in messages]
-    try:
-        if unfinished is None:
-            loop.post(_submit_all, runtime, messages, thread_futures)
-        else:
-            loop.post(cast("DirectRuntime", runtime).resume, unfinished, thread_futures[0])
-        return [
-            loop.wait(thread_future, message.budget_ms / 1000 + ANSWER_GRACE_SECONDS)
-            for message, thread_future in zip(messages, thread_futures, strict=True)
-        ]
-    except BaseException as error:
-        # If the session was closed meanwhile, there is nothing to forget.
-        with contextlib.suppress(ClosedError):
-            if isinstance(runtime, DirectRuntime):
-                runtime.note_interrupt(thread_futures)
-                loop.post(runtime.forget, thread_futures)
-            else:
-                loop.post(_forget_all, runtime, thread_futures)
-        if isinstance(error, ClosedError):
-            is_sent = unfinished is not None and unfinished.is_sent
-            started = [is_sent or it.ticket for it in thread_futures]
-            raise closed_error(error, messages, started) from None
-        if type(error) is TimeoutError:
-            raise error_without_answer(messages, STUCK) from None
-        raise
-
-
-def closed_error(error: ClosedError, messages: list[Any], tickets: list[int]) -> ClosedError:
-    """The error for requests whose handle was closed. Only those with a ticket were started,
-    but a stopped loop may start the others later."""
-    started = messages if isinstance(error, LoopStopped) else compress(messages, tickets)
-    if any(map(is_write, started)) or any(map(is_repeated_write, messages)):
-        return ClosedDuringWrite(1, 0, (), str(error))
-    return error
-
-
-def _submit_all(runtime: Runtime, messages: list[Any], thread_futures: list[ThreadFuture]) -> None:
-    for message, thread_future in zip(messages, thread_futures, strict=True):
-        thread_future.ticket = runtime.calls.submit(message, thread_future)
-
-
-def _forget_all(runtime: Runtime, thread_futures: list[ThreadFuture]) -> None:
-    for thread_future in thread_futures:
-        runtime.calls.forget(thread_future.ticket)
 
 
 NO_LOOP: Final = (
@@ -601,11 +452,12 @@ class ViewSession(ViewAccess):
             self._loop()
         return self._session.scheduler_for_threads()
 
+    def copy_of(self, name: bytes) -> bytes | None:
+        session = self._session
+        return session.copy_for_others(name) if session.serves_this_thread() else None
+
     def call_all(self, messages: list[Any]) -> list[Any]:
-        try:
-            loop, runtime = self._loop(), self._session.running()
-        except ClosedError as error:
-            raise closed_error(error, messages, []) from None
+        loop, runtime = before_sending(messages, lambda: (self._loop(), self._session.running()))
         check_may_wait()
         return call_all_on(loop, runtime, messages)
 
@@ -614,14 +466,25 @@ class ViewSession(ViewAccess):
     ) -> T:
         return self._loop().run(function, seconds)
 
+    async def connect(self) -> None:
+        await self.open_soon().wait_async()
+
+    def open_soon(self) -> Opener:
+        opener = Opener()
+        self._known_loop().post(opener.begin, self._session.connect)
+        return opener
+
+    def _known_loop(self) -> ApplicationLoop:
+        session = self._session
+        if session.life in (Life.CLOSED, Life.INHERITED):
+            session.running()  # raises the reason
+        if session.loop is None:
+            raise UsageError(NO_LOOP) if session.opens_at_first_call else ClosedError(session.hint)
+        return session.loop
+
     def _loop(self) -> ApplicationLoop:
         """The loop, once it is known that this thread can wait for it. A client connects first."""
-        session = self._session
-        if session.is_closed or session.is_of_parent:
-            session.running()  # raises the reason
-        loop = session.loop
-        if loop is None:
-            raise UsageError(NO_LOOP) if session.opens_at_first_call else ClosedError(session.hint)
+        loop, session = self._known_loop(), self._session
         loop.check()
         if session.opens_at_first_call and not session.opened:
             loop.run(session.open, None)

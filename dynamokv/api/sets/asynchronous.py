@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Hashable
+from functools import partial
 from typing import Any, overload
 
+from dynamokv.api import waiting
 from dynamokv.api.atomic.calls import AsyncRun
-from dynamokv.api.atomic.turns import run_steps_async
-from dynamokv.api.blocking import Bucket
 from dynamokv.api.calls import Key, Level, Scope
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 from dynamokv.api.sets import calls
 from dynamokv.api.sets.blocking import SetBucket
 from dynamokv.durations import Duration
@@ -32,7 +32,7 @@ class AsyncSetBucket(Handle):
         """A blocking version of this object, for ``def`` handlers and other threads: call its
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         view = self._session.for_threads()
-        return SetBucket(Bucket(view, self._scope)._run, self._scope, view)
+        return SetBucket(partial(waiting.run, view), self._scope, view)
 
     async def get(
         self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
@@ -66,7 +66,7 @@ class AsyncSetBucket(Handle):
             ReadFailed, Unavailable, Overloaded, UsageError: nothing was added.
         """
         with calls.Change(self._scope, key, items, (), ttl, consistency, timeout) as change:
-            await run_steps_async(change.in_turn(self._session), self._run, self._session)
+            await self._run(change.in_turn(self._session))
 
     async def discard(
         self,
@@ -79,7 +79,7 @@ class AsyncSetBucket(Handle):
         """Remove items from the set ``key``. A missing item is not an error, and an item that is
         added concurrently stays. Options and errors are those of ``add``."""
         with calls.Change(self._scope, key, (), items, ttl, consistency, timeout) as change:
-            await run_steps_async(change.in_turn(self._session), self._run, self._session)
+            await self._run(change.in_turn(self._session))
 
     async def delete(
         self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
@@ -87,7 +87,7 @@ class AsyncSetBucket(Handle):
         """Remove all items from the set ``key``. A missing key is not an error, and items that are
         added concurrently stay. Options and errors are those of ``add``."""
         with calls.Change(self._scope, key, (), None, None, consistency, timeout) as change:
-            await run_steps_async(change.in_turn(self._session), self._run, self._session)
+            await self._run(change.in_turn(self._session))
 
     @overload
     def keys(self, prefix: str = "", *, after: Key | None = None) -> AsyncIterator[str]: ...

@@ -6,12 +6,12 @@ from collections.abc import Hashable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, overload
 
+from dynamokv.api import waiting
 from dynamokv.api.atomic.calls import Run
-from dynamokv.api.atomic.turns import run_steps
 from dynamokv.api.calls import Key, Level, Scope
 from dynamokv.api.handles import Handle
 from dynamokv.api.listing import Pages
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 from dynamokv.durations import Duration
 
 if TYPE_CHECKING:
@@ -33,11 +33,11 @@ class SetBucket(Handle):
     def asyncio(self) -> AsyncSetBucket:
         """An asyncio version of this object, which shares its connection. Its calls can be awaited
         on any event loop, and never block that loop."""
-        from dynamokv.api.sessions.any_loop import for_tasks, run_call
+        from dynamokv.api.sessions.any_loop import for_tasks
         from dynamokv.api.sets.asynchronous import AsyncSetBucket
 
         view = for_tasks(self._session)
-        return AsyncSetBucket(partial(run_call, view), self._scope, view)
+        return AsyncSetBucket(partial(waiting.run_async, view), self._scope, view)
 
     # --- generated: edit asynchronous.py ----------------------------------------------------------
 
@@ -73,7 +73,7 @@ class SetBucket(Handle):
             ReadFailed, Unavailable, Overloaded, UsageError: nothing was added.
         """
         with calls.Change(self._scope, key, items, (), ttl, consistency, timeout) as change:
-            run_steps(change.in_turn(self._session), self._run, self._session)
+            self._run(change.in_turn(self._session))
 
     def discard(
         self,
@@ -86,7 +86,7 @@ class SetBucket(Handle):
         """Remove items from the set ``key``. A missing item is not an error, and an item that is
         added concurrently stays. Options and errors are those of ``add``."""
         with calls.Change(self._scope, key, (), items, ttl, consistency, timeout) as change:
-            run_steps(change.in_turn(self._session), self._run, self._session)
+            self._run(change.in_turn(self._session))
 
     def delete(
         self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
@@ -94,7 +94,7 @@ class SetBucket(Handle):
         """Remove all items from the set ``key``. A missing key is not an error, and items that are
         added concurrently stay. Options and errors are those of ``add``."""
         with calls.Change(self._scope, key, (), None, None, consistency, timeout) as change:
-            run_steps(change.in_turn(self._session), self._run, self._session)
+            self._run(change.in_turn(self._session))
 
     @overload
     def keys(self, prefix: str = "", *, after: Key | None = None) -> Iterator[str]: ...

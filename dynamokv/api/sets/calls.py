@@ -14,8 +14,9 @@ Rules:
       old that it was collected.
     - The changes of one handle to one key take turns, because each sibling is a whole set. A write
       includes the changes that wait (group commit).
-    - If that write fails or its caller is cancelled, the next caller sends the same request again.
-      Its add has one id, so it counts once. Any caller that gives up then raises ``Indeterminate``.
+    - If that write fails or its caller is cancelled, the next caller reads the set. It sends the
+      same request again only if the set would still list the id of its add, and does not. Any
+      caller that gives up then raises ``Indeterminate``.
 """
 
 from __future__ import annotations
@@ -26,18 +27,19 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from math import ceil
 from typing import Any, Final, Self
 
-from dynamokv import errors, limits
+from dynamokv import errors, forks, limits
 from dynamokv.api import calls
-from dynamokv.api.atomic.turns import TURN_SECONDS, Steps, Turn, Wait
+from dynamokv.api.atomic.turns import TURN_SECONDS, ForTurn, Turn
 from dynamokv.api.calls import Call, Key, Level, Scope
 from dynamokv.api.listing import Pages
 from dynamokv.api.record_reads import read_records
 from dynamokv.api.replies import error_of, receipt_in
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 from dynamokv.api.sets import stored
 from dynamokv.api.values import decode_value, encode_value
-from dynamokv.causality.add_wins_set import SetState
+from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX, SetState
 from dynamokv.durations import Duration
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.ports import Serializer
 from dynamokv.wire import messages as m
 from dynamokv.wire.context import token_of
@@ -54,16 +56,21 @@ LONG_AGO_MS: Final = 1
 
 _SEVERAL_ITEMS: Final = "pass several items as add(key, *items) or discard(key, *items)"
 
+_IN_DOUBT: Final = (
+    "the change is part of a write that got no answer, and the set does not show whether that "
+    "write was applied"
+)
+
+_NOT_APPLIED: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.OVERLOADED, m.FailedCode.RATE_LIMITED)
+
 _sharing = threading.RLock()
 """Held while changes become part of a write. Reentrant, for calls of signal handlers."""
 
 
-def _note_fork() -> None:
+@forks.in_child
+def _forget_parent() -> None:
     global _sharing
     _sharing = threading.RLock()
-
-
-os.register_at_fork(after_in_child=_note_fork)
 
 
 def get(
@@ -102,7 +109,8 @@ def encode_items(items: Iterable[Any], serializer: Serializer) -> dict[Hashable,
         back = decode_value(data, serializer)
         try:
             is_same = {back} == {item} and back == item  # NaN is not
-        except TypeError:
+        except TypeError as error:
+            raise_interrupt(error)
             is_same = False
         if not is_same:
             raise errors.SerializationError(
@@ -116,12 +124,16 @@ class _Put:
     """The put of one or more changes. Each of their callers may send it.
 
     Attributes:
+        recent: the id of its add and those of the adds before it; empty if it adds nothing.
+        uncertain: how many times it was sent, and may have been applied.
         is_done: it was acknowledged.
         is_refused: the key has too many siblings for it.
     """
 
-    def __init__(self, request: m.PutRequest) -> None:
+    def __init__(self, request: m.PutRequest, recent: list[bytes]) -> None:
         self.request = request
+        self.recent = recent
+        self.uncertain = 0
         self.is_done = self.is_refused = False
 
 
@@ -183,14 +195,14 @@ class Change:
             if not isinstance(error, errors.Indeterminate):
                 raise errors.Indeterminate(1, 0, (), detail) from error
 
-    def in_turn(self, session: Access) -> Steps:
+    def in_turn(self, session: Access) -> Call[None]:
         """``run``, after the earlier changes of this key through the same connection, or as a part
         of their write."""
         turn = _Turn(session.connection, self._name, self)
         try:
             turn.enter()
             yield from self._wait_for(turn)
-            yield self.run(turn.others)
+            yield from self.run(turn.others)
         finally:
             turn.leave()
 
@@ -204,20 +216,50 @@ class Change:
             if put is None or put.is_refused:
                 # Before the read, which has to see all that was acknowledged before they began.
                 others = waiting()
-                level = self._options.level
-                reply = yield m.GetRequest(0, 0, self._budget_ms(), level, True, [self._name])
-                if type(reply) is not m.GetDone:
-                    raise error_of(reply)
-                if not reply.records[0] and not self._added:
+                record, seal = yield from self._read()
+                if not record and not self._added:
                     return
-                self._prepare(reply.records[0], reply.seals[0], others)
+                self._prepare(record, seal, others)
                 continue
-            reply = yield put.request._replace(budget_ms=self._budget_ms())
-            if type(reply) is m.PutDone and reply.errors == [m.PutError.SIBLINGS]:
-                put.is_refused = True
-            else:
-                receipt_in(reply, 0.0)  # raises for a failure
-                put.is_done = True
+            if put.uncertain and put.recent:
+                self._look_up(put, *(yield from self._read()))
+            yield from self._send(put)
+
+    def _read(self) -> Call[tuple[bytes, bytes]]:
+        """The record of the key, and the checksum of its context."""
+        reply = yield m.GetRequest(0, 0, self._budget_ms(), self._options.level, True, [self._name])
+        if type(reply) is not m.GetDone:
+            raise error_of(reply)
+        return reply.records[0], reply.seals[0]
+
+    def _look_up(self, put: _Put, record: bytes, seal: bytes) -> None:
+        """Make sure that a put whose outcome is unknown does not add its items a second time."""
+        found, ids = _set_of(self._scope, self._key, record), put.recent
+        recent = found.state.recent
+        if put.is_done or put.is_refused or not ids:
+            return  # another caller has learnt more meanwhile
+        if ids[0] in recent or ids[0] in found.state.adds:
+            # It may be on one replica only, so the set is written as it is now.
+            put.request, put.recent = self._write(found, token_of(record, seal), []).request, []
+        elif len(recent) == RECENT_ADDS_MAX and not {*recent[:-1]} <= {*ids}:
+            raise errors.Indeterminate(1, 0, (), _IN_DOUBT)
+
+    def _send(self, put: _Put) -> Call[None]:
+        request = put.request._replace(budget_ms=self._budget_ms())
+        with _sharing:
+            if put.is_done or put.is_refused:
+                return
+            put.uncertain += 1
+        reply = yield request
+        is_refused = type(reply) is m.PutDone and reply.errors == [m.PutError.SIBLINGS]
+        with _sharing:
+            put.uncertain -= is_refused or (type(reply) is m.Failed and reply.code in _NOT_APPLIED)
+            put.is_refused = is_refused and not put.uncertain
+        if not is_refused:
+            receipt_in(reply, 0.0)  # raises for a failure
+            put.is_done = True
+        elif not (put.is_refused or put.is_done):
+            raise errors.Indeterminate(1, 0, (), _IN_DOUBT)
 
     @property
     def _is_written(self) -> bool:
@@ -228,13 +270,13 @@ class Change:
         put = self._put
         return not self._has_ended and (put is None or (put.is_refused and not put.is_done))
 
-    def _wait_for(self, turn: Turn) -> Steps:
+    def _wait_for(self, turn: Turn) -> Call[None]:
         """A caller that keeps the others waiting loses its turn, as for atomic keys."""
         while (ahead := turn.ahead) is not None and not self._is_written:
             waited = 0.0
             while turn.ahead is ahead and waited < TURN_SECONDS:
                 seconds = min(TURN_SECONDS, self._seconds_left() / 2)
-                yield Wait(seconds, turn)
+                yield ForTurn(turn, seconds)
                 waited += seconds
             if turn.ahead is ahead:
                 ahead.leave()
@@ -246,7 +288,7 @@ class Change:
         while self._needs_write:
             changes = [change for change in changes if change._needs_write]
             try:
-                put = _Put(self._write(found, context, changes))
+                put = self._write(found, context, changes)
             except errors.ValueTooLarge:
                 if len(changes) == 1:
                     raise
@@ -263,15 +305,17 @@ class Change:
         is_alike = (ours.ttl_ms, ours.level) == (theirs.ttl_ms, theirs.level)
         return is_alike and self._scope.serializer is other._scope.serializer
 
-    def _write(self, found: stored.Found, context: bytes, changes: list[Change]) -> m.PutRequest:
+    def _write(self, found: stored.Found, context: bytes, changes: list[Change]) -> _Put:
         after = self._applied(found.state, changes)
         value, options = stored.encode(after), self._options
-        self._check_size(len(value), grows=any(change._added for change in changes))
+        grows = any(change._added for change in changes)
+        self._check_size(len(value), grows=grows)
         if not after.adds:
             options = options._replace(ttl_ms=0, expires_ms=LONG_AGO_MS)
         elif not options.ttl_ms:
             options = options._replace(expires_ms=found.expires_ms)
-        return options.request([self._name], [value], [context])
+        recent = after.recent if grows else []
+        return _Put(options.request([self._name], [value], [context]), recent)
 
     def _applied(self, state: SetState, changes: list[Change]) -> SetState:
         """The state after these changes. They are concurrent, so their adds win."""
@@ -337,6 +381,7 @@ def _distinct(items: Iterable[Any]) -> dict[Hashable, None]:
     try:
         distinct = dict.fromkeys(items)
     except TypeError as error:
+        raise_interrupt(error)
         raise errors.UsageError(
             f"the items of a set must be hashable ({error}): use a tuple instead of a list or a "
             f"dict, and {_SEVERAL_ITEMS}"

@@ -18,6 +18,7 @@ from dynamokv.causality.add_wins_set import Add, SetState, merge
 from dynamokv.causality.vector_clock import EMPTY, Dot, Version
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import SerializationError
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.wire import record as records
 
 ID_BYTES: Final = 8
@@ -76,6 +77,7 @@ def decode(version: Version) -> SetState:
     try:
         seen, recent, adds = _checked(version.value)
     except (cbor2.CBORError, TypeError, ValueError) as error:
+        raise_interrupt(error)
         raise SerializationError(
             f"a stored set of {len(version.value):,} bytes is malformed: {error}; delete its key "
             "with kv.bucket(name).delete(key)"

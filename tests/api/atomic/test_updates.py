@@ -114,8 +114,13 @@ def test_update_ends_at_its_timeout_and_backs_off_while_others_win(simulated, fa
     """The timeout began anew with each attempt, and there was no pause between them."""
     other, clock, times = simulated[2].atomic(), face.store._scope.clock, []
 
-    pauses, wait = [], atomic_updates.Wait
-    monkeypatch.setattr(atomic_updates, "Wait", lambda *it: pauses.append(it[0]) or wait(*it))
+    pauses, backoff = [], atomic_updates._Attempts._backoff
+
+    def noted(*arguments):
+        pauses.append(backoff(*arguments))
+        return pauses[-1]
+
+    monkeypatch.setattr(atomic_updates._Attempts, "_backoff", noted)
 
     def beaten(value):
         times.append(clock.monotonic())

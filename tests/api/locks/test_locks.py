@@ -17,6 +17,7 @@ import pytest
 
 import dynamokv
 from dynamokv import ClosedError, ForkedError, InvalidKey, JoinTimeout, UsageError
+from dynamokv.api.locks import holder
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.wire.keys import LEASE_BUCKET
 from tests import waiting
@@ -188,6 +189,7 @@ def test_closing_a_handle_ends_its_locks_and_wakes_its_waiters(node, key):
             call()
 
 
+@pytest.mark.slow
 def test_a_program_that_ends_with_a_lock_gets_no_on_lost():
     code = (
         "import dynamokv, os; kv = dynamokv.join('127.0.0.1:0');"
@@ -285,6 +287,7 @@ async def test_on_lost_may_be_a_coroutine_function_that_releases(key):
         await lock.acquire()
 
 
+@pytest.mark.slow
 @on_a_loop
 async def test_a_client_without_a_ring_raises_at_the_timeout_and_its_candidate_waits():
     (address,) = free_addresses(1)
@@ -300,3 +303,22 @@ async def test_a_client_without_a_ring_raises_at_the_timeout_and_its_candidate_w
 async def test_a_member_that_was_not_started_refuses_to_lock():
     with pytest.raises(ClosedError, match="not started"):
         await dynamokv.AsyncNode("127.0.0.1:0").lock("job").acquire()
+
+
+@pytest.mark.parametrize("api", ["blocking", "asyncio"])
+def test_acquire_returns_false_if_the_event_loop_stands_still(node, key, api, monkeypatch, caplog):
+    """As in a process that is paused, if the caller wakes before the loop."""
+    monkeypatch.setattr(holder, "ANSWER_GRACE_SECONDS", 0.01 - holder.REPLY_SECONDS)
+    go = threading.Event()
+    with dynamokv.connect([node.address]) as kv:
+        lock = kv.lock(key) if api == "blocking" else kv.asyncio.lock(key)
+        kv._thread.post(go.wait, 20)
+        try:
+            result = lock.acquire(timeout=1)
+            assert (result if api == "blocking" else asyncio.run(result)) is False
+        finally:
+            go.set()
+        assert "was not acquired" in caplog.text
+        assert not lock.held
+        with kv.lock(key) as other:
+            assert other.held

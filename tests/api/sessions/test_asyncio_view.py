@@ -59,14 +59,14 @@ def test_several_loops_update_and_lock_at_once(lazy, key):
 
 @pytest.mark.asyncio
 async def test_the_loop_runs_while_one_thread_connects_for_all_tasks(lazy, key, monkeypatch):
-    go, starts, start = threading.Event(), [], Session.start
+    go, starts, open_session = threading.Event(), [], Session.open
 
-    def slowly(session, name):
-        starts.append(name)
+    async def slowly(session):
+        starts.append(session)
         assert go.wait(SECONDS)
-        start(session, name)
+        return await open_session(session)
 
-    monkeypatch.setattr(Session, "start", slowly)
+    monkeypatch.setattr(Session, "open", slowly)
     view = lazy.asyncio
     calls = [view.get(key), view.atomic().pop(key), view.bucket("b", max_stale=1).get(key)]
     first, *others = map(asyncio.ensure_future, [view.get(key), *calls])
@@ -82,9 +82,9 @@ async def test_the_loop_runs_while_one_thread_connects_for_all_tasks(lazy, key, 
 async def test_a_failed_connection_is_tried_again():
     [address] = free_addresses(1)
     with dynamokv.from_url(f"dynamokv://{address}?timeout=0.2") as kv:
-        with pytest.raises(dynamokv.JoinTimeout):
-            await kv.asyncio.get("k")
-        assert not any_loop._attempts
+        errors = [*await asyncio.gather(kv.asyncio.get("k"), return_exceptions=True)]
+        errors += await asyncio.gather(kv.asyncio.get("k"), return_exceptions=True)
+        assert [type(error) for error in set(errors)] == [dynamokv.JoinTimeout] * 2
     with pytest.raises(dynamokv.ClosedError):
         await kv.asyncio.get("k")
 

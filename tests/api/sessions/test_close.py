@@ -222,6 +222,7 @@ async def test_everyone_who_closes_waits_for_the_end() -> None:
         assert again.address == address
 
 
+@pytest.mark.slow
 def test_calls_under_way_are_told_of_the_close() -> None:
     """From eight threads, with three of them closing: no call hangs or gets a strange error."""
     for _ in range(10):
@@ -266,6 +267,7 @@ def test_calls_under_way_are_told_of_the_close() -> None:
         assert max(slow) < limits.CLOSE_SECONDS_MAX + 1.0
 
 
+@pytest.mark.slow
 def test_nothing_is_left_behind(tmp_path: Path) -> None:
     (address,) = free_addresses(1)
 
@@ -306,6 +308,7 @@ async def test_a_handle_is_closed_where_it_lives() -> None:
         assert await kv.get("k") == 1, "and it is as it was"
 
 
+@pytest.mark.slow
 def test_all_threads_that_close_or_call_return() -> None:
     for _ in range(20):
         kv = dynamokv.join(durability="os")

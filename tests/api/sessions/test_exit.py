@@ -13,6 +13,8 @@ from dynamokv.protocol.identity import Identity
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.wire import keys as row_keys
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).resolve().parents[3]
 SECONDS = 30.0
 

@@ -52,6 +52,7 @@ def call_until_interrupted(call: Callable[[], object], seconds: float) -> None:
         sys.unraisablehook = hook
 
 
+@pytest.mark.slow
 def test_a_handle_survives_interrupts_at_any_moment() -> None:
     with dynamokv.join(durability="os") as kv:
         for turn in range(30):
@@ -81,6 +82,7 @@ def test_a_call_to_a_loop_that_is_held_can_be_interrupted() -> None:
         assert kv.get("k") == 2
 
 
+@pytest.mark.slow
 def test_a_batch_can_be_interrupted() -> None:
     with dynamokv.join(durability="os") as kv:
         items = {f"k{number}": number for number in range(5000)}
@@ -167,6 +169,7 @@ asyncio.run(main())
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_an_interrupted_process_ends(name: str, tmp_path: Path) -> None:
     """With one ``KeyboardInterrupt``, and no word of ours beside it."""

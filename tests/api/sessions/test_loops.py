@@ -86,6 +86,7 @@ async def caller(kv: AsyncStore, seed: int, calls: int, tally: Tally) -> None:
             tally.given_up += 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["member", "client"])
 @pytest.mark.asyncio
 async def test_a_call_given_up_leaves_its_reply_to_nobody(kind: str) -> None:

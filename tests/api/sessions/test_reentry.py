@@ -22,7 +22,7 @@ from tests.support.ports import free_addresses
 from tests.waiting import until
 
 CALLS: dict[str, Callable[[Any], object]] = {
-    "get": lambda kv: kv.get("other"),
+    "get": lambda kv: kv.get("other", consistency="ALL"),  # a read under a lease does not wait
     "put": lambda kv: kv.put("other", 1),
     "update": lambda kv: kv.update("other", lambda value: 2),
     "batch_put": lambda kv: kv.batch_put({"other": 1, "third": 3}),
@@ -95,6 +95,7 @@ def test_a_signal_handler_may_close_in_the_middle_of_a_close() -> None:
             kv.get("k")
 
 
+@pytest.mark.slow
 def test_a_signal_handler_may_raise_at_any_moment() -> None:
     """Nothing is left locked, and no request under way."""
 
@@ -108,6 +109,7 @@ def test_a_signal_handler_may_raise_at_any_moment() -> None:
 
 
 # What Python itself had begun to open is left to the garbage collector.
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_a_signal_handler_may_raise_at_any_moment_of_a_join() -> None:
@@ -131,6 +133,7 @@ def test_a_signal_handler_may_raise_at_any_moment_of_a_join() -> None:
     gc.collect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["get", "get here", "put"])
 def test_a_signal_handler_may_read_and_write_in_the_middle_of_a_read_of_the_disk(
     name: str, tmp_path: Path

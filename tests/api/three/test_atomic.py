@@ -18,6 +18,7 @@ from tests.support.ports import free_ports
 Store = dynamokv.Node | dynamokv.Client
 
 
+@pytest.mark.slow
 def test_increments_of_all_members_at_once_are_all_counted(members: list[dynamokv.Node]) -> None:
     """A recipe with ``update()`` counted 148 of 300."""
     buckets = [member.atomic("visits") for member in members]
@@ -146,6 +147,7 @@ def test_the_asyncio_twin(members: list[dynamokv.Node]) -> None:
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_a_counter_goes_on_without_its_first_owner(tmp_path_factory: Any) -> None:
     """Each of three members in turn is away, and no count is lost or doubled."""
     folder, addresses = (

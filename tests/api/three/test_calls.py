@@ -338,6 +338,7 @@ async def put_all(store: AsyncStore, who: str) -> None:
     assert await store.get(f"{who}{CALLS - 1}") == CALLS - 1
 
 
+@pytest.mark.slow
 def test_gather_ten_thousand_puts_at_a_member_and_at_a_client() -> None:
     async def main() -> None:
         with dynamokv.join() as first, dynamokv.join(seeds=[first.address]) as second:
@@ -350,6 +351,7 @@ def test_gather_ten_thousand_puts_at_a_member_and_at_a_client() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_many_threads(members: list[dynamokv.Node], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CALLS_AT_ONCE", 4)
 

@@ -72,6 +72,7 @@ def check(done: set[asyncio.Task[None]]) -> None:
             task.result()
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_calls_that_are_given_up(tmp_path: Path) -> None:
     async with (
@@ -90,6 +91,7 @@ async def test_calls_that_are_given_up(tmp_path: Path) -> None:
             assert await kv.batch_get(names, consistency="ALL") == expected
 
 
+@pytest.mark.slow
 def test_many_threads(members: list[dynamokv.Node]) -> None:
     node = members[0]
     wrong: list[object] = []

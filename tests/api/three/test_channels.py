@@ -12,6 +12,7 @@ from dynamokv import Message
 from tests.api.shared_workers import runner, sharing
 
 
+@pytest.mark.slow
 def test_messages_of_concurrent_publishers_arrive_once_and_each_in_order(kv, members):
     def publish(at, store):
         for number in range(100):
@@ -77,6 +78,7 @@ def test_a_cancelled_get_loses_nothing_and_threads_subscribe_too(members):
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_workers_publish_and_subscribe_through_a_takeover(tmp_path):
     with sharing(3, data_dir=str(tmp_path)) as workers:
         running = runner(workers)

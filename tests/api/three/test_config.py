@@ -118,6 +118,8 @@ RANGES: Final[list[tuple[str, list[Any], list[Any]]]] = [
     ("fsync_interval", [0.001, 60], [0, 61, float("nan"), True]),
     ("request_timeout", [0.001, 3600], [0, -1, 3601, "x", float("inf")]),
     ("hedge_after", [0.001, 3600], [0, 3601]),
+    ("read_lease", [0, 0.05, 60], [-1, 0.01, 61, True, "x"]),
+    ("read_table_bytes", [1 << 20, 2 << 30], [0, (2 << 30) + 1]),
     ("partitions", [1, 1024], [0, 3, 1000, 1 << 20, 8.0]),
     ("n", [1, 7], [0, 1000]),
     ("expect_members", [1, 1024], [0, 1025]),
@@ -133,10 +135,10 @@ RANGES: Final[list[tuple[str, list[Any], list[Any]]]] = [
     (
         "address",
         ["127.0.0.1:0", "[::1]:1"],
-        ["127.0.0.1", ":1", "127.0.0.1:x", "tcp://127.0.0.1:1"],
+        ["127.0.0", ":1", "127.0.0.1:x", "tcp://127.0.0.1:1"],
     ),
-    ("advertise", ["h:1", "h:65535"], ["h:0", "h", "h:-1", "h:65536", ""]),
-    ("seeds", [[], ["h:1"]], [["h:0"], ["h"], [1], 1]),
+    ("advertise", ["h:1", "h:65535"], ["h:0", "h:", "h:-1", "h:65536", ""]),
+    ("seeds", [[], ["h:1"]], [["h:0"], ["h:"], [1], 1]),
     ("insecure", [True, "yes"], [1, "maybe", None]),
     ("data_dir", [None, "x"], [1]),
 ]
@@ -156,7 +158,7 @@ def test_a_scheme_is_named() -> None:
         NodeConfig(seeds=("redis://10.0.0.1:6379",))
 
 
-@pytest.mark.parametrize("bad", [[], ["h"], ["h:0"], "", [None]])
+@pytest.mark.parametrize("bad", [[], ["h:"], ["h:0"], "", [None]])
 def test_nodes_of_a_client(bad: Any) -> None:
     with pytest.raises(ConfigError, match="nodes"):
         dynamokv.DistributedKVStore(bad)
@@ -188,6 +190,7 @@ def test_an_engine_needs_a_folder() -> None:
         dynamokv.join("127.0.0.1:0", engine=lambda folder: None)
 
 
+@pytest.mark.slow
 def test_localhost_is_one_spelling(tmp_path: Path) -> None:
     with dynamokv.join("localhost:0", data_dir=tmp_path, durability="os") as node:
         assert node.address.startswith("127.0.0.1:")
@@ -235,6 +238,7 @@ def test_options_arrive(tmp_path: Path) -> None:
         assert node.config.zone == "z"
 
 
+@pytest.mark.slow
 def test_a_client_tells_its_zone_to_the_choice_of_owners(members):
     with dynamokv.connect([members[0].address], zone="north") as client:
         assert client._session.running().state.settings.zone == "north"

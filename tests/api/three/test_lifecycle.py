@@ -56,6 +56,7 @@ asyncio.run(main())
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ENDS)
 def test_a_process_that_never_closes_ends(name: str, tmp_path: Path) -> None:
     # An AsyncNode has no exit handler, so that pyzmq may tell of its sockets (a ResourceWarning,
@@ -68,6 +69,7 @@ def test_a_process_that_never_closes_ends(name: str, tmp_path: Path) -> None:
         assert node.get("k") == 1
 
 
+@pytest.mark.slow
 def test_fork(tmp_path: Path) -> None:
     run = run_python("-W", "ignore::DeprecationWarning", "-c", FORK, cwd=tmp_path)
     assert (run.returncode, run.stderr) == (0, "")
@@ -179,6 +181,7 @@ def test_address_in_use() -> None:
     waiting.until(lambda: ours() <= before, "no thread left")
 
 
+@pytest.mark.slow
 def test_one_folder_for_two(tmp_path: Path) -> None:
     folder = tmp_path / "a"
     with dynamokv.join("127.0.0.1:0", data_dir=folder) as node:

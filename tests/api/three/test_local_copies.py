@@ -137,8 +137,8 @@ def test_the_copies_of_a_handle_whose_loop_has_ended_are_forgotten(members, key)
     assert set(registry) - before
     asyncio.run(kv.aclose())
     del kv
-    gc.collect()
-    assert not set(registry) - before
+    # The thread that has closed it may still be ending.
+    until(lambda: gc.collect() >= 0 and not set(registry) - before, "its copies are gone")
 
 
 def test_prometheus_gets_the_figures_of_the_handle(kv, key):

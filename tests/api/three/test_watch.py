@@ -9,6 +9,7 @@ import dynamokv
 from tests.api.shared_workers import runner, sharing
 
 
+@pytest.mark.slow
 def test_a_watcher_follows_a_counter_to_its_end_and_never_goes_back(kv, members):
     key, seen = f"counter of {type(kv).__name__}", []
     with ThreadPoolExecutor() as pool, kv.watch(key, 0) as watch:
@@ -53,6 +54,7 @@ def test_a_task_and_a_thread_watch_through_an_asyncio_client(members):
     assert asyncio.run(run()) == [1, 1]
 
 
+@pytest.mark.slow
 def test_the_watch_of_a_worker_goes_on_when_another_process_takes_over(tmp_path):
     with sharing(3, data_dir=str(tmp_path)) as workers:
         running = runner(workers)

@@ -1,0 +1,47 @@
+"""The watcher of an atomic key. Its copies may be undecided, so a change of them only starts an
+atomic read."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dynamokv.api.atomic import calls
+from dynamokv.api.calls import Call
+from dynamokv.api.feeds.watcher import SECOND_LOOK_SECONDS, Mark, State, Watcher, not_an_entry
+from dynamokv.errors import Overloaded, QuorumError, UsageError
+from dynamokv.wire.atomic import Action
+
+
+class AtomicWatcher(Watcher):
+    """The watcher of an atomic key."""
+
+    _read: tuple[object, State] | None = None
+    """The last state, and the report after which it was read."""
+
+    @staticmethod
+    def mark_of(entry: Any, name: bytes) -> Mark:
+        """``Watcher.mark_of``."""
+        if not isinstance(entry, calls.AtomicEntry):
+            raise UsageError(not_an_entry(entry, calls.AtomicEntry))
+        return Mark(int(entry.exists), entry.version)
+
+    def _state(self, record: bytes, seal: bytes) -> Call[State]:
+        scope, report = self._scope, self._latest
+        if self._read is not None and self._read[0] is report:
+            state = self._read[1]
+            if not state.expires_ms or scope.clock.wall_ms() < state.expires_ms:
+                return state
+        until = self._now() + scope.budget_ms / 1000
+        while True:
+            try:
+                done = yield from calls.ask(scope, self._key, None, Action.READ)
+                break
+            except (QuorumError, Overloaded):
+                if self._now() >= until or self._keys is None:
+                    raise
+            yield SECOND_LOOK_SECONDS
+        mark = Mark(1, done.version) if done.applied else Mark(0)
+        expires_ms = done.expires_ms if done.applied else 0
+        state = State(mark, lambda default: calls.entry_of(scope, done, default), expires_ms)
+        self._read = report, state
+        return state

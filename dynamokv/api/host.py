@@ -1,0 +1,198 @@
+"""How an adapter uses the shared member of its host: as a server, or as a guest.
+
+Rules:
+    - A *server* runs the member whenever no other process does. It starts it in the background, so
+      it boots while the other hosts are down. Its calls wait for the member for ``timeout``.
+    - A *guest*, such as a command, attaches to the member. If that does not run, or stops, the
+      guest is a client of the seeds. So it never joins a ring, which would miss it afterwards.
+    - A guest runs the member itself where the ring has no other host, as on a laptop.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Coroutine, Hashable
+from dataclasses import replace
+from functools import partial
+from threading import Timer
+from typing import Any, Final
+
+from dynamokv.addresses import is_auto, is_loopback, split_address
+from dynamokv.api.node import THREAD_NAME, Node
+from dynamokv.api.sessions.lazy import LazySession
+from dynamokv.api.sessions.opener import Opener
+from dynamokv.api.sessions.session import Session
+from dynamokv.api.url import key_of
+from dynamokv.config import NodeConfig, client_of
+from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
+from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.shared.directory import SharedDirectory
+from dynamokv.runtime.shared.host import WorkerRuntime, open_shared
+from dynamokv.runtime.startup.client import open_client
+
+JOIN_SECONDS: Final = 3600.0
+"""Timeout of one attempt to start the member. The timeout is long, because the other hosts may be
+deployed much later, and need this member to found the ring."""
+
+GUEST_SECONDS: Final = 2.5
+"""How long a guest waits for the member of its host, and then for the seeds. Either answers in
+milliseconds if it runs."""
+
+
+def member_of_host(config: NodeConfig, timeout: float, *, last_resort: bool = False) -> Node:
+    """A handle that is a guest until its session is told to ``keep_open``."""
+    node = Node._lazy(config, timeout, None)
+    node._session = HostSession(config, timeout, last_resort)
+    return node
+
+
+def is_missed(config: NodeConfig) -> bool:
+    """Whether no process runs this member, and starting it would add no stranger to a ring."""
+    directory = _directory(config)
+    has_place = directory.was_used() and not config.leave_on_exit
+    is_known = has_place or _is_alone(config) or config.address in config.seeds
+    return is_known and not directory.is_taken()
+
+
+def _is_alone(config: NodeConfig) -> bool:
+    """Whether the settings name no other member."""
+    if len(config.seeds) == 1 and is_auto(config.address):
+        return is_loopback(split_address(config.seeds[0])[0])
+    return {*config.seeds} <= {config.address}
+
+
+def _directory(config: NodeConfig) -> SharedDirectory:
+    """For looking only: a process that attaches creates nothing."""
+    return SharedDirectory(replace(config, shared="attach"))
+
+
+class HostSession(LazySession):
+    """The session of a server. As long as the process is a guest, calls use other connections.
+
+    Args:
+        last_resort: a guest also runs the member if no seed answers. It may be a server that was
+            not recognised, and the ring may have to be founded.
+    """
+
+    def __init__(self, config: NodeConfig, timeout: float, last_resort: bool) -> None:
+        self._serves_from = math.inf
+        self._timer: Timer | None = None
+        self._config, self._timeout, self._last_resort = config, timeout, last_resort
+        self._brief = min(GUEST_SECONDS, timeout / 2)
+        self._is_alone = config.shared is True and _is_alone(config)
+        self._has_detour = self._is_alone or bool(config.seeds)
+        super().__init__(*self._way("server", partial(open_shared, config, JOIN_SECONDS)))
+        self._guest = LazySession(*self._way("guest", self._open_as_guest))
+        self._detour = LazySession(*self._way("detour", self._open_without_member))
+
+    def _way(
+        self, name: str, open_runtime: Callable[[], Coroutine[Any, Any, Runtime]]
+    ) -> tuple[Callable[[], Session], str, Hashable]:
+        make = partial(Session, open_runtime, "", switch_interval=self._config.switch_interval)
+        return make, THREAD_NAME, (name, key_of(self._config, self._timeout))
+
+    def serve_after(self, timer: Timer) -> None:
+        """This timer will call ``keep_open``. In a forked child, the next call after it does."""
+        self._timer, self._serves_from = timer, time.monotonic() + timer.interval
+
+    def open_now(self) -> None:
+        """A guest that may run the member becomes a server, and waits for that member."""
+        if self._last_resort:
+            self.keep_open()
+            if not super().open_soon().wait(self._timeout):
+                raise self._not_ready()
+        super().open_now()
+
+    def end(self) -> None:
+        """Release all its connections."""
+        self._serves_from = math.inf
+        if self._timer is not None:
+            self._timer.cancel()
+        self._guest.end()
+        self._detour.end()
+        super().end()
+
+    # --- the connections of a guest ---------------------------------------------------------------
+
+    async def _open_as_guest(self) -> Runtime:
+        config = self._config
+        try:
+            if not self._has_detour or _directory(config).is_taken():
+                return await open_shared(replace(config, shared="attach"), self._brief)
+        except DynamoKVError as error:
+            if isinstance(error, UsageError) or not self._has_detour:
+                raise
+        return await self._open_without_member()
+
+    async def _open_without_member(self) -> Runtime:
+        config = self._config
+        if not self._is_alone:
+            try:
+                return await open_client(client_of(config), self._brief)
+            except JoinTimeout as error:
+                if not self._last_resort:
+                    raise JoinTimeout(
+                        "the member of this host does not serve, and a command does not start it: "
+                        f"start the application here, or on the seeds. Of the seeds: {error}"
+                    ) from None
+        return await open_shared(config, self._timeout)
+
+    def _of_guest(self) -> LazySession | None:
+        """The connection for the next call, unless that is the server's. A new server keeps the
+        one that it had as a guest until its member serves."""
+        if not self._persists and time.monotonic() >= self._serves_from:
+            self.keep_open()
+        guest = self._guest
+        if self._persists and (not guest.opened or super().open_soon().has_started):
+            return None
+        if self._detour.opened or (self._has_detour and _has_lost_member(guest)):
+            return self._detour
+        return guest
+
+    # --- calls ------------------------------------------------------------------------------------
+
+    @property
+    def opened(self) -> bool:
+        """Whether the next call has a connection."""
+        return super().opened or ((guest := self._of_guest()) is not None and guest.opened)
+
+    def open_soon(self) -> Opener:
+        """Begin to open the connection of the next call."""
+        return guest.open_soon() if (guest := self._of_guest()) else super().open_soon()
+
+    def wait_until_open(self, seconds: float | None = None) -> bool:
+        """Wait for that connection. A server raises ``JoinTimeout`` if its member is too late."""
+        if guest := self._of_guest():
+            return guest.wait_until_open(seconds)
+        if not super().wait_until_open(self._timeout if seconds is None else seconds):
+            raise self._not_ready()
+        return True
+
+    async def connect(self) -> None:
+        """``wait_until_open`` for a task."""
+        if not await self.open_soon().wait_async(None if self._of_guest() else self._timeout):
+            raise self._not_ready()
+
+    def _not_ready(self) -> JoinTimeout:
+        start = _directory(self._config).start()
+        return JoinTimeout(
+            f"the member of this host is not ready yet: {start.waits_for if start else 'it starts'}"
+        )
+
+    def _session(self) -> Session:
+        while not super().opened:
+            if guest := self._of_guest():
+                return guest._session()
+            self.wait_until_open()
+        return super()._session()
+
+    def copy_of(self, name: bytes) -> bytes | None:
+        """The copy in the table of the host's member."""
+        connection = self._connection or self._guest._connection
+        return connection.session.copy_of(name) if connection else None
+
+
+def _has_lost_member(guest: LazySession) -> bool:
+    runtime = guest.running() if guest.opened else None
+    return isinstance(runtime, WorkerRuntime) and not runtime.core.linked

@@ -1,0 +1,119 @@
+"""Requests of other threads than the event loop's, and replies from the table of copies."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable
+from itertools import compress
+from typing import Any, TypeVar, cast
+
+from dynamokv.api.replies import error_without_answer
+from dynamokv.api.sessions.application_loop import ApplicationLoop, LoopStopped
+from dynamokv.errors import ClosedDuringWrite, ClosedError
+from dynamokv.interrupts import raise_interrupt
+from dynamokv.protocol.read_leases.replies import READS, reply_from
+from dynamokv.runtime.direct import DirectRuntime, Unfinished
+from dynamokv.runtime.greenlets import is_patched
+from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.thread import LoopThread, ThreadFuture
+from dynamokv.wire.schema import is_repeated_write, is_write
+
+T = TypeVar("T")
+
+ANSWER_GRACE_SECONDS = 2.0
+"""The loop answers every request by its deadline. A waiting thread allows this much more, and
+then reports that the loop is blocked."""
+
+VIEW_SECONDS = 5.0
+"""The same for status, metrics and ring, which the loop answers at once."""
+
+STUCK = "this process's event loop did not answer: is other code blocking it, or holding the GIL?"
+
+
+def local_reply(runtime: Runtime, message: Any) -> Any:
+    """The reply to a read from the table of copies, or None. Any thread may call."""
+    table = runtime.table
+    if table is None or type(message) not in READS:
+        return None
+    return reply_from(table, runtime.state, 0, message)
+
+
+def local_replies(runtime: Runtime, messages: list[Any]) -> list[Any] | None:
+    """The replies from the table of copies, if it has all of them."""
+    replies = []
+    for message in messages:
+        if (reply := local_reply(runtime, message)) is None:
+            return None
+        replies.append(reply)
+    return replies
+
+
+def call_all_on(
+    loop: LoopThread | ApplicationLoop, runtime: Runtime, messages: list[Any]
+) -> list[Any]:
+    """Run requests for a thread other than the loop's, and wait for all of them. A single request
+    takes the runtime's direct way, if there is one, as far as that leads."""
+    if runtime.table is not None and (local := local_replies(runtime, messages)) is not None:
+        if is_patched():
+            time.sleep(0)  # lets the other greenlets run
+        return local
+    unfinished = None
+    if isinstance(runtime, DirectRuntime) and len(messages) == 1:
+        reply = runtime.call_directly(messages[0])
+        if not isinstance(reply, Unfinished):
+            return [reply]
+        unfinished, messages = reply, [reply.request]
+    thread_futures = [ThreadFuture() for _ in messages]
+    try:
+        if unfinished is None:
+            loop.post(_submit_all, runtime, messages, thread_futures)
+        else:
+            loop.post(cast("DirectRuntime", runtime).resume, unfinished, thread_futures[0])
+        return [
+            loop.wait(thread_future, message.budget_ms / 1000 + ANSWER_GRACE_SECONDS)
+            for message, thread_future in zip(messages, thread_futures, strict=True)
+        ]
+    except BaseException as error:
+        # If the session was closed meanwhile, there is nothing to forget.
+        with contextlib.suppress(ClosedError):
+            if isinstance(runtime, DirectRuntime):
+                runtime.note_interrupt(thread_futures)
+                loop.post(runtime.forget, thread_futures)
+            else:
+                loop.post(_forget_all, runtime, thread_futures)
+        if isinstance(error, ClosedError):
+            is_sent = unfinished is not None and unfinished.is_sent
+            started = [is_sent or it.ticket for it in thread_futures]
+            raise closed_error(error, messages, started) from None
+        if type(error) is TimeoutError:
+            raise_interrupt(error)
+            raise error_without_answer(messages, STUCK) from None
+        raise
+
+
+def before_sending(messages: list[Any], get: Callable[[], T]) -> T:
+    """What requests need of their session. A ``ClosedError`` says whether they may have effect."""
+    try:
+        return get()
+    except ClosedError as error:
+        raise closed_error(error, messages, []) from None
+
+
+def closed_error(error: ClosedError, messages: list[Any], tickets: list[int]) -> ClosedError:
+    """The error for requests whose handle was closed. Only those with a ticket were started,
+    but a stopped loop may start the others later."""
+    started = messages if isinstance(error, LoopStopped) else compress(messages, tickets)
+    if any(map(is_write, started)) or any(map(is_repeated_write, messages)):
+        return ClosedDuringWrite(1, 0, (), str(error))
+    return error
+
+
+def _submit_all(runtime: Runtime, messages: list[Any], thread_futures: list[ThreadFuture]) -> None:
+    for message, thread_future in zip(messages, thread_futures, strict=True):
+        thread_future.ticket = runtime.calls.submit(message, thread_future)
+
+
+def _forget_all(runtime: Runtime, thread_futures: list[ThreadFuture]) -> None:
+    for thread_future in thread_futures:
+        runtime.calls.forget(thread_future.ticket)

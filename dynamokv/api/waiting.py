@@ -1,0 +1,154 @@
+"""The drivers of calls: ``run`` waits on a thread, and ``run_async`` in a task.
+
+A call is a generator, so that it is written once for the blocking and the asyncio API. It yields
+what it has to wait for, and receives the outcome:
+
+- a request, and receives its reply;
+- a list of requests, which run concurrently, and receives their replies;
+- a number of seconds, and sleeps;
+- a ``Wait``, such as ``Until``, and receives its result.
+
+Rules:
+    - An exception of a wait is not thrown into the call, whose ``except`` clauses could take a
+      cancellation or an interrupt for a failure of the ring. The call is closed instead, at once,
+      so that it cleans up before the caller sees the exception.
+    - Nothing runs between the end of a call and the return of its result. A signal handler could
+      raise there, and a lock or a message that the call has taken would be lost.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Protocol, TypeVar
+
+from dynamokv.api.calls import Call
+from dynamokv.api.sessions.access import Access
+from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.interrupts import ignoring
+from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.threads import check_may_wait
+
+T = TypeVar("T")
+
+
+def run(session: Access, call: Call[T]) -> T:
+    """The result of a call, on this thread. The session is opened first, with its own timeout."""
+    session.running()
+    try:
+        step = next(call)
+        while True:
+            if isinstance(step, tuple):
+                step = call.send(session.call(step))
+            elif isinstance(step, list):
+                step = call.send(session.call_all(step))
+            elif isinstance(step, Wait):
+                step = call.send(step.wait())
+            else:
+                _sleep(session.scheduler(), step)
+                step = next(call)
+    except StopIteration as done:
+        result: T = done.value
+        return result
+    except BaseException:
+        call.close()
+        raise
+
+
+async def run_async(session: Access, call: Call[T]) -> T:
+    """The result of a call, in this task. The session is opened first, with its own timeout."""
+    if not session.opened:
+        await session.connect()
+    try:
+        step = next(call)
+        while True:
+            if isinstance(step, tuple):
+                step = call.send(await session.request(step))
+            elif isinstance(step, list):
+                step = call.send(await session.requests(step))
+            elif isinstance(step, Wait):
+                step = call.send(await step.wait_async())
+            else:
+                await _sleep_async(session.scheduler(), step)
+                step = next(call)
+    except StopIteration as done:
+        result: T = done.value
+        return result
+    except BaseException:
+        call.close()
+        raise
+
+
+class Future(Protocol):
+    """What a thread or a task waits for. Its result is a value, or an error to raise."""
+
+    def done(self) -> bool:
+        """Whether it has a result already, or was cancelled."""
+        ...
+
+    def set_result(self, result: Any, /) -> None:
+        """Wake the caller."""
+        ...
+
+
+def settle(future: Future, result: object) -> None:
+    """Give a future its result, unless it has one, or was cancelled."""
+    if not future.done():
+        future.set_result(result)
+
+
+class Wait:
+    """A wait for something other than a reply. No ``ABC``, whose ``isinstance`` is slow."""
+
+    def wait(self) -> Any:
+        """The result, on this thread."""
+        raise NotImplementedError
+
+    async def wait_async(self) -> Any:
+        """The result, in this task."""
+        raise NotImplementedError
+
+
+class Until(Wait):
+    """A wait for work on the scheduler. If it ends early, the call has to give up that work.
+
+    Args:
+        begin: begins the work, which sets the future that it is given.
+        seconds: after this time the result is None. Default: no limit.
+    """
+
+    def __init__(
+        self, scheduler: Scheduler, begin: Callable[[Future], object], seconds: float | None = None
+    ) -> None:
+        self._scheduler = scheduler
+        self._begin = begin
+        self._seconds = seconds
+        self._timing_out = ignoring() if seconds is None else ignoring(TimeoutError)
+
+    def wait(self) -> Any:
+        """``Wait.wait``."""
+        check_may_wait()
+        self._begin(future := ThreadFuture())
+        with self._timing_out:
+            return self._scheduler.wait(future, self._seconds)
+
+    async def wait_async(self) -> Any:
+        """``Wait.wait_async``."""
+        self._begin(future := self._scheduler.new_future())
+        with self._timing_out:
+            return await self._scheduler.wait_async(future, self._seconds)
+
+
+def _sleep(scheduler: Scheduler, seconds: float) -> None:
+    if seconds > 0:
+        with ignoring(TimeoutError):
+            scheduler.wait(ThreadFuture(), seconds)
+
+
+async def _sleep_async(scheduler: Scheduler, seconds: float) -> None:
+    def set_timer(over: Future) -> None:
+        scheduler.call_later(seconds, partial(settle, over, None))
+
+    if seconds > 0:
+        timer = Until(scheduler, lambda over: scheduler.post(partial(set_timer, over)), seconds)
+        await timer.wait_async()
