@@ -1,11 +1,13 @@
 """A result backend for Celery, which finds it by the URL scheme ``dynamokv://``.
 
 Rules:
-    - Results, groups and chord counters are atomic keys. So the part of a chord that counts last
+    - Results, groups and chords are atomic keys. So the part of a chord that counts last
       reads the results of all others, and no task's state goes back.
-    - A chord counts the tasks of nested groups too, as with Redis. Celery's base class counts a
-      nested group as one part, and a worker then waits for tasks that it has yet to run. It also
-      loads the whole group for each part. So only the last part is passed on to it.
+    - It behaves as Celery's backend for Redis. So a chord keeps the results of its parts by itself
+      (``celery_chords``), where Celery's base class only counts parts and reads their tasks' keys.
+    - A caller's timeout bounds all reads and retries of its wait (``celery_waits``).
+    - An exception of a signal handler, such as the soft time limit, passes as itself. It is neither
+      a failure of the serializer nor one of a chord.
     - A result over the size limit fails its task. A failure over the limit is stored without its
       details. Otherwise the task would stay pending, and its caller would wait for ever.
     - ``result_backend_always_retry`` also covers the calls that Celery makes for chords and groups.
@@ -15,40 +17,53 @@ Rules:
 
 from __future__ import annotations
 
-import logging
-import math
+import operator
 import re
-import time
-from collections.abc import Callable
-from copy import copy
+import traceback
+from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
 from typing import Any, Final, TypeVar
-from uuid import uuid4
 
 import dynamokv
+from dynamokv.contrib.boot import is_late, serve, store_of
+from dynamokv.contrib.extras import extra
+from dynamokv.interrupts import raise_interrupt
+from dynamokv.logs import get_logger
 
-try:
+with extra("celery"):
     from celery import states
     from celery.app.task import Context
     from celery.backends.base import KeyValueStoreBackend
+    from celery.canvas import maybe_signature
+    from celery.exceptions import ChordError
+    from celery.result import ResultSet
     from celery.signals import worker_ready
     from celery.utils.time import get_exponential_backoff_interval
-    from kombu.exceptions import EncodeError
+    from kombu.exceptions import ContentDisallowed, DecodeError, EncodeError
     from kombu.utils.encoding import bytes_to_str
-except ImportError as error:
-    text = f"{error}: pip install 'dynamokv[celery]'"
-    raise type(error)(text, name=error.name) from error
+
+from dynamokv.contrib.celery_chords import Chord, Part, tasks_of
+from dynamokv.contrib.celery_waits import (
+    TRANSIENT,
+    NestedGroup,
+    Wait,
+    current_wait,
+    timeout_of_caller,
+)
 
 T = TypeVar("T")
 
-log = logging.getLogger("dynamokv.celery")
+log = get_logger("dynamokv.celery")
+
+STARTED_LATE: Final = (
+    "the member of this host starts only now, for the first task, and its ring has missed it until "
+    "then: read app.backend once while the web application loads"
+)
 
 BUCKET: Final = "celery"
 
-_SIZE_UNIT: Final = 1 << 32
-"""A chord's counter is its size times this, plus its finished parts: one call returns both."""
-
-_TRANSIENT: Final = (dynamokv.QuorumError, dynamokv.Overloaded, dynamokv.JoinTimeout)
-"""Errors of a ring that is unreachable or busy."""
+_KEYS_AT_ONCE: Final = 256
+"""The keys in one read of many. Each read is retried alone, and is quick enough for a deadline."""
 
 
 class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has no annotations
@@ -61,13 +76,13 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         options: the arguments that all of Celery's backends take, such as ``expires``.
 
     Attributes:
-        store: the client or member. It connects at its first call, and again after a fork.
+        store: the client or member. A member starts in the background, and a client connects at its
+            first call. Both connect again after a fork.
 
     Raises:
         ConfigError: the URL or a setting is invalid.
     """
 
-    implements_incr = True
     supports_autoexpire = True
     supports_failure_expires = True
     supports_native_join = True
@@ -80,8 +95,11 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         if (seconds := app.conf.get("result_failure_expires")) is not None:
             self.failure_expires = self.prepare_expires(seconds, float)
         settings = (app.conf.result_backend_transport_options or {}).get("dynamokv", {})
-        self.store = dynamokv.from_url(_with_commas(url or ""), **settings)
+        self.store = store_of(_with_commas(url or ""), **settings)
         self._bucket = self.store.atomic(BUCKET)
+        callers = (frame.f_code.co_name for frame, _ in traceback.walk_stack(None))
+        if "send_task" in callers and is_late(self.store):
+            log.warning(STARTED_LATE)
 
     def __reduce__(self, args: tuple[Any, ...] = (), kwargs: Any = None) -> Any:
         kwargs = {**(kwargs or {}), "url": self.url, "expires": self.expires}
@@ -94,7 +112,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
     def exception_safe_to_retry(self, exc: BaseException) -> bool:
         """Return whether ``result_backend_always_retry`` applies to this error."""
-        return isinstance(exc, _TRANSIENT)
+        return isinstance(exc, TRANSIENT)
 
     def _retried(self, call: Callable[[], T]) -> T:
         """Retry as Celery does around ``get`` and ``set``. It leaves the other calls to us."""
@@ -102,23 +120,53 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         while True:
             try:
                 return call()
-            except _TRANSIENT as error:
+            except TRANSIENT as error:
                 if not self.always_retry or retries >= self.max_retries:
                     raise
                 log.warning("a call of the result backend failed, and is retried: %s", error)
             retries += 1
             least, most = self.base_sleep_between_retries_ms, self.max_sleep_between_retries_ms
-            time.sleep(get_exponential_backoff_interval(least, retries, most, True) / 1000)
+            self._sleep(get_exponential_backoff_interval(least, retries, most, True) / 1000)
+
+    def _sleep(self, amount: float) -> None:
+        """The pause between retries, also between those of Celery."""
+        (current_wait.get() or Wait(None)).sleep(amount)
+
+    def _read(self, call: Callable[[], T]) -> T:
+        wait = current_wait.get()
+        if wait is None:
+            return call()
+        return wait.run(call) if self.always_retry else wait.read(call)
+
+    def encode(self, data: Any) -> Any:
+        """Serialize a value. kombu would wrap the exception of a signal handler."""
+        try:
+            return super().encode(data)
+        except EncodeError as error:
+            _raise_interrupt(error)
+            raise
+
+    def decode(self, payload: Any) -> Any:
+        """The reverse of ``encode``."""
+        try:
+            return super().decode(payload)
+        except DecodeError as error:
+            _raise_interrupt(error)
+            raise
 
     # --- keys -------------------------------------------------------------------------------------
 
     def get(self, key: str) -> Any:
         """Return the value of a key, or None."""
-        return self._bucket.get(key)
+        return self._read(partial(self._bucket.get, key))
 
     def mget(self, keys: list[str]) -> list[Any]:
         """Return the values of many keys in their order, with None for a missing key."""
-        return self._retried(lambda: self._get_all(keys))
+        values: list[Any] = []
+        for start in range(0, len(keys), _KEYS_AT_ONCE):
+            get_all = partial(self._get_all, keys[start : start + _KEYS_AT_ONCE])
+            values += self._retried(partial(self._read, get_all))
+        return values
 
     def _get_all(self, keys: list[str]) -> list[Any]:
         found = self._bucket.batch_get(keys)
@@ -156,6 +204,29 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         short = self.encode_result(error, state)
         return super()._store_result(task_id, short, state, request=Context())
 
+    def get_task_meta(self, task_id: str, cache: bool = True) -> Any:
+        """Return the state and result of a task. Within ``get``, its timeout applies."""
+        with (current_wait.get() or Wait(timeout_of_caller())).applied():
+            return super().get_task_meta(task_id, cache)
+
+    # --- waiting ----------------------------------------------------------------------------------
+
+    def wait_for_pending(
+        self,
+        result: Any,
+        timeout: float | None = None,
+        interval: float = 0.5,
+        no_ack: bool = True,
+        on_message: Callable[[Any], object] | None = None,
+        on_interval: Callable[[], object] | None = None,
+        callback: Callable[[str, Any], object] | None = None,
+        propagate: bool = True,
+    ) -> Any:
+        """Wait for one task, and return its result or raise its error."""
+        meta = self.wait_for(result.id, timeout, interval, no_ack, on_interval, on_message)
+        result._maybe_set_cache(meta)
+        return result.maybe_throw(propagate=propagate, callback=callback)
+
     def wait_for(
         self,
         task_id: str,
@@ -163,6 +234,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         interval: float = 0.5,
         no_ack: bool = True,
         on_interval: Callable[[], object] | None = None,
+        on_message: Callable[[Any], object] | None = None,
     ) -> Any:
         """Wait until a task is ready, and return its state and result. This watches the task's key,
         so it returns without waiting for the end of an ``interval``.
@@ -170,64 +242,181 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         Raises:
             celery.exceptions.TimeoutError: the task is not ready after ``timeout`` seconds.
         """
-        deadline = math.inf if timeout is None else time.monotonic() + timeout
-        key, seen = self.get_key_for_task(task_id), None
+        wait, key = Wait(timeout), self.get_key_for_task(task_id)
+        seen = told = None
         while True:
-            meta = self.get_task_meta(task_id)
-            if on_interval:
-                on_interval()  # Also when ready, as with Redis: it raises a failed parent's error.
+            with wait.applied():
+                meta = self.get_task_meta(task_id)
+                if on_message and meta["status"] != states.PENDING and repr(meta) != told:
+                    told = repr(meta)  # Two copies of an exception are not equal.
+                    on_message(meta)
+                if on_interval:
+                    on_interval()  # Also when ready, as with Redis: it raises a parent's error.
             if meta["status"] in states.READY_STATES:
                 return meta
-            left = deadline - time.monotonic()
-            if left <= 0:
-                raise self.TimeoutError("The operation timed out.")
-            pause = min(interval, left)
+            pause = wait.within(interval)
             try:
-                seen = self._bucket.wait(key, seen, timeout=pause) or seen
-            except (*_TRANSIENT, dynamokv.UpgradeRequired):
-                time.sleep(pause)  # Poll instead: the next read raises if the ring is away.
+                seen = wait.run(partial(self._bucket.wait, key, seen, timeout=pause)) or seen
+            except (*TRANSIENT, dynamokv.UpgradeRequired):
+                wait.sleep(pause)  # Poll instead: the next read raises if the ring is away.
+
+    def get_many(
+        self,
+        task_ids: Iterable[str],
+        timeout: float | None = None,
+        interval: float | None = 0.5,
+        no_ack: bool = True,
+        on_message: Callable[[Any], object] | None = None,
+        on_interval: Callable[[], object] | None = None,
+        max_iterations: int | None = None,
+        READY_STATES: Collection[str] = states.READY_STATES,
+    ) -> Iterator[tuple[str, Any]]:
+        """Yield the id and the state of each task when it is ready, polling every ``interval``.
+
+        Raises:
+            celery.exceptions.TimeoutError: a task is not ready after ``timeout`` seconds.
+        """
+        wait, rounds = Wait(timeout), 0
+        pending: dict[str, Any] = dict.fromkeys(task_ids)
+        for task_id in [it for it in pending if it in self._cache]:
+            if (meta := self._cache[task_id])["status"] in READY_STATES:
+                del pending[task_id]
+                yield task_id, meta
+        while True:
+            ids = list(pending)
+            with wait.applied():
+                values = self.mget([self.get_key_for_task(task_id) for task_id in ids])
+            for task_id, value in zip(ids, values, strict=True):
+                if value is None or value == pending[task_id]:
+                    continue
+                pending[task_id], meta = value, self.decode_result(value)
+                if on_message:
+                    on_message(meta)
+                if meta["status"] in READY_STATES:
+                    del pending[task_id]
+                    self._cache[task_id] = meta
+                    yield task_id, meta
+            rounds += 1
+            if not pending or rounds == max_iterations:
+                return
+            if on_interval:
+                on_interval()
+            wait.sleep(0.5 if interval is None else interval)
+
+    def iter_native(
+        self, result: Any, timeout: float | None = None, **options: Any
+    ) -> Iterator[tuple[str, Any]]:
+        """Yield the id and the state of each member of a group when it is ready. For a nested
+        group, yield its members. As with Redis, each result object remembers its state."""
+        self._ensure_not_eager()
+        unready: dict[str, list[Any]] = {}
+        for task in tasks_of(result):
+            if not task._cache:
+                unready.setdefault(task.id, []).append(task)
+        singles, nested = set(), []
+        for member in result.results:
+            if isinstance(member, ResultSet):
+                nested.append(NestedGroup(member))
+            elif member._cache:
+                yield member.id, member._cache
+            else:
+                singles.add(member.id)
+        metas = self.get_many(singles.union(*(it.watched for it in nested)), timeout, **options)
+        while True:
+            yield from ((it.group.id, it.group.results) for it in nested if it.is_decided)
+            nested = [it for it in nested if not it.is_decided]
+            if not nested and not singles:
+                return
+            task_id, meta = next(metas)
+            for task in unready.pop(task_id, ()):
+                task._maybe_set_cache(meta)
+            for it in nested:
+                it.note(task_id, meta["status"])
+            if task_id in singles:
+                singles.remove(task_id)
+                yield task_id, meta
 
     # --- chords -----------------------------------------------------------------------------------
 
-    def _apply_chord_incr(self, header_result_args: Any, body: Any, **options: Any) -> None:
-        # A chord that is sent again has the same id, and an unfinished run has left its count.
-        self.delete(self.get_key_for_chord(header_result_args[0]))
-        super()._apply_chord_incr(header_result_args, body, **options)
+    def _chord(self, group_id: str) -> Chord:
+        return Chord(self, self._bucket, self._retried, group_id)
+
+    def apply_chord(self, header_result_args: Any, body: Any, **options: Any) -> None:
+        """Open a chord. Celery calls this before it sends the first part."""
+        self._chord(header_result_args[0]).begin(self.app.GroupResult(*header_result_args))
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
         """Note the number of a chord's parts. Celery calls this before it sends the last one."""
-        key = self.get_key_for_chord(group_id)
-        noted = self._retried(lambda: self._bucket.get(key, 0)) // _SIZE_UNIT
-        self._add(key, (chord_size - noted) * _SIZE_UNIT)
+        self._chord(group_id).set_size(chord_size)
+
+    def add_to_chord(self, group_id: str, result: Any) -> None:
+        """Let a running chord wait for one more part."""
+        self._chord(group_id).grow()
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **options: Any) -> None:
-        """Count a finished part of a chord, and send the chord's body after the last one."""
-        if not (request.group and request.chord):
+        """Note a finished part of a chord. After the last one, send the body, or fail it."""
+        if not (request.id and request.group and request.chord):
             return
-        # Celery 5.7 has a setting for how long the keys of a running chord stay.
-        seconds = getattr(self, "_chord_result_expires", self.expires)
-        group_exists = self.expire(self.get_key_for_group(request.group), seconds)
-        if request.id:
-            self.expire(self.get_key_for_task(request.id), seconds)
-        if group_exists:
-            counter = self.get_key_for_chord(request.group)
-            size, count = divmod(self._add(counter, 1), _SIZE_UNIT)
-            if count != size:
-                self.expire(counter, seconds)
+        chord = self._chord(request.group)
+        body = partial(maybe_signature, request.chord, app=self.app)
+        try:
+            if not chord.note(Part(str(request.id), request.group_index, state, result)):
                 return
-        # The base class sends the body, or fails it if the group or a part has no good result.
-        request = copy(request)
-        request.chord = {**request.chord, "chord_size": 1}
-        super().on_chord_part_return(request, state, result, **options)
+            while not self._finish(chord, body()):
+                log.warning("the lock of chord %s was lost, and is taken again", request.group)
+        except ChordError as error:
+            # Without the lock, because an error callback may send the chord again.
+            log.exception("Chord %r raised: %r", request.group, error)
+            self.chord_error_from_stack(body(), error)
 
-    def incr(self, key: str) -> int:
-        """Return 1. The base class sees only the last part of a chord, as a chord of one part."""
-        return 1
+    def _finish(self, chord: Chord, body: Any) -> bool:
+        """Send the body and end the chord, if it is complete. False if the lock was lost before."""
+        with chord.locked() as lock:
+            try:
+                results = _joined(chord)
+                if results is None:
+                    return True
+                if not lock.held:
+                    return False
+                self._send(body, results)
+            except ChordError:
+                if not lock.held:
+                    return False
+                _end(chord)
+                raise
+            _end(chord)
+            return True
 
-    def _add(self, key: str, delta: int) -> int:
-        """Add to a counter. All retries of the call share one idempotency key."""
-        ttl, request = self.expires or None, uuid4().bytes
-        return self._retried(lambda: self._bucket.incr(key, delta, ttl=ttl, request=request))
+    def _send(self, body: Any, results: list[Any]) -> None:
+        # Celery 5.7 waits between its attempts to publish a callback.
+        publish = getattr(self.app.amqp, "_retry_publish", operator.call)
+        try:
+            publish(body.delay, results)
+        except Exception as error:
+            _raise_interrupt(error)
+            raise ChordError(f"Callback error: {error!r}") from None
+
+
+def _raise_interrupt(error: Exception) -> None:
+    """kombu gives its serializer's errors the traceback of the exception that they replace."""
+    replaced = error.__context__ if isinstance(error, (DecodeError, EncodeError)) else None
+    raise_interrupt(replaced or error)
+
+
+def _joined(chord: Chord) -> list[Any] | None:
+    """An outage leaves the chord open for the next delivery. What cannot be decoded fails it."""
+    try:
+        return chord.results()
+    except (DecodeError, ContentDisallowed) as error:
+        raise ChordError(f"Join error: {error!r}") from None
+
+
+def _end(chord: Chord) -> None:
+    """After an error here, Celery would report the part again, and the body would run twice."""
+    try:
+        chord.end()
+    except TRANSIENT as error:
+        log.warning("the keys of a finished chord stay until they expire: %s", error)
 
 
 def _with_commas(url: str) -> str:
@@ -240,7 +429,7 @@ def _start_member(sender: Any, **_: Any) -> None:
     idle, and the processes of the pool come and go."""
     backend = sender.app.backend
     if isinstance(backend, DynamoKVBackend) and not isinstance(backend.store, dynamokv.Client):
-        backend.store.start()
+        serve(backend.store)
 
 
 worker_ready.connect(_start_member)

@@ -4,21 +4,19 @@ import pickle
 import threading
 from collections import Counter
 from datetime import timedelta
-from unittest.mock import Mock
 
 import celery
 import pytest
 from celery import states
-from celery.app.task import Context
 from celery.exceptions import BackendStoreError
 from kombu.exceptions import EncodeError
 
 import dynamokv
 from dynamokv.contrib.celery import DynamoKVBackend
 from tests import waiting
+from tests.contrib.celery_shop import RETRIES, fail_first
 from tests.documents import ROOT, python_blocks
-
-RETRIES = {"result_backend_always_retry": True, "result_backend_max_sleep_between_retries_ms": 1}
+from tests.support.libraries import since
 
 
 @pytest.fixture
@@ -35,20 +33,6 @@ def backend_of(node):
     yield make
     for backend in made:
         backend.store.close()
-
-
-def fail_first(monkeypatch, method, times, error, applied=False):
-    """Let the first calls of a method of atomic buckets raise, before or after they apply."""
-    real, errors = getattr(dynamokv.AtomicBucket, method), [error] * times
-
-    def call(*arguments, **options):
-        result = real(*arguments, **options) if applied or not errors else None
-        if errors:
-            raise errors.pop()
-        return result
-
-    monkeypatch.setattr(dynamokv.AtomicBucket, method, call)
-    return errors
 
 
 @pytest.mark.parametrize(
@@ -107,8 +91,8 @@ def test_a_pickled_backend_reads_the_same_ring(backend_of):
 def test_results_groups_and_counters_expire(backend_of, node, expires, seconds):
     backend, name = backend_of(result_expires=expires), f"expires {expires}"
     backend.mark_as_done(name, 1)
+    backend.apply_chord((name, []), None)
     backend.save_group(name, backend.app.GroupResult(name, []))
-    backend.set_chord_size(name, 1)
     for key_for in (backend.get_key_for_task, backend.get_key_for_group, backend.get_key_for_chord):
         entry = node.atomic("celery").read(key_for(name))
         assert entry.exists
@@ -134,72 +118,7 @@ def test_a_group_is_restored_joined_and_forgotten(backend_of):
     assert backend.restore_group("group") is None
 
 
-class Chord:
-    """A chord of the task a, and of a nested group of the tasks b and c."""
-
-    def __init__(self, backend, name):
-        self.backend, self.name, self.sent = backend, name, []
-
-        @backend.app.task(shared=False)
-        def body(results):
-            pass
-
-        body.apply_async = lambda arguments, *_, **__: self.sent.append(arguments)
-        self.body = body.s().set(task_id=f"{name} body")
-        self.begin()
-
-    def begin(self):
-        app = self.backend.app
-        a, b, c = (app.AsyncResult(f"{self.name} {part}") for part in "abc")
-        self.backend.apply_chord((self.name, [a, app.GroupResult("inner", [b, c])]), self.body)
-
-    def finish(self, parts):
-        for part in parts:
-            request = Context(id=f"{self.name} {part}", group=self.name, chord=self.body)
-            self.backend.mark_as_done(request.id, part, request)
-
-    def finish_all(self):
-        """The body is sent after the last part, and not before."""
-        self.finish("a")  # before the size is known
-        self.backend.set_chord_size(self.name, 3)
-        self.backend.set_chord_size(self.name, 3)
-        self.finish("b")
-        assert self.backend.get_state(self.body.id) == states.PENDING
-        assert not self.sent
-        self.finish("c")
-        assert self.sent == [(["a", ["b", "c"]],)]
-
-
-def test_a_chord_waits_for_each_task_of_a_nested_group(backend_of, monkeypatch):
-    """The worker that finished the second of three tasks waited for the third one for ever."""
-    backend = backend_of()
-    monkeypatch.setattr(backend, "restore_group", Mock(wraps=backend.restore_group))
-    Chord(backend, "nested").finish_all()
-    assert backend.restore_group.call_count == 1
-    assert backend.get(backend.get_key_for_chord("nested")) is None
-
-
-def test_a_chord_that_is_sent_again_counts_from_zero(backend_of):
-    chord = Chord(backend_of(), "again")
-    chord.finish("a")
-    chord.begin()
-    chord.finish_all()
-
-
-def test_a_chord_whose_group_has_expired_fails(backend_of):
-    chord = Chord(backend_of(), "expired")
-    chord.backend.delete_group("expired")
-    chord.finish("a")
-    assert "no longer exists" in str(chord.backend.get_result(chord.body.id))
-
-
-def test_a_running_chord_keeps_its_keys_for_longer(backend_of, node):
-    backend = backend_of(result_expires=1000, result_chord_expires=9000)
-    Chord(backend, "long").finish("a")
-    for key in ("celery-task-meta-long a", "celery-taskset-meta-long", "chord-unlock-long"):
-        assert node.atomic("celery").read(key).ttl == pytest.approx(9000, abs=100)
-
-
+@since("celery", "5.7")
 def test_compression_lets_a_large_result_fit(backend_of):
     backend_of(result_compression="gzip").mark_as_done("packed", "x" * (1 << 21))
     assert len(backend_of().get_result("packed")) == 1 << 21
@@ -217,7 +136,7 @@ def test_every_call_is_retried_if_the_settings_say_so(backend_of, monkeypatch, m
     def calls(backend):
         backend.mark_as_done(method, 1)
         assert backend.mget([backend.get_key_for_task(method)]) != [None]
-        backend.set_chord_size(method, 1)
+        backend.add_to_chord(method, None)
         backend.expire(method, 5)
         backend.delete(backend.get_key_for_task(method))
 
@@ -235,13 +154,6 @@ def test_every_call_is_retried_if_the_settings_say_so(backend_of, monkeypatch, m
 def test_a_wrong_call_is_not_retried(backend_of):
     with pytest.raises(dynamokv.KeyTooLarge):
         backend_of(**RETRIES).mark_as_done("t" * 2000, 1)
-
-
-def test_a_part_of_a_chord_counts_once_although_its_answer_is_lost(backend_of, monkeypatch):
-    chord = Chord(backend_of(**RETRIES), "lost answer")
-    errors = fail_first(monkeypatch, "incr", 2, dynamokv.Indeterminate(2, 1), applied=True)
-    chord.finish_all()
-    assert not errors
 
 
 def test_a_waiter_is_woken_by_the_result_and_does_not_spin(backend_of):

@@ -1,0 +1,384 @@
+"""What the ring holds of a running Celery chord: a counter, and a log of the finished parts.
+
+A part takes the next number from the counter, and stores its outcome in the slot of that number.
+docs/formats/celery.md lists the keys.
+
+Rules:
+    - The counter may count a part twice, but never misses one. So it only says when to look: a
+      chord is complete when its log holds as many different parts as its size.
+    - A part that is delivered again repeats whichever step a crash has left undone. Its first
+      outcome counts, as with Redis.
+    - Beginning, sizing and finishing a chord happen under its lock. Parts are logged without it.
+    - Finishing deletes the keys. A part that comes later finds no chord, and changes nothing.
+    - The counter stays for ``expires`` after each part. Renewing all slots each time would take
+      quadratic time, so they live twice as long, and are renewed at most twice in ``expires``.
+    - One small key outlives an unfinished chord, so that its next part fails the body. With Redis,
+      the caller would wait for ever.
+    - Workers of version 1 of the format count a part without filling its slot, and the one that
+      counts last sends the body. Their results are under the keys of their tasks.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from hashlib import sha256
+from math import inf
+from typing import Any, Final, TypeVar
+from uuid import uuid4
+
+from celery import states
+from celery.exceptions import ChordError
+from celery.result import ResultSet, result_from_tuple
+from kombu.exceptions import EncodeError
+
+import dynamokv
+from dynamokv.logs import get_logger
+
+T = TypeVar("T")
+
+log = get_logger("dynamokv.celery")
+
+FORMAT: Final = 2
+
+SIZE_UNIT: Final = 1 << 32
+"""A chord's counter is its size times this, plus its count of parts: one call returns both."""
+
+LOCK_SECONDS: Final = 10.0
+"""How long a chord waits for a process that died with its lock. A live holder renews the lock."""
+
+LINGER_SECONDS: Final = 86400.0
+"""How long the expiry of a chord can still be noticed. Receipts also end after this time: a lost
+one only costs a second slot."""
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """The outcome of a task in a chord's header. ``index`` is its place there, if that is known."""
+
+    task_id: str
+    index: int | None
+    state: str
+    result: Any
+
+    @property
+    def name(self) -> str:
+        """What tells parts apart. A header may hold one frozen signature, and so one id, twice."""
+        return f"{self.task_id}.{self.index}"
+
+
+class Chord:
+    """The keys of one chord.
+
+    Args:
+        backend: has the settings, the serializer and the names of the keys.
+        bucket: holds the keys.
+        retried: runs a call under the backend's retry policy.
+        group_id: the id of the chord's header.
+    """
+
+    def __init__(
+        self,
+        backend: Any,
+        bucket: dynamokv.AtomicBucket[Any],
+        retried: Callable[[Callable[[], Any]], Any],
+        group_id: str,
+    ) -> None:
+        self._backend = backend
+        self._bucket = bucket
+        self._retried = retried
+        self._id = group_id
+        self._counter: str = backend.get_key_for_chord(group_id)
+        self._group: str = backend.get_key_for_group(group_id)
+        self._sent = f"{self._counter}.sent"
+        self._added = f"{self._counter}.added"
+        self._renewed = f"{self._counter}.renewed"
+        self._logged: list[Part] = []
+        # Celery 5.7 has a setting for how long a running chord stays.
+        self._expires: float = getattr(backend, "chord_expires", backend.expires) or inf
+        self._result_expires: float = max(self._expires, backend.expires or inf)
+        self._ttl = _ttl(2 * self._expires)
+        self._sent_ttl = _ttl(2 * self._expires + LINGER_SECONDS)
+        self._result_ttl = _ttl(2 * self._result_expires)
+
+    # --- the sender -------------------------------------------------------------------------------
+
+    def begin(self, header: Any) -> None:
+        """Open the chord. If it is sent again while it runs, the outcomes in its log stay."""
+        saved = self._backend.encode({"result": header.as_tuple()})
+        put = partial(self._write, self._bucket.put)
+        with self.locked():
+            try:
+                version = put(self._group, saved, ttl=self._result_ttl)
+            except dynamokv.ValueTooLarge:
+                if _is_nested(header):
+                    raise
+                version = 0  # A flat header needs only the indexes in the log.
+            put(self._counter, 0, ttl=_ttl(self._expires))
+            put(self._sent, version, ttl=self._sent_ttl)
+            if self._ttl:
+                put(self._renewed, 1, ttl=self._expires / 2)
+
+    def set_size(self, size: int) -> None:
+        """Note the number of parts, unless the parts of an earlier sending have ended the chord."""
+        with self.locked():
+            counter = self._call(self._bucket.get, self._counter)
+            if counter is not None:
+                self._call(self._bucket.touch, self._counter, _ttl(self._expires))
+                self._add(self._counter, (size - counter // SIZE_UNIT) * SIZE_UNIT, self._expires)
+
+    def grow(self) -> None:
+        """Wait for one more part than the header has."""
+        self._add(self._added, 1, 2 * self._expires)
+
+    # --- each part --------------------------------------------------------------------------------
+
+    def note(self, part: Part) -> bool:
+        """Log a part, and keep the chord alive. Returns whether the chord may be complete.
+
+        Raises:
+            ChordError: the chord has expired. Only the first part that notices this raises.
+        """
+        record = self._encode(part)
+        if not self._keep_open():
+            log.warning("task %s is not counted: its chord %s has ended", part.task_id, self._id)
+            return False
+        self._keep_results([part], self._result_expires)
+        if not self._is_logged(part):
+            number = self._append(part, record)
+            ttl = min(2 * self._expires, LINGER_SECONDS)
+            self._call(self._bucket.put, self._receipt(part), number, ttl=ttl)
+        # Read after the slot was written: a part with a higher number may have missed that slot.
+        counter, added, renewed = self._backend.mget([self._counter, self._added, self._renewed])
+        size, count = divmod(counter or 0, SIZE_UNIT)
+        if self._ttl and not renewed:
+            self._renew(count)
+        return size > 0 and count >= size + (added or 0)
+
+    def _keep_open(self) -> bool:
+        if self._call(self._bucket.touch, self._counter, _ttl(self._expires)):
+            return True
+        sent = self._call(self._bucket.read, self._sent)
+        if not sent.exists:
+            # A sender of version 1 makes the counter only when it sends the last part.
+            return self._call(self._bucket.touch, self._group, self._result_ttl)
+        if not self._ttl or self._call(self._bucket.read, self._renewed).exists:
+            return False  # Too early for an expiry: a worker of version 1 has ended it.
+        if not self._write(self._bucket.delete, self._sent, version=sent.version):
+            return False
+        raise ChordError(
+            f"GroupResult {self._id} no longer exists: no part ended for {self._expires} seconds. "
+            "Raise result_expires, or result_chord_expires"
+        )
+
+    def _keep_results(self, parts: list[Part], seconds: float) -> None:
+        """If chords outlast results, a worker of version 1 needs these keys for as long."""
+        if self._result_expires > (self._backend.expires or inf):
+            for part in parts:
+                if part.state == states.SUCCESS:
+                    key = self._backend.get_key_for_task(part.task_id)
+                    self._call(self._bucket.touch, key, _ttl(seconds))
+
+    def _is_logged(self, part: Part) -> bool:
+        """A receipt is believed only if it names a counted slot that holds this part."""
+        number = self._call(self._bucket.get, self._receipt(part))
+        if number is None or number > self._progress()[1]:
+            return False
+        record = self._call(self._bucket.get, self._slot(number))
+        return record is not None and self._decode(record).name == part.name
+
+    def _append(self, part: Part, record: str | bytes) -> int:
+        """Fill the next free slot. Slots are taken only in a chord that was sent again."""
+        while True:
+            number = self._add(self._counter, 1, self._expires) % SIZE_UNIT
+            fill = partial(self._write, self._bucket.add, self._slot(number), ttl=self._ttl)
+            try:
+                is_filled = fill(record)
+            except dynamokv.ValueTooLarge as cause:
+                error = EncodeError(f"the {part.state} result cannot be stored: {cause}")
+                is_filled = fill(
+                    self._encode(Part(part.task_id, part.index, states.FAILURE, error))
+                )
+            if is_filled:
+                return number
+            self._call(self._bucket.touch, self._slot(number), self._ttl)
+
+    def _renew(self, count: int) -> None:
+        if not self._write(self._bucket.add, self._renewed, 1, ttl=self._expires / 2):
+            return
+        touch = partial(self._call, self._bucket.touch)
+        touch(self._group, self._result_ttl)
+        touch(self._sent, self._sent_ttl)
+        touch(self._added, self._ttl)
+        filled = [touch(slot, self._ttl) for slot in self._slots(count)]
+        touch(self._counter, self._expires)  # A large chord has taken a while.
+        if not all(filled):  # Perhaps parts of version 1, whose results would expire.
+            for task_id in self._unlogged(self._header(), self._read(count)):
+                touch(self._backend.get_key_for_task(task_id), self._result_ttl)
+
+    # --- the last part ----------------------------------------------------------------------------
+
+    @contextmanager
+    def locked(self) -> Iterator[dynamokv.Lock]:
+        """Hold the chord's lock. In an outage, this raises or waits as other calls do."""
+        lock = self._call(self._backend.store.lock, self._counter, ttl=LOCK_SECONDS)
+        with ExitStack() as stack:
+            stack.push(lock)  # First: a time limit may strike just after the lock was acquired.
+            while not self._call(lock.acquire, timeout=1):
+                self._call(lock.locked)
+            yield lock
+
+    def results(self) -> list[Any] | None:
+        """The argument of the body, or None if the chord is incomplete or has ended.
+
+        Raises:
+            ChordError: the chord is complete, and a part has failed or was revoked.
+        """
+        size, count = self._progress()
+        if not size or count < size:
+            return None
+        slots = self._read(count)
+        if count == size and slots[-1] is None:
+            return None  # The part that has this slot goes on, whichever version its worker has.
+        self._logged = _first_outcomes(slots)
+        header, parts = self._header(), [*self._logged]
+        if None in slots:
+            parts += self._stored(self._unlogged(header, slots))
+        # Read after the log: a part adds to the chord before it ends.
+        if len(parts) < size + self._call(self._bucket.get, self._added, 0):
+            log.info("chord %s has counted %d parts, and still lacks a result", self._id, count)
+            return None
+        by_id = {part.task_id: part for part in parts}
+        if header is not None and _is_nested(header):
+            return self._nested_results(header, by_id)
+        places = {it.id: place for place, it in enumerate(header.results if header else ())}
+        if places.keys() == by_id.keys() and len(by_id) == len(parts):
+            return self._shaped(header, by_id)
+        parts.sort(key=lambda it: places.get(it.task_id, inf) if it.index is None else it.index)
+        return [self._value(part) for part in parts]
+
+    def _nested_results(self, header: Any, parts: dict[str, Part]) -> list[Any] | None:
+        """In Celery 5.5, a nested group sets the chord's size to its own. So the header decides."""
+        ids = [task.id for task in tasks_of(header)]
+        parts |= {part.task_id: part for part in self._stored(set(ids) - parts.keys())}
+        if parts.keys() >= set(ids):
+            return self._shaped(header, parts)
+        for part in parts.values():
+            self._value(part)  # Raises for a failure, after which the rest may never run.
+        return None
+
+    def _shaped(self, group: Any, parts: dict[str, Part]) -> list[Any]:
+        return [
+            self._shaped(it, parts) if isinstance(it, ResultSet) else self._value(parts[it.id])
+            for it in group.results
+        ]
+
+    def _value(self, part: Part) -> Any:
+        if part.state not in states.EXCEPTION_STATES:
+            return part.result
+        error = self._backend.exception_to_python(part.result)
+        if part.state not in states.PROPAGATE_STATES:
+            return error
+        cause = error if isinstance(error, Exception) else None
+        raise ChordError(f"Dependency {part.task_id} raised {error!r}") from cause
+
+    def _unlogged(self, header: Any, slots: list[Part | None]) -> list[str]:
+        """The ids of the header's tasks that are not in the log."""
+        ids = Counter(it.id for it in tasks_of(header)) if header is not None else Counter()
+        return list((ids - Counter(part.task_id for part in _first_outcomes(slots))).elements())
+
+    def _stored(self, task_ids: Iterable[str]) -> list[Part]:
+        """The outcomes that these tasks have under their own keys."""
+        ids = list(task_ids)
+        values = self._backend.mget([self._backend.get_key_for_task(it) for it in ids])
+        metas = [(it, self._backend.decode(v)) for it, v in zip(ids, values, strict=True) if v]
+        parts = [Part(task_id, None, meta["status"], meta["result"]) for task_id, meta in metas]
+        return [part for part in parts if part.state in states.READY_STATES]
+
+    def end(self) -> None:
+        """Delete the chord's keys, after ``results``. A header that was saved again stays."""
+        counter, version = self._backend.mget([self._counter, self._sent])
+        count = (counter or 0) % SIZE_UNIT
+        self._backend.delete(self._sent)
+        if version:
+            self._call(self._bucket.delete, self._group, version=version)
+        self._backend.delete(self._counter)
+        keys = [self._added, self._renewed, *self._slots(count), *map(self._receipt, self._logged)]
+        self._call(lambda: self._bucket.batch_delete(keys).raise_for_errors())
+        self._keep_results(self._logged, self._backend.expires)
+
+    # --- keys -------------------------------------------------------------------------------------
+
+    def _slot(self, number: int) -> str:
+        return f"{self._counter}.slot.{number}"
+
+    def _slots(self, count: int) -> list[str]:
+        return [self._slot(number) for number in range(1, count + 1)]
+
+    def _receipt(self, part: Part) -> str:
+        return f"{self._counter}.receipt.{sha256(part.name.encode()).hexdigest()[:32]}"
+
+    def _progress(self) -> tuple[int, int]:
+        """The size, which is 0 while it is unknown, and the count."""
+        size, count = divmod(self._call(self._bucket.get, self._counter, 0), SIZE_UNIT)
+        return size, count
+
+    def _header(self) -> Any:
+        saved = self._call(self._bucket.get, self._group)
+        if saved is None:
+            return None
+        return result_from_tuple(self._backend.decode(saved)["result"], self._backend.app)
+
+    def _read(self, count: int) -> list[Part | None]:
+        records = self._backend.mget(self._slots(count))
+        return [None if record is None else self._decode(record) for record in records]
+
+    def _encode(self, part: Part) -> str | bytes:
+        result = self._backend.encode_result(part.result, part.state)
+        record: str | bytes
+        record = self._backend.encode([FORMAT, part.task_id, part.index, part.state, result])
+        return record
+
+    def _decode(self, record: str | bytes) -> Part:
+        version, *fields = self._backend.decode(record)
+        if version != FORMAT:
+            raise ChordError(f"a part has format {version}: upgrade dynamokv on this worker")
+        return Part(*fields)
+
+    def _add(self, key: str, delta: int, seconds: float) -> int:
+        return self._write(self._bucket.incr, key, delta, ttl=_ttl(seconds))
+
+    def _write(self, call: Callable[..., T], *arguments: Any, **options: Any) -> T:
+        """All retries of the call share one idempotency key."""
+        return self._call(call, *arguments, request=uuid4().bytes, **options)
+
+    def _call(self, call: Callable[..., T], *arguments: Any, **options: Any) -> T:
+        answer: T = self._retried(partial(call, *arguments, **options))
+        return answer
+
+
+def tasks_of(result: Any) -> Iterator[Any]:
+    """The results of the single tasks in a result, at any depth of groups."""
+    if isinstance(result, ResultSet):
+        for member in result.results:
+            yield from tasks_of(member)
+    else:
+        yield result
+
+
+def _ttl(seconds: float) -> float | None:
+    return None if seconds == inf else seconds
+
+
+def _is_nested(header: Any) -> bool:
+    return any(isinstance(result, ResultSet) for result in header.results)
+
+
+def _first_outcomes(slots: list[Part | None]) -> list[Part]:
+    parts: dict[str, Part] = {}
+    for part in filter(None, slots):
+        parts.setdefault(part.name, part)
+    return list(parts.values())
