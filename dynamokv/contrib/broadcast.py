@@ -7,6 +7,7 @@ Rules:
       an event loop that lives for one call opens no connection.
     - A value on the channel is a list of payloads: those that were waiting to be sent.
     - No payload is published twice, because a publication that failed may have been delivered.
+    - Every queue is bounded in bytes, here or by its user.
     - A gap is never silent: the receiver gets ``MISSED`` where payloads may have been lost.
 """
 
@@ -14,28 +15,28 @@ from __future__ import annotations
 
 import asyncio
 import enum
-import os
+import math
 import threading
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
+from dynamokv import limits
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.errors import ClosedError, HandleError, Overloaded, SerializationError
 from dynamokv.logs import get_logger
 
 log = get_logger("dynamokv.websockets")
 
-T = TypeVar("T")
-
 BATCH_LENGTH: Final = 64 * 1024
 """Payloads are published together up to this total length. It is far below the limit of a value, so
 only a payload that is published alone can be too large."""
 
 UNSENT_MAX: Final = 10_000
-"""Payloads that wait to be published. More pile up only during an outage."""
+UNSENT_LENGTH_MAX: Final = 64 * limits.MiB
+"""Payloads that wait to be published, and their total length. More pile up only in an outage."""
 
 IDLE_SECONDS: Final = 1.0
 """How long a thread waits for a message before it checks whether it is still needed."""
@@ -56,23 +57,6 @@ Payload: TypeAlias = str | bytes
 StoreGetter: TypeAlias = Callable[[], BlockingStore]
 
 
-class PerProcess(Generic[T]):
-    """An object of which a forked child makes its own. Making one must start nothing."""
-
-    def __init__(self, make: Callable[[], T]) -> None:
-        self._make = make
-        self._by_pid: dict[int, T] = {}
-
-    def get(self) -> T:
-        """The object of this process."""
-        pid = os.getpid()
-        return self._by_pid.get(pid) or self._by_pid.setdefault(pid, self._make())
-
-    def pop(self) -> T | None:
-        """Forget the object of this process, and return it if there was one."""
-        return self._by_pid.pop(os.getpid(), None)
-
-
 class Publisher:
     """Publishes for the tasks of any event loop, in the order of their calls."""
 
@@ -80,6 +64,7 @@ class Publisher:
         self._store = store
         self._channel = channel
         self._unsent: deque[tuple[Payload, Future[None]]] = deque()
+        self._length = 0
         self._changed = threading.Condition()
         self._has_thread = False
 
@@ -91,15 +76,17 @@ class Publisher:
         """Publish on a background thread, and wait for that. Raises as ``kv.publish`` does."""
         sent: Future[None] = Future()
         with self._changed:
-            if len(self._unsent) >= UNSENT_MAX:
+            if len(self._unsent) >= UNSENT_MAX or self._length >= UNSENT_LENGTH_MAX:
                 raise Overloaded(
-                    f"{UNSENT_MAX:,} messages of this process are waiting for the ring, so this "
-                    "one was not sent: await each message before you send the next"
+                    f"{len(self._unsent):,} messages of this process, with {self._length:,} bytes, "
+                    "are waiting for the ring, so this one was not sent: await each message before "
+                    "you send the next"
                 )
             if not self._has_thread:
                 threading.Thread(target=self._run, name="dynamokv-publish", daemon=True).start()
                 self._has_thread = True
             self._unsent.append((payload, sent))
+            self._length += len(payload)
             self._changed.notify()
         await asyncio.wrap_future(sent)
 
@@ -128,6 +115,7 @@ class Publisher:
                 if batch and length > BATCH_LENGTH:
                     break
                 payload, sent = self._unsent.popleft()
+                self._length -= len(payload)
                 if sent.set_running_or_notify_cancel():
                     batch[sent] = payload
             return batch
@@ -138,17 +126,30 @@ class Listener:
 
     Args:
         deliver: gets each payload, and ``MISSED``, on that thread.
+        on_idle: is called there after ``IDLE_SECONDS`` without a message.
     """
 
-    def __init__(self, store: StoreGetter, channel: str, deliver: Callable[[Any], None]) -> None:
+    def __init__(
+        self,
+        store: StoreGetter,
+        channel: str,
+        deliver: Callable[[Any], None],
+        on_idle: Callable[[], None] = lambda: None,
+    ) -> None:
         self._store = store
         self._channel = channel
         self._deliver = deliver
+        self._on_idle = on_idle
         self._lock = threading.Lock()
         self._first_attempt: Future[None] | None = None
         self._stopped = threading.Event()
         self._has_subscribed = False
         self._error: Exception | None = None
+
+    @property
+    def is_subscribed(self) -> bool:
+        """Whether its subscription stands, as far as it knows."""
+        return self._has_subscribed and self._error is None
 
     def start(self) -> Future[None]:
         """Listen, unless it does. The future is done when the first attempt to subscribe has
@@ -213,7 +214,9 @@ class Listener:
                 except SerializationError as error:
                     log.error("ignoring a message on %r: %s", self._channel, error)
                     continue
-                if message is not None and not self._stopped.is_set():
+                if message is None:
+                    self._on_idle()
+                elif not self._stopped.is_set():
                     if message.missed:
                         self._report_gap()
                     self._deliver_all(message.value)
@@ -223,7 +226,7 @@ class Listener:
         self._deliver(MISSED)
 
     def _deliver_all(self, payloads: Any) -> None:
-        if not isinstance(payloads, list):
+        if not isinstance(payloads, list) or not all(isinstance(it, Payload) for it in payloads):
             log.error("ignoring a message of another program on %r", self._channel)
             return
         for payload in payloads:
@@ -236,10 +239,16 @@ def _settle(future: Future[None]) -> None:
 
 
 class Mailbox:
-    """A bounded queue that any thread fills, and that tasks of any event loop read."""
+    """A bounded queue that any thread fills, and that tasks of any event loop read.
 
-    def __init__(self, capacity: int) -> None:
+    Attributes:
+        size: the total length of its payloads.
+    """
+
+    def __init__(self, capacity: int, size_max: float = math.inf) -> None:
+        self.size = 0
         self._capacity = capacity
+        self._size_max = size_max
         self._items: deque[Payload | Gap] = deque()
         self._waiters: set[asyncio.Future[None]] = set()
         self._lock = threading.Lock()
@@ -252,11 +261,13 @@ class Mailbox:
     def put(self, item: Payload | Gap) -> bool:
         """Append an item, or ``MISSED`` if the queue is full. Returns whether an overflow began."""
         with self._lock:
-            overflows = item is not MISSED and len(self._items) >= self._capacity
+            is_full = len(self._items) >= self._capacity or self.size >= self._size_max
+            overflows = is_full and item is not MISSED
             item = MISSED if overflows else item
             if item is MISSED and self._items and self._items[-1] is MISSED:
                 return False
             self._items.append(item)
+            self.size += _length(item)
             # Tasks wait only for an empty queue, so the first item has woken all of them.
             waiters = list(self._waiters) if len(self._items) == 1 else []
         for waiter in waiters:
@@ -264,11 +275,30 @@ class Mailbox:
                 waiter.get_loop().call_soon_threadsafe(_wake, waiter)
         return overflows
 
+    def payloads(self) -> list[Payload]:
+        """Those that wait."""
+        with self._lock:
+            return [item for item in self._items if item is not MISSED]
+
+    def shorten(self, size: int) -> list[Payload]:
+        """Replace the newest payloads by ``MISSED``, until at most this size is left. Returns
+        them."""
+        dropped: list[Payload] = []
+        with self._lock:
+            while self.size > size:
+                if (item := self._items.pop()) is not MISSED:
+                    self.size -= len(item)
+                    dropped.append(item)
+        if dropped:
+            self.put(MISSED)
+        return dropped
+
     async def get(self) -> Any:
         """Remove and return the oldest item. A call that is cancelled removes nothing."""
         while True:
             with self._lock:
                 if self._items:
+                    self.size -= _length(self._items[0])
                     return self._items.popleft()
                 waiter = asyncio.get_running_loop().create_future()
                 self._waiters.add(waiter)
@@ -276,6 +306,10 @@ class Mailbox:
                 await waiter
             finally:
                 self._waiters.discard(waiter)
+
+
+def _length(item: Payload | Gap) -> int:
+    return 0 if item is MISSED else len(item)
 
 
 def _wake(waiter: asyncio.Future[None]) -> None:

@@ -5,7 +5,7 @@ Rules:
     - Each key prefix has a bucket of its own, so that ``clear`` spares all other caches.
     - A key or prefix that the store would refuse is replaced by its SHA-256. Keys contain URLs.
     - Integers are stored as they are, so that the ring can add to them. The serializer encodes all
-      other values.
+      other values. A dict is a session that ``import --for flask-session`` has stored.
     - Errors of the store are raised, as by ``RedisCache``. A hidden error would log a user out.
 """
 
@@ -14,16 +14,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import timedelta
 from hashlib import sha256
+from math import ceil
 from typing import Any, Final
 
 import dynamokv
+from dynamokv.contrib.boot import start, store_of
+from dynamokv.contrib.extras import extra
 
-try:
+with extra("cachelib"):
     from cachelib import BaseCache
     from cachelib.serializers import BaseSerializer, RedisSerializer
-except ImportError as error:
-    text = f"{error}: pip install 'dynamokv[cachelib]'"
-    raise type(error)(text, name=error.name) from error
 
 BUCKET: Final = "cachelib"
 
@@ -45,8 +45,8 @@ class DynamoKVCache(BaseCache):
         settings: further settings of ``dynamokv.from_url``, if ``store`` is a URL.
 
     Attributes:
-        store: the client or member. One from a URL connects at its first call, and again after a
-            fork.
+        store: the client or member. A member from a URL starts in the background, and a client
+            connects at its first call. Both connect again after a fork.
         serializer: encodes values. The default uses pickle; cachelib also has ``JSONSerializer``.
 
     Raises:
@@ -63,9 +63,10 @@ class DynamoKVCache(BaseCache):
         ignore_delete_many_errors: bool = True,
         **settings: Any,
     ) -> None:
-        super().__init__(default_timeout, ignore_delete_many_errors)
+        super().__init__(_seconds(default_timeout))
+        self.ignore_delete_many_errors = ignore_delete_many_errors
         if isinstance(store, str):
-            store = dynamokv.from_url(store, **settings)
+            store = store_of(store, **settings)
         elif not isinstance(store, dynamokv.BlockingStore):
             raise dynamokv.ConfigError(
                 f"a cache needs a URL or a blocking client or member, not {type(store).__name__}"
@@ -74,14 +75,23 @@ class DynamoKVCache(BaseCache):
             raise dynamokv.ConfigError(
                 f"an open store takes no settings: remove {', '.join(settings)}, or pass a URL"
             )
+        else:
+            start(store)
         self.store = store
         self.key_prefix = key_prefix or ""
+        self._last: tuple[object, str, dynamokv.AtomicBucket] | None = None
 
     @property
     def _bucket(self) -> dynamokv.AtomicBucket:
         prefix = self.key_prefix() if callable(self.key_prefix) else self.key_prefix
-        name = f"{BUCKET}:{prefix}" if prefix else BUCKET
-        return self.store.atomic(_fitted(name, _BUCKET_NAME_BYTES_MAX))
+        name, last = f"{BUCKET}:{prefix}" if prefix else BUCKET, self._last
+        if last is None or last[0] is not self.store or last[1] != name:
+            bucket = self.store.atomic(_fitted(name, _BUCKET_NAME_BYTES_MAX))
+            last = self._last = self.store, name, bucket
+        return last[2]
+
+    def _normalize_timeout(self, timeout: int | timedelta | None) -> int:
+        return super()._normalize_timeout(None if timeout is None else _seconds(timeout))
 
     def _dump(self, value: Any) -> Any:
         data = value if type(value) is int else self.serializer.dumps(value)
@@ -93,7 +103,7 @@ class DynamoKVCache(BaseCache):
         return data
 
     def _load(self, data: Any) -> Any:
-        return data if data is None or type(data) is int else self.serializer.loads(data)
+        return data if data is None or type(data) in (int, dict) else self.serializer.loads(data)
 
     def get(self, key: str) -> Any:
         """Return the value of a key, or None."""
@@ -161,6 +171,11 @@ class DynamoKVCache(BaseCache):
     def dec(self, key: str, delta: int = 1) -> int:
         """Subtract from an integer, as ``inc`` adds to it."""
         return self._bucket.decr(_key(key), delta)
+
+
+def _seconds(timeout: int | timedelta) -> int:
+    """Older releases of cachelib know no ``timedelta``."""
+    return ceil(timeout.total_seconds()) if isinstance(timeout, timedelta) else timeout
 
 
 def _key(key: object) -> bytes:

@@ -2,35 +2,48 @@
 
 Rules:
     - As in the pub/sub layer of channels_redis, a channel and its groups live in the process that
-      receives on it. Nothing is stored in the ring, so a process that dies leaves nothing behind.
-    - Every message goes to every listening process, which keeps it only for its own channels.
-    - Channels never says that a consumer has ended: it only cancels ``receive``, as a timeout does.
-      So a channel outlives a cancelled ``receive`` by ``expiry`` seconds.
-    - A payload is ``verb name body``. Only receivers decode the body, so each gets its own copy.
+      receives on it (``local_channels``). So a process that dies leaves nothing behind.
+    - Only the groups of named channels are also stored, because their workers may start later.
+      A change is stored before it is published, so that a worker finds it in one of the two places.
+    - A process changes the groups of its own channels even while the ring cannot be reached.
 """
 
 from __future__ import annotations
 
-import math
+import asyncio
 import secrets
-import threading
-import time
+import weakref
+from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
-from channels.layers import BaseChannelLayer
-from django.core.cache import caches
-
+from dynamokv import limits
 from dynamokv.api.values import CBOR, decode_value, encode_value
-from dynamokv.contrib.broadcast import MISSED, Listener, Mailbox, PerProcess, Publisher, log
-from dynamokv.contrib.django import DynamoCache
-from dynamokv.errors import ConfigError
+from dynamokv.contrib.broadcast import MISSED, Publisher
+from dynamokv.contrib.extras import extra
+from dynamokv.contrib.local_channels import (
+    GROUP_ADD,
+    GROUP_DISCARD,
+    GROUP_SEND,
+    SEND,
+    LocalChannels,
+    is_named,
+)
+from dynamokv.errors import ConfigError, DynamoKVError, HandleError
+from dynamokv.forks import PerProcess
+from dynamokv.interrupts import ignoring
+
+with extra("channels"):
+    from channels.layers import BaseChannelLayer
+    from django.core.cache import caches
+
+    from dynamokv.contrib.django import DynamoCache
 
 __all__ = ["DynamoChannelLayer"]
 
-SEND: Final = b"send"
-GROUP_SEND: Final = b"group_send"
-GROUP_ADD: Final = b"group_add"
-GROUP_DISCARD: Final = b"group_discard"
+GROUPS_BUCKET: Final = "channels:groups"
+"""Has a set of groups for each named channel. Its key is the layer's prefix, a space, and the
+channel."""
 
 
 class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no annotations
@@ -42,9 +55,10 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         prefix: separates sites or layers that share a ring.
         capacity: how many messages a channel queues. Further messages are dropped.
         channel_capacity: the capacities of channels whose names match a glob or a compiled regex.
-        expiry: seconds for which a channel keeps its messages and groups after a cancelled
-            ``receive``.
-        group_expiry: the same for a channel on which ``receive`` is not called for another reason.
+        expiry: seconds for which a channel keeps its messages and groups after its consumer has
+            ended, or a ``receive`` was cancelled.
+        group_expiry: the same for a channel on which ``receive`` is not called for another reason,
+            and for the stored groups of a named channel.
         missed_type: if given, a channel gets the message ``{"type": missed_type}`` where it may
             have missed messages.
 
@@ -76,10 +90,20 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         super().__init__(expiry, capacity, self.compile_capacities(channel_capacity or {}))
         self.group_expiry = group_expiry
         self._missed_type = missed_type
+        self._prefix = prefix
         self._ring_channel = f"channels:{prefix}"
         self._cache = _cache(cache)
         self._publisher = PerProcess(lambda: Publisher(self._store, self._ring_channel))
-        self._local = PerProcess(lambda: _LocalChannels(self))
+        self._local = PerProcess(self._new_local)
+
+    def _new_local(self) -> LocalChannels:
+        return LocalChannels(
+            self._store,
+            self._ring_channel,
+            self.get_capacity,
+            (self.expiry, self.group_expiry),
+            lambda channel: self._groups().get(self._key(channel)),
+        )
 
     def _store(self) -> Any:
         return self._cache.store
@@ -102,13 +126,13 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         local = self._local.get()
         own = local.open(channel)
         local.listener.start()
-        keep_seconds = self.expiry
-        try:
-            while (body := await own.mailbox.get()) is MISSED and self._missed_type is None:
-                pass
-            keep_seconds = self.group_expiry
-        finally:
-            own.keep_for(keep_seconds)
+        if is_named(channel) and not own.is_received:
+            await local.listener.started()
+            own = local.open(channel)
+            own.is_received = True  # first, so that a call that is cancelled is not repeated
+            await self._in_turn(local, channel, partial(local.add_to_stored_groups, channel))
+        while (body := await own.get()) is MISSED and self._missed_type is None:
+            pass
         message: Any = {"type": self._missed_type} if body is MISSED else decode_value(body, CBOR)
         return message  # type: ignore[no-any-return]
 
@@ -117,25 +141,32 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         ``DynamoKVError`` if this process has not been able to reach the ring yet."""
         channel = f"{prefix}dynamokv!{secrets.token_hex(16)}"
         self.require_valid_channel_name(channel)
-        (await self._listening()).open(channel)
+        own, task = (await self._listening()).open(channel), asyncio.current_task()
+        own.maker = None if task is None else weakref.ref(task)
         return channel
 
     async def group_add(self, group: str, channel: str) -> None:
-        """Add a channel to a group. For a channel of another process, this sends a message to that
-        process, and raises as ``send`` does."""
-        if self._is_remote(group, channel):
-            await self._publish(GROUP_ADD, group, channel.encode())
-        else:
+        """Add a channel to a group, for the messages that are sent from now on. For a named channel
+        or one of another process, this raises as ``send`` does."""
+        if self._is_own(group, channel):
             local = await self._listening()
             local.open(channel)
-            local.add(group, channel)
+            await self._in_turn(local, channel, partial(local.add, group, channel))
+            return
+        if is_named(channel):
+            (await self._listening()).open(channel)  # in case this process receives on it next
+            await asyncio.to_thread(lambda: self._groups().add(self._key(channel), group))
+        await self._publish(GROUP_ADD, group, channel.encode())
 
     async def group_discard(self, group: str, channel: str) -> None:
         """Remove a channel from a group, if it is in it. Otherwise like ``group_add``."""
-        if self._is_remote(group, channel):
-            await self._publish(GROUP_DISCARD, group, channel.encode())
-        else:
-            self._local.get().discard(group, channel)
+        if self._is_own(group, channel):
+            local = self._local.get()
+            await self._in_turn(local, channel, partial(local.discard, group, channel))
+            return
+        if is_named(channel):
+            await asyncio.to_thread(lambda: self._groups().discard(self._key(channel), group))
+        await self._publish(GROUP_DISCARD, group, channel.encode())
 
     async def group_send(self, group: str, message: dict[str, Any]) -> None:
         """Send a message to all channels of a group. Raises as ``send`` does."""
@@ -143,110 +174,52 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         await self._publish(GROUP_SEND, group, _encoded(message))
 
     async def flush(self) -> None:
-        """Forget the channels, groups and messages of this process. The layer stays usable."""
+        """Forget the channels, groups and messages of this process, and the stored groups of the
+        named channels that it has used. The layer stays usable."""
         if (local := self._local.pop()) is not None:
             local.listener.stop()
+            with ignoring(HandleError):
+                for channel in filter(is_named, local.channels.copy()):
+                    await asyncio.to_thread(self._delete_groups, channel)
 
-    def _is_remote(self, group: str, channel: str) -> bool:
+    def _is_own(self, group: str, channel: str) -> bool:
         self.require_valid_group_name(group)
         self.require_valid_channel_name(channel)
-        return "!" in channel and channel not in self._local.get().channels
+        return not is_named(channel) and channel in self._local.get().channels
 
-    async def _listening(self) -> _LocalChannels:
+    async def _listening(self) -> LocalChannels:
         local = self._local.get()
         await local.listener.started()
         local.listener.check()
         return local
 
+    async def _in_turn(
+        self, local: LocalChannels, channel: str, change: Callable[[], None]
+    ) -> None:
+        """Apply a change after the messages that have been sent, and before all later ones. Without
+        the ring there is no such order, and it is applied at once."""
+        marker, is_sent = local.postpone(channel, change), False
+        try:
+            with ignoring(DynamoKVError):
+                if local.listener.is_subscribed:
+                    await self._publisher.get().publish(marker)
+                    is_sent = True
+        finally:
+            if not is_sent:
+                local.apply_now(marker)
+
+    def _groups(self) -> Any:
+        is_limited = self.group_expiry * 1000 < limits.DURATION_MS_MAX
+        return self._store().sets(GROUPS_BUCKET, ttl=self.group_expiry if is_limited else None)
+
+    def _key(self, channel: str) -> str:
+        return f"{self._prefix} {channel}"
+
+    def _delete_groups(self, channel: str) -> None:
+        self._groups().delete(self._key(channel))
+
     async def _publish(self, verb: bytes, name: str, body: bytes) -> None:
         await self._publisher.get().publish(b" ".join((verb, name.encode(), body)))
-
-
-class _Channel:
-    """A channel on which this process receives."""
-
-    def __init__(self, capacity: int) -> None:
-        self.mailbox = Mailbox(capacity)
-        self.groups: set[str] = set()
-        self._expires = math.inf
-
-    def keep_for(self, seconds: float) -> None:
-        self._expires = time.monotonic() + seconds
-
-    def has_expired(self, now: float) -> bool:
-        return now >= self._expires and not self.mailbox.is_awaited
-
-
-class _LocalChannels:
-    """The channels and groups of this process. Any thread may call the methods."""
-
-    def __init__(self, layer: DynamoChannelLayer) -> None:
-        self.channels: dict[str, _Channel] = {}
-        self.listener = Listener(layer._store, layer._ring_channel, self._deliver)
-        self._layer = layer
-        self._groups: dict[str, dict[str, _Channel]] = {}
-        self._lock = threading.RLock()
-        self._next_sweep = 0.0
-
-    def open(self, name: str) -> _Channel:
-        """The channel of this name, which is created if necessary."""
-        with self._lock:
-            self._sweep()
-            if name not in self.channels:
-                self.channels[name] = _Channel(self._layer.get_capacity(name))
-            channel = self.channels[name]
-            channel.keep_for(self._layer.group_expiry)
-            return channel
-
-    def add(self, group: str, name: str) -> None:
-        with self._lock:
-            if channel := self.channels.get(name):
-                channel.groups.add(group)
-                self._groups.setdefault(group, {})[name] = channel
-
-    def discard(self, group: str, name: str) -> None:
-        with self._lock:
-            members = self._groups.get(group, {})
-            if channel := members.pop(name, None):
-                channel.groups.remove(group)
-                if not members:
-                    del self._groups[group]
-
-    def _deliver(self, payload: Any) -> None:
-        with self._lock:
-            self._sweep()
-            receivers, item = (
-                (dict(self.channels), MISSED) if payload is MISSED else self._route(payload)
-            )
-        for name, channel in receivers.items():
-            if channel.mailbox.put(item):
-                log.info("the channel %s is full, and drops messages", name)
-
-    def _route(self, payload: bytes) -> tuple[dict[str, _Channel], Any]:
-        """Apply a change of a group, or find the channels that get a message, and its body."""
-        verb, encoded_name, body = payload.split(b" ", 2)
-        name = encoded_name.decode()
-        if verb == SEND and name in self.channels:
-            return {name: self.channels[name]}, body
-        if verb == GROUP_SEND:
-            return dict(self._groups.get(name, {})), body
-        if verb == GROUP_ADD:
-            self.add(name, body.decode())
-        elif verb == GROUP_DISCARD:
-            self.discard(name, body.decode())
-        return {}, body
-
-    def _sweep(self) -> None:
-        """Remove expired channels. This visits all of them, so it is done only now and then."""
-        now = time.monotonic()
-        if now < self._next_sweep:
-            return
-        self._next_sweep = now + self._layer.expiry / 4
-        for name, channel in list(self.channels.items()):
-            if channel.has_expired(now):
-                for group in list(channel.groups):
-                    self.discard(group, name)
-                del self.channels[name]
 
 
 def _cache(alias: str) -> DynamoCache:

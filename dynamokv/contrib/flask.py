@@ -32,7 +32,9 @@ from flask.sessions import (
 
 from dynamokv import errors
 from dynamokv.api.blocking import BlockingStore
+from dynamokv.contrib import boot
 from dynamokv.contrib.flask_store import Edit, Entries, Record, SessionStore
+from dynamokv.interrupts import raise_interrupt
 
 FLASK_LOGIN_USER: Final = "_user_id"
 FLASK_LOGIN_FRESH: Final = "_fresh"
@@ -95,7 +97,8 @@ class Sessions(SessionInterface):
     """Keeps the sessions of an application in a ring: ``app.session_interface = Sessions(kv)``.
 
     Args:
-        kv: a blocking handle, such as a ``Node`` or a ``Client``. It is not used before a request.
+        kv: a blocking handle, such as a ``Node`` or a ``Client``. A member from ``from_url``
+            starts in the background.
         bucket: the name of the atomic bucket that holds the sessions.
         login_keys: entries that identify the logged-in user. When one of these entries is set,
             changed or removed, the session gets a new id. Flask-Login's entry always counts.
@@ -117,6 +120,7 @@ class Sessions(SessionInterface):
             )
         if isinstance(login_keys, str):
             raise errors.UsageError(f"login_keys must be a list: write [{login_keys!r}]")
+        boot.start(kv)
         self._kv = kv
         self._bucket = bucket
         self._login_keys = (FLASK_LOGIN_USER, *login_keys)
@@ -205,7 +209,8 @@ class Sessions(SessionInterface):
         serializer, in a list of one item."""
         try:
             return self.serializer.dumps(value)
-        except TypeError:
+        except TypeError as error:
+            raise_interrupt(error)
             return [copy.deepcopy(value)]
 
     def _decode(self, stored: str | list[Any]) -> Any:

@@ -10,13 +10,11 @@ from typing import Any, Self
 
 import dynamokv
 from dynamokv.contrib import cachelib
+from dynamokv.contrib.extras import extra
 
-try:
+with extra("flask-caching"):
     from flask import Flask
     from flask_caching.backends.base import BaseCache
-except ImportError as error:
-    text = f"{error}: pip install 'dynamokv[cachelib]' flask-caching"
-    raise type(error)(text, name=error.name) from error
 
 
 class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):

@@ -230,8 +230,9 @@ class SessionStore:
             Overloaded: other requests changed the session before each attempt.
         """
         id = opened.id
-        # A change needs no second read, because compare-and-set fails if the record is outdated.
-        guarded = opened.version and opened.format_1 is None and edit.after != edit.before
+        # A write needs no second read, because compare-and-set fails if the record is outdated.
+        writes = edit.after != edit.before or edit.renewed or not self._is_fresh(opened)
+        guarded = writes and opened.version and opened.format_1 is None
         for attempt in range(ATTEMPTS_MAX):
             record = opened if guarded and not attempt else self._follow_renewals(id)
             if edit.remembered and (record.ending or record.id != id):
@@ -295,18 +296,20 @@ class SessionStore:
     def _write(self, record: Record, entries: Entries) -> bool:
         """Store the entries of a live session, and restart its lifetime. Returns False if the id
         may have ended by now, which only another read can tell."""
-        refreshed = abs(record.age_seconds) < min(REFRESH_SECONDS_MIN, self._ttl / 100)
-        if refreshed and entries == record.entries:
+        if self._is_fresh(record) and entries == record.entries:
             return True
-        if record.format_1 is not None:
-            self._format_1.touch(record.id, self._ttl)
+        if record.format_1 is None:
+            return self._replace(record, {"entries": entries}, self._ttl)
+        self._format_1.touch(record.id, self._ttl)
         if entries == record.entries:
             self._records.touch(record.id, self._ttl)
-        elif record.format_1 is None:
-            return self._replace(record, {"entries": entries}, self._ttl)
         else:
             self._replace(record, {"entries": entries, "format_1": record.format_1}, self._ttl)
         return False
+
+    def _is_fresh(self, record: Record) -> bool:
+        """Whether its lifetime was restarted so recently that it need not be again."""
+        return abs(record.age_seconds) < min(REFRESH_SECONDS_MIN, self._ttl / 100)
 
     def _end(self, record: Record, ending: Ending, entries: Entries) -> str:
         """End an id. Returns that of a new session with ``entries``, or ``""`` without any."""

@@ -21,8 +21,10 @@ from typing import Any, Final
 from urllib.parse import quote
 
 import dynamokv
+from dynamokv.contrib.boot import start, store_of
+from dynamokv.contrib.extras import extra
 
-try:
+with extra("key-value"):
     from key_value.aio.stores.base import (
         BaseContextManagerStore,
         BaseDestroyCollectionStore,
@@ -30,9 +32,6 @@ try:
         BaseEnumerateKeysStore,
         ManagedEntry,
     )
-except ImportError as error:
-    text = f"{error}: pip install 'dynamokv[key-value]'"
-    raise type(error)(text, name=error.name) from error
 
 __all__ = ["DynamoKVStore"]
 
@@ -58,8 +57,8 @@ class DynamoKVStore(
     """A py-key-value store in a ring. Pass either ``url`` or ``client``.
 
     Args:
-        url: a URL for ``dynamokv.from_url``. The store connects at its first call, and again in a
-            forked child or after ``close()``. It can be used on any event loop.
+        url: a URL for ``dynamokv.from_url``. A member starts in the background. Otherwise, and in a
+            forked child or after ``close()``, the next call connects. Any event loop may use it.
         client: a member or client of yours, blocking or asyncio. The store does not close it.
         bucket: the name of the atomic bucket that holds all collections.
         default_collection: the collection of calls that name none.
@@ -81,13 +80,15 @@ class DynamoKVStore(
         self._own: dynamokv.Client | dynamokv.Node | None = None
         if url is not None and client is None:
             self._connect = partial(dynamokv.from_url, url, **settings)
-            client = self._own = self._connect()
+            client = self._own = store_of(url, **settings)
         elif url is not None or settings or not isinstance(client, _STORES):
             raise dynamokv.ConfigError(
                 "pass either url= with its settings, or a dynamokv member or client as client="
             )
         self._bucket_name = bucket
         self._use(client)
+        if self._own is None:
+            start(client)
         super().__init__(
             default_collection=default_collection,
             client_provided_by_user=self._own is None,

@@ -24,13 +24,12 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 import dynamokv
+from dynamokv.contrib.boot import store_of
+from dynamokv.contrib.extras import extra
 
-try:
+with extra("limits"):
     from limits import aio, storage
     from limits.errors import ConfigurationError
-except ImportError as error:
-    text = f"{error}: pip install 'dynamokv[limits]'"
-    raise type(error)(text, name=error.name) from error
 
 __all__ = ["AsyncDynamoKVStorage", "DynamoKVStorage"]
 
@@ -48,12 +47,14 @@ FIXED: Final = b"fixed"
 MOVING: Final = b"moving"
 SLIDING: Final = b"sliding"
 
+NOT_ELASTIC: Final = "dynamokv has no elastic expiry, which limits 5 has removed: use fixed-window"
+
 
 class DynamoKVStorage(
     storage.Storage, storage.MovingWindowSupport, storage.SlidingWindowCounterSupport
 ):
-    """The blocking storage, for all three strategies. It connects at its first call, and again in a
-    forked child.
+    """The blocking storage, for all three strategies. A member starts in the background, and a
+    client connects at its first call. Both connect again in a forked child.
 
     Args:
         uri: a URL for ``dynamokv.from_url``.
@@ -78,8 +79,10 @@ class DynamoKVStorage(
         """The errors that ``wrap_exceptions`` wraps."""
         return dynamokv.DynamoKVError
 
-    def incr(self, key: str, expiry: int, amount: int = 1) -> int:
+    def incr(self, key: str, expiry: int, amount: int = 1, elastic_expiry: bool = False) -> int:
         """Add to a fixed window, which begins with its first hit, and return its count."""
+        if elastic_expiry:
+            raise ConfigurationError(NOT_ELASTIC)
         return self._bucket.incr(_name(FIXED, key), amount, ttl=expiry)
 
     def get(self, key: str) -> int:
@@ -163,8 +166,12 @@ class AsyncDynamoKVStorage(
         """The errors that ``wrap_exceptions`` wraps."""
         return dynamokv.DynamoKVError
 
-    async def incr(self, key: str, expiry: int, amount: int = 1) -> int:
+    async def incr(
+        self, key: str, expiry: int, amount: int = 1, elastic_expiry: bool = False
+    ) -> int:
         """Add to a fixed window, which begins with its first hit, and return its count."""
+        if elastic_expiry:
+            raise ConfigurationError(NOT_ELASTIC)
         return await self._bucket.incr(_name(FIXED, key), amount, ttl=expiry)
 
     async def get(self, key: str) -> int:
@@ -233,7 +240,7 @@ def _open(
     url: str, bucket: str, settings: dict[str, Any]
 ) -> tuple[dynamokv.Client | dynamokv.Node, dynamokv.AtomicBucket]:
     try:
-        kv = dynamokv.from_url(url, **settings)
+        kv = store_of(url, **settings)
         return kv, kv.atomic(bucket)
     except dynamokv.UsageError as error:
         raise ConfigurationError(str(error)) from error

@@ -130,6 +130,12 @@ def families(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> Iterator[
         "Partitions that members still have to take over.",
         sum(change["partitions"] for change in status["changes"].values()),
     )
+    if leases := status.get("read_leases"):  # members of earlier releases do not report it
+        yield GaugeMetricFamily(
+            f"{PREFIX}read_lease_holders",
+            "Members that hold read leases, as far as this member knows.",
+            len(leases["granted_to"]) + bool(leases["held_from"]),
+        )
     for key, (name, text) in GAUGES.items():
         if metrics.get(key) is not None:
             yield GaugeMetricFamily(PREFIX + name, text, metrics[key])

@@ -15,6 +15,7 @@ Rules:
 
 from __future__ import annotations
 
+import json as standard_json
 import queue
 import uuid
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -22,29 +23,34 @@ from contextlib import contextmanager
 from importlib import import_module
 from typing import Any, Final, TypeAlias
 
-from socketio.async_pubsub_manager import AsyncPubSubManager
-from socketio.pubsub_manager import PubSubManager
-
-import dynamokv
+from dynamokv import limits
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.contrib.broadcast import (
-    MISSED,
-    Listener,
-    Mailbox,
-    PerProcess,
-    Publisher,
-    StoreGetter,
-    log,
-)
+from dynamokv.contrib import boot
+from dynamokv.contrib.broadcast import MISSED, Listener, Mailbox, Publisher, StoreGetter, log
+from dynamokv.contrib.extras import extra
 from dynamokv.errors import ConfigError, DynamoKVError, HandleError, UsageError
+from dynamokv.forks import PerProcess
+
+with extra("socketio"):
+    from socketio.async_pubsub_manager import AsyncPubSubManager
+    from socketio.pubsub_manager import PubSubManager
 
 __all__ = ["AsyncDynamoManager", "DynamoManager"]
 
 Store: TypeAlias = BlockingStore | AsyncStore
 
 INBOX_MAX: Final = 10_000
-"""Messages from other servers that wait for this one: some seconds of its work."""
+INBOX_LENGTH_MAX: Final = 32 * limits.MiB
+"""Messages from other servers that wait for an asyncio server, and their total length: some seconds
+of its work."""
+
+HANDED_OVER_MAX: Final = 16
+"""Messages that wait for a blocking server. Further ones wait in the subscription, which has limits
+for their number and their bytes."""
+
+_REGISTERS: Final = "pre_connect" if hasattr(PubSubManager, "pre_connect") else "connect"
+"""The method by which a server registers a client. Older releases have only the second."""
 
 
 class _Host:
@@ -59,14 +65,14 @@ class _Host:
 
     def _deliver(self, item: object) -> None:
         if self.inbox.put(item):  # A blocking inbox waits instead, so the subscription overflows.
-            log.warning("this server is %d messages behind, and drops new ones", INBOX_MAX)
+            log.warning("this server is too far behind, and drops new messages")
 
 
 class _Manager:
     """What the blocking manager and the one for asyncio share."""
 
     name = "dynamokv"
-    _new_inbox: Callable[[int], Any]
+    _new_inbox: Callable[[], Any]
 
     def __init__(
         self,
@@ -81,11 +87,13 @@ class _Manager:
         if not isinstance(channel, str) or not channel:
             raise ConfigError(f"channel must be a name, such as 'socketio', not {channel!r}")
         base: Any = super()
-        base.__init__(channel=channel, write_only=write_only, logger=logger, json=json)
+        base.__init__(channel=channel, write_only=write_only, logger=logger)
+        self.json = json or standard_json  # older releases take no such argument
         self._missed_event = missed_event
-        self._own = dynamokv.from_url(store) if isinstance(store, str) else None
+        self._own = boot.store_of(store) if isinstance(store, str) else None
+        boot.start(store)
         get = _getter(store if self._own is None else self._own)
-        self._host = PerProcess(lambda: _Host(get, channel, self._new_inbox(INBOX_MAX)))
+        self._host = PerProcess(lambda: _Host(get, channel, self._new_inbox()))
 
     @property
     def host_id(self) -> str:
@@ -145,7 +153,8 @@ class DynamoManager(_Manager, PubSubManager):  # type: ignore[misc]  # it has no
         ConfigError: the URL, the store or the channel is invalid.
     """
 
-    _new_inbox = queue.Queue
+    def _new_inbox(self) -> queue.Queue[Any]:
+        return queue.Queue(HANDED_OVER_MAX)
 
     def initialize(self) -> None:
         """Start the task that handles messages. Raises ``RuntimeError`` under gevent or eventlet
@@ -160,7 +169,10 @@ class DynamoManager(_Manager, PubSubManager):  # type: ignore[misc]  # it has no
         if not self.write_only:
             self.initialize()
             self._host.get().listener.start().result()
-        return super().pre_connect(eio_sid, namespace)
+        return getattr(super(), _REGISTERS)(eio_sid, namespace)
+
+    if _REGISTERS == "connect":
+        connect = pre_connect
 
     def _publish(self, data: dict[str, Any]) -> None:
         with self._logging_outages():
@@ -177,14 +189,18 @@ class AsyncDynamoManager(_Manager, AsyncPubSubManager):  # type: ignore[misc]  #
     """The ``client_manager`` of a ``socketio.AsyncServer``, in place of
     ``socketio.AsyncRedisManager``. The arguments are those of ``DynamoManager``."""
 
-    _new_inbox = Mailbox
+    def _new_inbox(self) -> Mailbox:
+        return Mailbox(INBOX_MAX, INBOX_LENGTH_MAX)
 
     async def pre_connect(self, eio_sid: str, namespace: str) -> Any:
         """Register a client, once this process listens or has failed to. The server calls this."""
         if not self.write_only:
             self.initialize()
             await self._host.get().listener.started()
-        return await super().pre_connect(eio_sid, namespace)
+        return await getattr(super(), _REGISTERS)(eio_sid, namespace)
+
+    if _REGISTERS == "connect":
+        connect = pre_connect
 
     async def _publish(self, data: dict[str, Any]) -> None:
         with self._logging_outages():

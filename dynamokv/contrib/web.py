@@ -60,7 +60,8 @@ def answer(path: str, found: Mapping[str, Any]) -> Response:
     """The answer for a path of ``SHOWN``, built from the results of the path's methods."""
     if path == "/readyz":
         status = found["status"]
-        ready = status["healthy"]
+        # A stray seed of another ring must not take the hosts of the larger ring out of service.
+        ready = status["ready"] if status.get("split") else status["healthy"]
         return _json(
             200 if ready else 503, {"ready": ready, "reason": status.get("not_ready_because", "")}
         )

@@ -24,10 +24,21 @@ def node() -> Iterator[dynamokv.Node]:
         close_caches()
 
 
+@pytest.fixture
+def url(node):
+    return f"dynamokv://{node.address}"
+
+
+@pytest.fixture
+def shop_of():
+    from tests.contrib.celery_shop import shops  # only Celery's tests need Celery
+
+    yield from shops()
+
+
 def close_caches():
     """Close what Django's caches have opened in this process."""
     for _, source in sources._sources:
-        attempt = getattr(source, "_attempt", None)
-        if attempt is not None and attempt.store is not None:
-            attempt.store.close()
+        if isinstance(source, sources.Configured):
+            source.handle.close()
     sources._sources.clear()

@@ -12,11 +12,21 @@ from tests.documents import ROOT, run_python
 ADAPTERS = {
     "cachelib": "cachelib",
     "celery": "celery",
-    "flask_caching": "cachelib",
+    "flask_caching": "flask-caching",
     "key_value": "key-value",
     "limits": "limits",
 }
 """The extra of each adapter. An adapter has the name of its library."""
+
+PARTS = ("celery_chords", "celery_waits")
+"""Further modules of the adapters."""
+
+SHARED = {"dynamokv.interrupts", "dynamokv.logs", "dynamokv.contrib.boot"}
+SHARED |= {f"dynamokv.contrib.{name}" for name in (*PARTS, "extras")}
+"""What adapters may import besides. None of it reads or writes a store."""
+
+OF_CELERY = {"_cache", "_maybe_set_cache"}
+"""How each of Celery's backends fills its result objects."""
 
 
 def trespasses(text):
@@ -32,17 +42,19 @@ def trespasses(text):
             case ast.ImportFrom(module="dynamokv.contrib", names=names):
                 yield from (it.name for it in names if it.name not in ADAPTERS)
             case ast.ImportFrom(module=str(module)) if module.startswith("dynamokv."):
-                yield module
+                if module not in SHARED:
+                    yield module
             case ast.Attribute(value=ast.Name(id="dynamokv"), attr=name):
                 if name not in dynamokv.__all__:
                     yield name
             case ast.Attribute(value=owner, attr=name):
                 is_private = name.startswith("_") and not name.endswith("__")
+                is_private &= name not in OF_CELERY
                 if is_private and ast.unparse(owner) not in ("self", "cls", "super()"):
                     yield name
 
 
-@pytest.mark.parametrize("name", ADAPTERS)
+@pytest.mark.parametrize("name", [*ADAPTERS, *PARTS])
 def test_an_adapter_uses_the_public_api_alone(name):
     assert not list(trespasses((ROOT / "dynamokv" / "contrib" / f"{name}.py").read_text("utf-8")))
 
@@ -63,6 +75,7 @@ def test_a_trespass_is_found(text):
     assert list(trespasses(text))
 
 
+@pytest.mark.slow
 def test_dynamokv_loads_none_of_the_libraries(tmp_path):
     script = "import sys; from dynamokv import *; print(*sys.modules)"
     loaded = set(run_python("-c", script, cwd=tmp_path).stdout.split())

@@ -10,8 +10,7 @@ from hashlib import sha256
 
 import flask
 import pytest
-from cachelib import RedisCache, SimpleCache
-from cachelib.serializers import JSONSerializer
+from cachelib import RedisCache, SimpleCache, serializers
 from flask_caching import Cache
 from flask_session import Session
 
@@ -19,6 +18,7 @@ import dynamokv
 from benchmarks.harness import servers
 from dynamokv.contrib.cachelib import DynamoKVCache
 from tests.documents import run_python
+from tests.support.libraries import since
 
 KEYS = ["a", "b", "", "é", 17, "\0", "x" * 2000, "x" * 2000 + "y"]
 VALUES = [None, True, 0, -3, 1.5, "text", b"bytes", (1, [2]), {3: timedelta(4)}, 1 << 70]
@@ -53,6 +53,7 @@ def theirs(request, tmp_path):
         found._write_client.close()
 
 
+@since("cachelib", "0.17")  # whose own caches take a timedelta
 def test_random_calls_answer_as_cachelibs_own_caches(cache, theirs):
     draw = random.Random(1)
     for _ in range(400):
@@ -134,14 +135,19 @@ def test_refused_values_raise_and_leave_the_old_one(cache):
     with pytest.raises((pickle.PickleError, AttributeError)):
         cache.set("k", lambda: None)
     assert cache.get("k") == "old"
-    cache.serializer = JSONSerializer()
+
+
+@since("cachelib", "0.17")
+def test_a_value_that_json_cannot_encode_is_refused(cache):
+    cache.serializer = serializers.JSONSerializer()
     with pytest.raises(dynamokv.SerializationError, match="JSONSerializer cannot encode this set"):
         cache.set("k", {1})
 
 
+@since("cachelib", "0.17")
 def test_with_json_no_pickle_is_loaded(cache):
     cache.set("k", ["pickled"])
-    cache.serializer = JSONSerializer()
+    cache.serializer = serializers.JSONSerializer()
     assert cache.get("k") is None
 
 
@@ -178,6 +184,7 @@ print(os.waitstatus_to_exitcode(os.wait()[1]), cache.inc("n"))
 """
 
 
+@pytest.mark.slow
 def test_a_cache_that_was_used_works_on_both_sides_of_a_fork(url, tmp_path):
     run = run_python("-c", FORKS, url, cwd=tmp_path, PYTHONWARNINGS="ignore")
     assert run.stdout.split() == ["2", "3"], run.stderr
@@ -229,8 +236,9 @@ def test_views_with_long_paths_are_cached(url):
     assert client.get(path).text != first
 
 
+@since("flask-caching", "2.5")
 def test_the_settings_of_flask_caching_apply(node, url):
-    settings = {"CACHE_DEFAULT_TIMEOUT": 5000, "CACHE_SERIALIZER": JSONSerializer}
+    settings = {"CACHE_DEFAULT_TIMEOUT": 5000, "CACHE_SERIALIZER": serializers.JSONSerializer}
     _, shop = flask_cache(url, CACHE_KEY_PREFIX="shop", **settings)
     app = flask.Flask(__name__)
     kind = "dynamokv.contrib.flask_caching.DynamoKVCache"

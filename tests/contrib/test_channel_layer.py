@@ -1,18 +1,22 @@
 """The layer for Django Channels: beside Channels' own layer in memory, and where it goes beyond."""
 
 import asyncio
+import contextlib
+import itertools
 import threading
 import uuid
+from unittest.mock import AsyncMock
 
 import pytest
 
 pytest.importorskip("channels")
 
 from asgiref.sync import async_to_sync
+from channels.consumer import AsyncConsumer
 from channels.layers import InMemoryChannelLayer
 
 import dynamokv
-from dynamokv.contrib import broadcast, channels
+from dynamokv.contrib import broadcast, channels, local_channels
 from dynamokv.contrib.django import DynamoCache
 from tests import waiting
 from tests.documents import run_python
@@ -72,6 +76,36 @@ async def settle(layer, sender):
     assert await drain(layer, sender, await layer.new_channel()) == []
 
 
+async def is_awaited(layer, channel):
+    """Return when a task that calls ``receive`` has begun to wait."""
+    await asyncio.sleep(0)
+    if not isinstance(layer, InMemoryChannelLayer):
+        channels = layer._local.get().channels
+        await waiting.until_async(
+            lambda: channel in channels and channels[channel].mailbox.is_awaited, "the receive"
+        )
+
+
+@contextlib.contextmanager
+def lagging(layer, lost=lambda payload: False):
+    """The layer gets what is published only after the block, and a gap for what is ``lost``."""
+    if isinstance(layer, InMemoryChannelLayer):
+        yield
+        return
+    listener, is_over = layer._local.get().listener, threading.Event()
+    deliver = listener._deliver
+
+    def deliver_later(payload):
+        is_over.wait(waiting.SECONDS)
+        deliver(broadcast.MISSED if lost(payload) else payload)
+
+    listener._deliver = deliver_later
+    try:
+        yield
+    finally:
+        is_over.set()
+
+
 @pytest.mark.asyncio
 class TestSideBySide:
     async def test_a_message_arrives_unchanged_and_only_at_its_channel(self, layers):
@@ -117,6 +151,42 @@ class TestSideBySide:
         await sender.group_discard("room", channel)
         await sender.group_send("room", *numbered(2))
         assert await drain(layer, sender, channel) == numbered(1)
+
+    @pytest.mark.parametrize("named", [False, True])
+    async def test_group_calls_take_effect_in_their_order(self, layers, named):
+        layer, sender = layers
+        channel = "named" if named else await layer.new_channel()
+        with lagging(layer):
+            for first in (0, 3):
+                await sender.group_send("room", *numbered(first))
+                await layer.group_add("room", channel)
+                await sender.group_send("room", *numbered(first + 1))
+                await layer.group_discard("room", channel)
+                await sender.group_send("room", *numbered(first + 2))
+            await sender.group_add("room", channel)
+            await layer.group_discard("room", channel)
+            await sender.group_send("room", *numbered(6))
+        assert await drain(layer, sender, channel) == numbered(1, 4)
+
+    @pytest.mark.parametrize("starts", ["before", "after"])
+    async def test_another_process_changes_the_groups_of_a_worker(self, layers, starts):
+        worker, web = layers
+
+        async def start():
+            first = asyncio.create_task(receive(worker, "audit"))
+            await is_awaited(worker, "audit")
+            return first
+
+        first = await start() if starts == "before" else None
+        for group in ("orders", "left"):
+            await web.group_add(group, "audit")
+        await web.group_discard("left", "audit")
+        first = first or await start()
+        for number, group in enumerate(("left", "orders", "orders")):
+            await web.group_send(group, *numbered(number))
+        await web.send("audit", END)
+        assert [await first, await receive(worker, "audit")] == numbered(1, 2)
+        assert await receive(worker, "audit") == END
 
     async def test_order_holds_across_groups_and_direct_messages(self, layers):
         layer, sender = layers
@@ -226,6 +296,123 @@ async def test_an_ended_consumer_expires_but_a_waiting_or_busy_one_stays(make):
     assert await waiter == END
 
 
+@pytest.mark.asyncio
+async def test_a_consumer_that_ends_in_a_handler_expires_but_a_busy_one_stays(make, monkeypatch):
+    layer, may_go_on, handled = make(expiry=0.01), asyncio.Event(), []
+    monkeypatch.setattr("channels.consumer.get_channel_layer", lambda alias: layer)
+
+    class Consumer(AsyncConsumer):
+        async def dispatch(self, message):
+            if message["type"] == "connect":
+                await layer.group_add("room", self.channel_name)
+            elif self.scope["fails"]:
+                raise ConnectionResetError
+            handled.append(message)
+            if message == {"type": "n", "n": 1}:
+                await may_go_on.wait()
+
+    def start(fails):
+        (events := asyncio.Queue()).put_nowait({"type": "connect"})
+        return asyncio.create_task(Consumer.as_asgi()({"fails": fails}, events.get, None))
+
+    ends, busy = start(fails=True), start(fails=False)
+    await waiting.until_async(lambda: len(handled) == 2, "both have connected")
+    await layer.group_send("room", *numbered(1))
+    with pytest.raises(ConnectionResetError):
+        await ends
+    await layer.group_send("room", *numbered(2))
+    local = layer._local.get()
+    await waiting.until_async(lambda: local.open("t") and len(local._groups["room"]) == 1, "expiry")
+    may_go_on.set()
+    await waiting.until_async(lambda: handled[2:] == numbered(1, 2), "the busy one's messages")
+    busy.cancel()
+    await asyncio.wait([busy])
+
+
+@pytest.mark.asyncio
+async def test_a_channel_outlives_the_task_that_made_it_for_another(make):
+    layer = make(expiry=0.01)
+    channel = await asyncio.create_task(layer.new_channel())
+    await drain(layer, layer, channel)
+    local = layer._local.get()
+    local.open("unused")
+    await waiting.until_async(lambda: local.open("t") and "unused" not in local.channels, "expiry")
+    assert channel in local.channels
+
+
+@pytest.mark.asyncio
+async def test_the_fullest_channels_lose_messages_when_too_many_bytes_wait(
+    make, monkeypatch, caplog
+):
+    monkeypatch.setattr(local_channels, "WAITING_BYTES_MAX", 10_000)
+    layer = make(missed_type="missed")
+    *stuck, modest = [await layer.new_channel() for _ in range(4)]
+    await layer.send(modest, *numbered(0))
+    for number in range(60):
+        await layer.send(stuck[number % 3], {"type": "n", "n": number, "data": bytes(1000)})
+    await settle(layer, layer)
+    assert 3000 < sum(it.mailbox.size for it in layer._local.get().channels.values()) <= 10_000
+    assert await drain(layer, layer, modest) == numbered(0)
+    found = await drain(layer, layer, stuck[0])
+    assert found[0]["n"] == 0
+    for one, following in itertools.pairwise(found):
+        assert MISSED in (one, following) or following["n"] == one["n"] + 3
+    assert MISSED in found
+    assert f"{stuck[0]} is full" in caplog.text
+
+
+@pytest.mark.asyncio
+async def test_a_message_that_waits_in_many_channels_counts_once(make, monkeypatch):
+    monkeypatch.setattr(local_channels, "WAITING_BYTES_MAX", 10_000)
+    layer, message = make(), {"type": "large", "data": bytes(3000)}
+    *members, quick = [await layer.new_channel() for _ in range(6)]
+    for channel in members:
+        await layer.group_add("room", channel)
+    await layer.group_send("room", message)
+    for _ in range(5):
+        await layer.send(quick, message)
+        assert await receive(layer, quick) == message
+    assert [await drain(layer, layer, it) for it in members] == [[message]] * 5
+
+
+@pytest.mark.asyncio
+async def test_changes_of_groups_survive_a_gap(make):
+    layer, web = make(), make()
+    channel, first = await layer.new_channel(), asyncio.create_task(receive(layer, "audit"))
+    await is_awaited(layer, "audit")
+    await settle(layer, web)
+    with lagging(layer, lost=lambda payload: payload.startswith((b"marker", b"group_add"))):
+        await layer.group_add("room", channel)
+        await web.group_add("room", "audit")
+        await web.group_send("room", *numbered(1))
+    assert await drain(layer, web, channel) == [await first] == numbered(1)
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("error", [dynamokv.Overloaded("no"), asyncio.CancelledError()])
+async def test_own_groups_change_in_order_although_a_marker_is_not_sent(make, monkeypatch, error):
+    layer, sender = make(), make()
+    channel = await layer.new_channel()
+    with lagging(layer):
+        await layer.group_add("left", channel)
+        monkeypatch.setattr(layer._publisher.get(), "publish", AsyncMock(side_effect=error))
+        for call in (layer.group_discard("left", channel), layer.group_add("joined", channel)):
+            with contextlib.suppress(asyncio.CancelledError):
+                await call
+    for number, group in enumerate(("left", "joined")):
+        await sender.group_send(group, *numbered(number))
+    assert await drain(layer, sender, channel) == numbered(1)
+
+
+@pytest.mark.asyncio
+async def test_flush_deletes_stored_groups(make, node):
+    layer = make(prefix="flushed")
+    await layer.group_add("room", "named")
+    assert node.sets("channels:groups").get("flushed named") == {"room"}
+    await layer.flush()
+    assert node.sets("channels:groups").get("flushed named") == set()
+
+
 def test_short_lived_loops_of_many_threads_share_one_connection(make, node):
     store = dynamokv.from_url(f"dynamokv://{node.address}")
     with store:
@@ -271,6 +458,7 @@ os.wait()
 """
 
 
+@pytest.mark.slow
 def test_a_forked_child_sends_and_receives_on_its_own(node, tmp_path):
     run = run_python("-c", FORKS, node.address, cwd=tmp_path, PYTHONWARNINGS="ignore")
     assert (run.stdout, run.stderr) == ("before the fork\nanswer\n", "")
@@ -291,8 +479,9 @@ async def test_a_bad_message_fails_only_its_own_send(make):
 
 
 @pytest.mark.asyncio
-async def test_unsent_messages_are_bounded_and_cancelled_ones_stay_unsent(node, monkeypatch):
-    monkeypatch.setattr(broadcast, "UNSENT_MAX", 2)
+@pytest.mark.parametrize("limit", [("UNSENT_MAX", 2), ("UNSENT_LENGTH_MAX", 6)])
+async def test_unsent_messages_are_bounded_and_cancelled_ones_stay_unsent(node, monkeypatch, limit):
+    monkeypatch.setattr(broadcast, *limit)
     is_asked, is_open = threading.Event(), threading.Event()
 
     def store():

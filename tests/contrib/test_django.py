@@ -335,6 +335,7 @@ def work(addresses: list[str], begin: Barrier, over: Event, done: Queue[Any]) ->
         done.put((counted, added))
 
 
+@pytest.mark.slow
 def test_no_increment_is_lost_while_a_member_restarts(ring: Ring) -> None:
     cache = DynamoCache(ring.seeds, {})
     cache.set("count", 0, None)

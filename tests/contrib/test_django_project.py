@@ -13,6 +13,8 @@ from tests import waiting
 from tests.documents import clean_environment, run_python
 from tests.support.ports import free_addresses
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = """
 SECRET_KEY, USE_TZ, ROOT_URLCONF, ALLOWED_HOSTS = "of no use", True, "urls", ["*"]
 INSTALLED_APPS = ["django.contrib.sessions", "dynamokv.contrib.django"]
@@ -95,6 +97,12 @@ def test_a_server_boots_alone_and_its_member_runs_without_any_request(project, k
     assert process.returncode == 0
 
 
+def test_a_server_of_channels_starts_the_member_without_a_handler_of_django(project):
+    code = f"import sys; sys.argv = ['daphne']; {SETUP}sys.stdin.read()"
+    with project.start("-c", code):
+        waiting.until(project.has_member, "the member listens")
+
+
 def test_a_server_imports_the_path_of_a_lent_handle_at_its_start(project):
     url = f"dynamokv://{project.folder}/ring?address={project.address}&partitions=8"
     (project.folder / "own.py").write_text(f"import dynamokv; kv = dynamokv.from_url({url!r})")
@@ -103,7 +111,7 @@ def test_a_server_imports_the_path_of_a_lent_handle_at_its_start(project):
         waiting.until(project.has_member, "the member listens")
 
 
-def test_a_shell_attaches_and_never_runs_the_member(project):
+def test_a_shell_attaches_and_does_not_take_the_member_over(project):
     code = "from django.core.cache import cache; print(cache.add('a', 1)); input()"
     command = ["-m", "django", "shell", "-v0", "-c", code]
     with dynamokv.join(shared=True, **project.member) as first, project.start(*command) as shell:
@@ -112,6 +120,29 @@ def test_a_shell_attaches_and_never_runs_the_member(project):
         waiting.pass_time(0.5)  # A process that may take over does so at once.
         assert not project.has_member()
         shell.communicate("\n")
+
+
+def test_without_seeds_a_command_needs_no_server(project):
+    code = "from django.core.cache import cache; cache.add('n', 0); print(cache.incr('n'))"
+    command = ["-m", "django", "shell", "-v0", "-c", code]
+    assert [project.run(*command) for _ in range(2)] == ["1\n", "2\n"]
+
+
+def test_a_missing_entry_is_named_by_the_check_and_by_the_first_error(project):
+    project.configure(timeout=0.2, seeds=free_addresses(1))
+    settings = project.folder / "settings.py"
+    settings.write_text(settings.read_text().replace(', "dynamokv.contrib.django"]', "]"))
+    code = """
+        from django.core.management import call_command
+        call_command("check")
+        try:
+            cache.get("a")
+        except TimeoutError as error:
+            print("raised:", error)
+    """
+    lines = project.run("-c", SETUP + dedent(code)).splitlines()
+    named = [line for line in lines if "add 'dynamokv.contrib.django' to INSTALLED_APPS" in line]
+    assert [line.startswith("raised:") for line in named] == [True, False]
 
 
 def test_a_script_is_a_client_of_the_seeds_if_its_host_runs_no_member(project, node):
@@ -158,7 +189,7 @@ def test_under_gevent_the_database_works_beside_the_cache(project):
 
 
 def test_without_a_ring_migrate_goes_on_and_other_calls_raise(project):
-    project.configure(timeout=0.2)
+    project.configure(timeout=0.2, seeds=free_addresses(1))
     code = """
         from django.core.management import call_command
         from django.db.models.signals import pre_migrate
@@ -175,7 +206,7 @@ def test_without_a_ring_migrate_goes_on_and_other_calls_raise(project):
     """
     output = project.run("-c", SETUP + dedent(code))
     assert "1000 ignored" in output
-    assert "raised: a command, script or Celery worker needs the web server" in output
+    assert "raised: the member of this host does not serve, and a command does not" in output
 
 
 TESTS = """

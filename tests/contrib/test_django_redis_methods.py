@@ -127,6 +127,7 @@ def test_patterns_match_as_in_redis(pattern, matching):
     assert list(filter(Pattern(pattern).matches, keys)) == matching.split()
 
 
+@pytest.mark.slow
 def test_any_text_is_a_pattern_and_matches_itself_when_escaped():
     chance, matched = random.Random(1), 0
     for _ in range(2000):

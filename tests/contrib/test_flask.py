@@ -110,6 +110,7 @@ def test_buckets_share_no_sessions(ring, browser):
     assert other.entries() == {}
 
 
+@pytest.mark.slow
 def test_a_session_expires_unless_it_is_permanent_and_visited(ring):
     visited, idle, plain = (browser_of(ring) for _ in range(3))
     for browser in visited, idle:
@@ -478,6 +479,7 @@ def old_bucket(ring, browser):
     return bucket
 
 
+@pytest.mark.slow
 def test_a_session_of_format_1_stays_logged_in_with_its_values(ring, browser, old_bucket):
     assert browser.entries() == OLD
     browser.request(write(slow=1), meanwhile=lambda: browser.set(_permanent=True))
@@ -530,6 +532,7 @@ def test_records_are_written_and_read_as_in_the_golden_file(ring, browser):
     assert browser.entries() == {"user": "ada", "pair": (1, b"\xff")}
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(180)
 def test_logouts_beside_other_requests_hold_and_lose_no_entry():
     assert flask_logouts.run(logouts=6, workers=1) == (0, 0)

@@ -12,7 +12,6 @@ from uuid import uuid4
 import pydantic
 import pytest
 from key_value.aio.adapters.pydantic import PydanticAdapter
-from key_value.aio.errors import InvalidTTLError, SerializationError
 from key_value.aio.stores.redis import RedisStore
 from key_value.aio.stores.simple import SimpleStore
 from key_value.aio.wrappers.prefix_collections import PrefixCollectionsWrapper
@@ -22,6 +21,11 @@ from benchmarks.harness import servers
 from dynamokv.contrib import key_value
 from dynamokv.contrib.key_value import DynamoKVStore
 from dynamokv.testing import Ring
+
+try:
+    from key_value.aio.errors import InvalidTTLError, SerializationError
+except ImportError:  # before 0.4.3
+    from key_value.shared.errors import InvalidTTLError, SerializationError
 
 LONG = "é" * 2000
 KEYS = ["a", "b", "", ":a", "#a", "a/:b", "ü\0", "k" * 800, "k" * 801, LONG + "1", LONG + "2"]

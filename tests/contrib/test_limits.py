@@ -23,6 +23,7 @@ from dynamokv.api.atomic import calls, updates
 from dynamokv.contrib import limits as adapter
 from dynamokv.testing import Ring
 from dynamokv.wire.atomic import Action
+from tests.support.libraries import since
 
 STRATEGIES = FIXED, MOVING, SLIDING = "fixed-window", "moving-window", "sliding-window-counter"
 FIVE = limits.parse("5/hour")
@@ -107,7 +108,7 @@ def simulated(monkeypatch):
 
 
 @each_strategy
-def test_a_limit_is_used_up_and_cleared(storage, strategy):
+def test_a_limit_is_used_up(storage, strategy):
     limiter = limiter_of(storage, strategy)
     assert limiter.hit(FIVE, "ada", cost=0)
     assert limiter.hit(FIVE, "ada", cost=3)
@@ -115,9 +116,23 @@ def test_a_limit_is_used_up_and_cleared(storage, strategy):
     assert not limiter.test(FIVE, "ada", cost=3)
     assert [limiter.hit(FIVE, "ada") for _ in range(3)] == [True, True, False]
     assert limiter.hit(FIVE, "bob")
+
+
+@since("limits", "5.5")  # which clears sliding windows too
+@each_strategy
+def test_a_limit_is_cleared(storage, strategy):
+    limiter = limiter_of(storage, strategy)
+    assert limiter.hit(FIVE, "ada", cost=5)
+    assert limiter.hit(FIVE, "bob")
     limiter.clear(FIVE, "ada")
     assert limiter.get_window_stats(FIVE, "ada").remaining == 5
     assert limiter.get_window_stats(FIVE, "bob").remaining == 4
+
+
+def test_the_elastic_expiry_of_older_releases_is_refused(blocking):
+    assert blocking.incr("elastic", 60, elastic_expiry=False, amount=2) == 2
+    with pytest.raises(ConfigurationError, match="use fixed-window"):
+        blocking.incr("elastic", 60, elastic_expiry=True)
 
 
 def test_a_moving_window_decides_as_the_librarys_own(blocking, clock, monkeypatch):

@@ -10,6 +10,7 @@ import pytest
 socketio = pytest.importorskip("socketio")
 
 import dynamokv  # noqa: E402
+from dynamokv.contrib.broadcast import MISSED  # noqa: E402
 from dynamokv.contrib.socketio import AsyncDynamoManager, DynamoManager  # noqa: E402
 from tests import waiting  # noqa: E402
 from tests.documents import run_python  # noqa: E402
@@ -100,16 +101,34 @@ async def test_a_server_that_started_without_its_ring_catches_up_and_says_so(cha
 
 
 @pytest.mark.asyncio
+@pytest.mark.parametrize(("limit", "value"), [("INBOX_MAX", 2), ("INBOX_LENGTH_MAX", 250)])
 async def test_a_server_that_falls_behind_drops_events_and_says_so(
-    node, channel, monkeypatch, caplog
+    node, channel, monkeypatch, caplog, limit, value
 ):
-    monkeypatch.setattr("dynamokv.contrib.socketio.INBOX_MAX", 2)
+    monkeypatch.setattr(f"dynamokv.contrib.socketio.{limit}", value)
     async with Server(node, channel, missed_event="missed") as server:
         emitter = DynamoManager(node, channel, write_only=True)
         for number in range(3):
             emitter.emit("n", number)
         waiting.until(lambda: "behind" in caplog.text, "the overflow")  # which blocks the loop
         assert await server.wait_for(3) == [["n", 0], ["n", 1], ["missed"]]
+
+
+def test_a_blocking_server_that_falls_behind_keeps_few_bytes(node, channel, monkeypatch):
+    monkeypatch.setattr("dynamokv.api.feeds.inbox.BYTES_MAX", 5000)
+    manager = DynamoManager(node, channel)
+    host, emitter = manager._host.get(), DynamoManager(node, channel, write_only=True)
+    host.listener.start().result()
+    with node.subscribe(channel) as witness:
+        for number in range(60):
+            emitter.emit("n", [number, "x" * 1000])
+            witness.get(waiting.SECONDS)
+    items = [host.inbox.get(timeout=waiting.SECONDS)]
+    while items[-1] is MISSED or "[59," not in items[-1]:
+        items.append(host.inbox.get(timeout=waiting.SECONDS))
+    manager.close()
+    assert MISSED in items
+    assert len([it for it in items if it is not MISSED]) < 25
 
 
 def test_mistakes_of_the_caller_raise(node):
@@ -168,6 +187,7 @@ def test_gevent_works_if_it_is_patched(node, tmp_path, mode, said):
     assert said in run.stdout + run.stderr
 
 
+@pytest.mark.slow
 def test_a_forked_server_and_its_parent_hear_each_other(node, tmp_path):
     url = f"dynamokv://{node.address}"
     run = run_python("-c", FORKS, url, cwd=tmp_path, PYTHONWARNINGS="ignore")

@@ -20,7 +20,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 import dynamokv
 from dynamokv.contrib import asgi, wsgi
-from dynamokv.contrib.prometheus import Collector
+from dynamokv.contrib.prometheus import Collector, exposition
 from dynamokv.testing import SimulatedNode
 from tests.waiting import until
 
@@ -36,7 +36,7 @@ ESSENTIAL = {
 
 @pytest.fixture(scope="module")
 def kv() -> Iterator[dynamokv.Node]:
-    with dynamokv.join(durability="os", zone="<b>rack</b> & more") as node:
+    with dynamokv.join(durability="os", zone="<b>rack</b> & more", read_lease=0) as node:
         node.put("key", 1)
         yield node
 
@@ -121,6 +121,14 @@ def test_what_prometheus_reads(kv: dynamokv.Node) -> None:
     assert b"dynamokv_events_total" in generate_latest(registry)
 
 
+def test_prometheus_counts_the_holders_of_read_leases(kv: dynamokv.Node) -> None:
+    status, metrics = kv.status(), kv.metrics()
+    status["read_leases"] |= {"held_from": ["a", "b"], "granted_to": ["a"]}
+    assert b"dynamokv_read_lease_holders 2.0" in exposition(status, metrics)[1]
+    del status["read_leases"]  # as in an earlier release
+    assert b"dynamokv_read_lease_holders" not in exposition(status, metrics)[1]
+
+
 def application(**settings: Any) -> FastAPI:
     app = FastAPI(lifespan=asgi.lifespan(**settings))
     app.mount("/ring", asgi.Monitor())
@@ -174,6 +182,7 @@ def test_figures_of_a_shared_member_are_new(tmp_path: Path) -> None:
             assert http.get("/ring/status.json").json()["metrics"]["requests"] == total
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(CHROMIUM is None, reason="there is no Chromium here")
 def test_a_browser_shows_the_ring_and_no_markup_of_others(kv: dynamokv.Node) -> None:
     with make_server("127.0.0.1", 0, wsgi.Monitor(kv)) as server:
@@ -192,6 +201,7 @@ def test_a_browser_shows_the_ring_and_no_markup_of_others(kv: dynamokv.Node) -> 
     assert kv.address in shown
     assert "&lt;b&gt;rack&lt;/b&gt; &amp; more" in shown
     assert "<polyline" in shown
+    assert f"{kv.address} lacks read leases: this member" in shown
 
 
 def test_the_page_without_its_slash_finds_its_data(kv: dynamokv.Node) -> None:
@@ -226,6 +236,7 @@ def sample(text: str, name: str) -> float:
     return next(one.value for family in families for one in family.samples if one.name == name)
 
 
+@pytest.mark.slow
 def test_a_client_reports_the_whole_ring_and_its_counters_never_fall(tmp_path: Path) -> None:
     def member(name: str, *seeds: str) -> dynamokv.Node:
         return dynamokv.join(seeds=seeds, data_dir=tmp_path / name, durability="os", partitions=16)

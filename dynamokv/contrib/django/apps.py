@@ -19,7 +19,9 @@ from django.core.handlers.asgi import ASGIHandler
 from django.core.handlers.wsgi import WSGIHandler
 from django.utils.module_loading import import_string
 
+from dynamokv.contrib import boot
 from dynamokv.contrib.django.cache import DynamoCache
+from dynamokv.contrib.django.sources import Lent
 
 
 def start() -> None:
@@ -29,10 +31,17 @@ def start() -> None:
     Raises:
         ConfigError: a setting of a cache is wrong; the message names it.
     """
+    _start(lent=True)
+
+
+def _start(*, lent: bool) -> None:
+    """``lent``: also the application's own handles, whose modules may need all applications."""
     for alias, settings in caches.settings.items():
         backend = import_string(settings["BACKEND"])
         if isinstance(backend, type) and issubclass(backend, DynamoCache):
-            caches[alias]._source.start()
+            source = caches[alias]._source
+            if lent or not isinstance(source, Lent):
+                source.start()
 
 
 @cache
@@ -60,3 +69,5 @@ class DynamoKVConfig(AppConfig):  # type: ignore[misc]  # Django has no annotati
     def ready(self) -> None:
         """Django calls this in every process, including those that must not run the member."""
         start_with_the_application()
+        if boot.is_web_server():
+            _start(lent=False)  # a site of Channels may build no handler of Django

@@ -28,7 +28,7 @@ from itertools import islice
 from typing import Any, Final
 
 from asgiref.sync import sync_to_async
-from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
+from django.core.cache.backends.base import DEFAULT_TIMEOUT, MEMCACHE_MAX_KEY_LENGTH, BaseCache
 from django.core.cache.backends.redis import RedisSerializer
 from django.utils.module_loading import import_string
 
@@ -42,7 +42,8 @@ from dynamokv.config.parsing import flag
 from dynamokv.contrib.django import mistakes, patterns, process, sessions
 from dynamokv.contrib.django.locks import CacheLock
 from dynamokv.contrib.django.sources import source_of
-from dynamokv.errors import ConfigError, DynamoKVError, UsageError, ValueTooLarge
+from dynamokv.errors import ConfigError, DynamoKVError, UsageError, ValueTooLarge, one_line
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.logs import get_logger
 
 log = get_logger("dynamokv.django")
@@ -90,13 +91,13 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     @property
     def store(self) -> BlockingStore:
         """The member or client that this cache uses, for other calls such as ``lock`` or
-        ``publish``. Read it for each use, because it is another one after a fork, and in tests.
+        ``publish``. Read it for each use, because it is another one in tests.
         Raises the errors of ``join`` or ``connect`` if the store cannot be opened."""
         return self._source.store(hurried=lambda: False)
 
     @property
     def _bucket(self) -> AtomicBucket:
-        """The bucket in the open store, which is another one after a fork, and in tests."""
+        """The bucket in the open store, which is another one in tests."""
         store = self._source.store(hurried=self._ignores_all)
         if self._opened is None or self._opened[0] is not store:
             self._opened = store, _bucket_of(store, self.key_prefix)
@@ -123,7 +124,16 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
     def _key(self, key: str, version: int | None) -> str:
         name = self.make_and_validate_key(key, version=version)
-        return _fitted(name, limits.KEY_BYTES_MAX)
+        # A character has four bytes at most.
+        fits = len(name) * 4 <= limits.KEY_BYTES_MAX
+        return name if fits else _fitted(name, limits.KEY_BYTES_MAX)
+
+    def validate_key(self, key: str) -> None:
+        """Warn of a key that memcached would refuse, as all of Django's backends do."""
+        # Django's own check takes as long as a read from the table of copies.
+        is_plain = type(key) is str and key.isprintable() and " " not in key
+        if not is_plain or len(key) > MEMCACHE_MAX_KEY_LENGTH:
+            super().validate_key(key)
 
     def get_backend_timeout(self, timeout: Any = DEFAULT_TIMEOUT) -> float | None:
         """The time to live in seconds. None means no expiry, and 0 means expire immediately."""
@@ -142,11 +152,13 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
     def get(self, key: str, default: Any = None, version: int | None = None) -> Any:
         """The value of a key, or ``default``."""
-        name, data = self._key(key, version), _MISSING
-        try:
-            with self._ignoring(key):
-                data = self._bucket.get(name, _MISSING)
+        name = self._key(key, version)
+        try:  # not ``_ignoring``, which would cost as much as the read
+            data = self._bucket.get(name, _MISSING)
         except DynamoKVError as error:
+            if self._ignores(error, key):
+                _warn(error)
+                return default
             if sessions.is_session(key) and not sessions.is_copy(key):
                 return sessions.UnreadSession(error)
             raise
@@ -209,7 +221,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
     def _increment(self, key: str, delta: int, version: int | None) -> Any:
         bucket, name = self._bucket, self._key(key, version)
-        missing = ValueError(f"Key '{key}' not found")
+        missing = ValueError(one_line(f"Key '{key}' not found"))
         if self._encoding.keeps_integers:
             try:
                 total = bucket._run(atomic_calls.increment_existing(bucket._scope, name, delta))
@@ -381,6 +393,7 @@ class _Encoding:
             found = RedisSerializer if found is None else found
             self._serializer = found() if callable(found) else found
         except (ImportError, TypeError) as error:
+            raise_interrupt(error)
             raise ConfigError(
                 f"OPTIONS of a cache: SERIALIZER cannot be loaded ({error}): name a class that has "
                 "dumps and loads and takes no arguments, such as django.core.signing.JSONSerializer"
@@ -418,6 +431,7 @@ def _pop_flag(options: dict[str, Any], name: str) -> bool:
     try:
         return flag(options.pop(name, False))
     except ValueError as error:
+        raise_interrupt(error)
         raise ConfigError(f"OPTIONS of a cache: {name} {error}") from None
 
 

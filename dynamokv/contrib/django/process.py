@@ -54,6 +54,11 @@ def may_run_member() -> bool:
     return "dynamokv" not in apps.app_configs or _is_within("django.core.wsgi", "django.core.asgi")
 
 
+def lacks_entry() -> bool:
+    """Whether the project is known to lack the entry of ``INSTALLED_APPS`` that calls ``start``."""
+    return bool(apps.apps_ready) and "dynamokv" not in apps.app_configs
+
+
 def _is_within(*modules: str) -> bool:
     """Whether a function of one of these modules is among the callers."""
     frames = walk_stack(sys._getframe())

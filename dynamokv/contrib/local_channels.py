@@ -1,0 +1,268 @@
+"""The channels and groups of one process, for the layer for Django Channels (``channels``).
+
+Rules:
+    - Every message goes to every listening process, which keeps it only for its own channels.
+    - A payload is ``verb name body``. Only receivers decode the body, so each gets its own copy.
+    - A change of a group takes effect at its place among the messages. For that, the process
+      publishes a marker, and applies the change when the marker arrives, or when it may be lost.
+    - Channels never says that a consumer has ended. The signs are a cancelled ``receive``, and the
+      end of the task that made the channel. Neither is certain, so the channel stays for a while.
+    - Waiting messages are bounded in bytes for all channels together. The fullest ones lose theirs,
+      so a stuck consumer takes nothing from the others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import secrets
+import threading
+import time
+import weakref
+from collections import Counter
+from collections.abc import Callable
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.contrib.broadcast import IDLE_SECONDS, MISSED, Listener, Mailbox, StoreGetter, log
+from dynamokv.errors import DynamoKVError
+
+SEND: Final = b"send"
+GROUP_SEND: Final = b"group_send"
+GROUP_ADD: Final = b"group_add"
+GROUP_DISCARD: Final = b"group_discard"
+MARKER: Final = b"marker"
+
+WAITING_BYTES_MAX: Final = 64 * limits.MiB
+"""Messages that wait in all channels of a process. One that waits in several counts once."""
+
+KEPT_SHARE: Final = 0.75
+"""What is left of that after an overflow, so that the next messages need no new count."""
+
+
+def is_named(channel: str) -> bool:
+    """Whether any process may receive on a channel, as ``runworker`` does. The others were made by
+    ``new_channel``, and belong to one process."""
+    return "!" not in channel
+
+
+class Channel:
+    """A channel on which this process receives.
+
+    Attributes:
+        maker: the task that has called ``new_channel``, which a consumer runs in.
+        is_received: ``receive`` has been called.
+        is_cancelled: its last use was a ``receive`` that was cancelled.
+        used: the time of that use, on the monotonic clock.
+    """
+
+    def __init__(self, name: str, capacity: int) -> None:
+        self.name = name
+        self.mailbox = Mailbox(capacity)
+        self.groups: set[str] = set()
+        self.maker: weakref.ref[asyncio.Task[Any]] | None = None
+        self.is_received = self.is_cancelled = False
+        self.used = time.monotonic()
+
+    async def get(self) -> Any:
+        """The next item of its mailbox."""
+        if self._has_lost_its_maker():
+            self.maker = None  # it is used without that task, so it is no consumer's
+        self.is_received, is_cancelled = True, True
+        try:
+            item = await self.mailbox.get()
+            is_cancelled = False
+            return item
+        finally:
+            self.used, self.is_cancelled = time.monotonic(), is_cancelled
+
+    @property
+    def is_abandoned(self) -> bool:
+        """Whether it looks as if nothing will receive on it here."""
+        if not self.is_received:
+            return is_named(self.name)
+        return not self.mailbox.is_awaited and (self.is_cancelled or self._has_lost_its_maker())
+
+    def _has_lost_its_maker(self) -> bool:
+        maker = self.maker
+        return maker is not None and ((task := maker()) is None or task.done())
+
+
+class LocalChannels:
+    """The channels and groups of this process. Any thread may call the public methods.
+
+    Args:
+        capacity: returns that of a channel.
+        expiries: seconds for which an unused channel stays if it is abandoned, and otherwise.
+        stored_groups: reads the groups of a named channel from the ring.
+    """
+
+    def __init__(
+        self,
+        store: StoreGetter,
+        ring_channel: str,
+        capacity: Callable[[str], int],
+        expiries: tuple[float, float],
+        stored_groups: Callable[[str], set[str]],
+    ) -> None:
+        self.channels: dict[str, Channel] = {}
+        self.listener = Listener(store, ring_channel, self._deliver, self._tend)
+        self._capacity = capacity
+        self._expiry, self._group_expiry = expiries
+        self._stored_groups = stored_groups
+        self._groups: dict[str, dict[str, Channel]] = {}
+        self._lock = threading.RLock()
+        # The changes that wait for their markers, oldest first, each with its channel.
+        self._changes: dict[bytes, tuple[str, Callable[[], None]]] = {}
+        self._markers = map(f"{secrets.token_hex(8)} {{}}".format, itertools.count())
+        # The named channels whose stored groups have yet to be read.
+        self._unread: dict[str, None] = {}
+        # The bytes that waited at the last count, and all that have arrived since.
+        self._bytes_at_most = 0
+        self._next_sweep = self._next_read = 0.0
+
+    def open(self, name: str) -> Channel:
+        """The channel of this name, which is created if necessary."""
+        with self._lock:
+            self._sweep()
+            if name not in self.channels:
+                self.channels[name] = Channel(name, self._capacity(name))
+            channel = self.channels[name]
+            channel.used, channel.is_cancelled = time.monotonic(), False
+            return channel
+
+    def add(self, group: str, name: str) -> None:
+        """Add a channel to a group at once, if it is one of this process."""
+        with self._lock:
+            if channel := self.channels.get(name):
+                channel.groups.add(group)
+                self._groups.setdefault(group, {})[name] = channel
+
+    def discard(self, group: str, name: str) -> None:
+        """Remove a channel from a group at once."""
+        with self._lock:
+            members = self._groups.get(group, {})
+            if channel := members.pop(name, None):
+                channel.groups.remove(group)
+                if not members:
+                    del self._groups[group]
+
+    def add_to_stored_groups(self, name: str) -> None:
+        """Let the listener read the groups of a named channel, and add it to them."""
+        with self._lock:
+            self._unread[name] = None
+
+    def postpone(self, name: str, change: Callable[[], None]) -> bytes:
+        """Returns the marker at whose arrival this change of a channel is applied."""
+        with self._lock:
+            marker = b"%s %s" % (MARKER, next(self._markers).encode())
+            self._changes[marker] = name, change
+            return marker
+
+    def apply_now(self, marker: bytes) -> None:
+        """A marker may never arrive. Apply its change, after the earlier ones of that channel."""
+        with self._lock:
+            if marker in self._changes:
+                name = self._changes[marker][0]
+                markers = [it for it, (its, _) in self._changes.items() if its == name]
+                for earlier in markers[: markers.index(marker) + 1]:
+                    self._changes.pop(earlier)[1]()
+
+    # --- on the listener's thread -----------------------------------------------------------------
+
+    def _deliver(self, payload: Any) -> None:
+        with self._lock:
+            self._sweep()
+            receivers, item = self._after_gap() if payload is MISSED else self._route(payload)
+        for channel in receivers:
+            if channel.mailbox.put(item):
+                _report_overflow(channel)
+        if receivers and item is not MISSED:
+            self._bytes_at_most += len(item)
+        if self._bytes_at_most > WAITING_BYTES_MAX:
+            self._make_room()
+        self._read_groups()
+
+    def _tend(self) -> None:
+        with self._lock:
+            self._sweep()
+        self._read_groups()
+
+    def _after_gap(self) -> tuple[list[Channel], Any]:
+        """Markers may have been lost, and the additions of other processes."""
+        changes, self._changes = self._changes, {}
+        for _, change in changes.values():
+            change()
+        channels = list(self.channels.values())
+        self._unread |= {it.name: None for it in channels if it.is_received and is_named(it.name)}
+        return channels, MISSED
+
+    def _route(self, payload: Any) -> tuple[list[Channel], Any]:
+        """Apply a change of a group, or find the channels that get a message, and its body."""
+        verb, encoded_name, body = payload.split(b" ", 2)
+        name = encoded_name.decode()
+        if verb == SEND and name in self.channels:
+            return [self.channels[name]], body
+        if verb == GROUP_SEND:
+            return list(self._groups.get(name, {}).values()), body
+        if verb == GROUP_ADD:
+            self.add(name, body.decode())
+        elif verb == GROUP_DISCARD:
+            self.discard(name, body.decode())
+        elif verb == MARKER and payload in self._changes:
+            self._changes.pop(payload)[1]()
+        return [], body
+
+    def _read_groups(self) -> None:
+        while self._unread and time.monotonic() >= self._next_read:
+            with self._lock:
+                name, _ = self._unread.popitem()
+            try:
+                for group in self._stored_groups(name):
+                    self.add(group, name)
+            except DynamoKVError as error:
+                log.warning("cannot read the groups of the channel %s yet: %s", name, error)
+                self.add_to_stored_groups(name)
+                self._next_read = time.monotonic() + IDLE_SECONDS
+
+    def _make_room(self) -> None:
+        """Count the bytes that wait. While they are too many, halve the fullest channels."""
+        with self._lock:
+            channels = list(self.channels.values())
+        waiting = [body for channel in channels for body in channel.mailbox.payloads()]
+        holders = Counter(map(id, waiting))
+        total = sum({id(body): len(body) for body in waiting}.values())
+        if total <= WAITING_BYTES_MAX * KEPT_SHARE:
+            self._bytes_at_most = total
+            return
+        channels.sort(key=lambda it: it.mailbox.size, reverse=True)
+        allowed, losers = channels[0].mailbox.size, set()
+        while allowed and total > WAITING_BYTES_MAX * KEPT_SHARE:
+            allowed //= 2
+            for channel in channels:
+                if total > WAITING_BYTES_MAX * KEPT_SHARE:
+                    for body in channel.mailbox.shorten(allowed):
+                        losers.add(channel)
+                        holders[id(body)] -= 1
+                        total -= 0 if holders[id(body)] else len(body)
+        self._bytes_at_most = total
+        for channel in losers:
+            _report_overflow(channel)
+
+    def _sweep(self) -> None:
+        """Remove expired channels. This visits all of them, so it is done only now and then."""
+        now = time.monotonic()
+        if now < self._next_sweep:
+            return
+        self._next_sweep = now + self._expiry / 4
+        for name, channel in list(self.channels.items()):
+            expiry = self._expiry if channel.is_abandoned else self._group_expiry
+            if now >= channel.used + expiry and not channel.mailbox.is_awaited:
+                for group in list(channel.groups):
+                    self.discard(group, name)
+                del self.channels[name]
+
+
+def _report_overflow(channel: Channel) -> None:
+    report = log.info if channel.is_abandoned else log.warning
+    report("the channel %s is full, and drops messages", channel.name)

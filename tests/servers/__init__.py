@@ -1,0 +1,1 @@
+"""Applications with a shared member, under the servers that people run."""
