@@ -15,14 +15,14 @@ import math
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import suppress
 from typing import Final, TypeVar
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call
-from dynamokv.api.sessions.session import BlockingAccess
+from dynamokv.api.sessions.access import BlockingAccess
 from dynamokv.backup.background import in_background
 from dynamokv.errors import Overloaded, QuorumError, UsageError
+from dynamokv.interrupts import ignoring
 from dynamokv.logs import get_logger
 from dynamokv.runtime.thread import ThreadFuture
 
@@ -59,7 +59,7 @@ class Pace:
 
     def wait(self, seconds: float) -> None:
         """Let time pass on the clocks of the ring. For a simulated ring, that is virtual time."""
-        with suppress(TimeoutError):
+        with ignoring(TimeoutError):
             self._store._session.scheduler().wait(ThreadFuture(), seconds)
 
     def begin(self, call: Callable[[], Call[T]]) -> Future[T]:

@@ -113,6 +113,8 @@ def restore(
     Raises:
         BackupDamaged: a file of the backup is damaged. Some keys may already have been written.
         BackupError: the backup does not exist, or the target cannot be read.
+        TooManySiblings: keys that the ring does not take whole were left out, and all others
+            were written.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     writes = RingWrites(store, Pace(store, share), overwrite=overwrite, unique=True)
@@ -128,7 +130,7 @@ def restore(
         except BackupError:
             writes.flush()  # so that nothing is written after this call has ended
             raise
-        writes.flush()
+        writes.finish()
         progress(Progress(1.0, manifest.keys, 0))
     return Restored(name, writes.written, writes.kept, writes.expired)
 

@@ -28,7 +28,7 @@ from dynamokv.api.calls import Call, Scope, is_shown
 from dynamokv.api.read_ahead import ReadAhead, Span
 from dynamokv.api.record_reads import read_records
 from dynamokv.api.resolvers import keep_all
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 from dynamokv.backup.pace import Pace
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.types import ACTOR_BYTES, Actor, ClusterId, Consistency

@@ -5,6 +5,9 @@ Rules:
       what was there then, and a write that comes in between stays as a sibling.
     - Siblings are written one after the other with the same context, the oldest first. So they are
       siblings again, and the newest one is the same.
+    - A key is written with all of its siblings, or not at all. If the ring refuses one, as its
+      ``sibling_cap`` may demand, the key gets back what it had. The other keys are still written,
+      because a backup cannot be corrected, and the error comes at the end.
     - A set is merged, and written as a new one (``sets``).
     - A key that the ring has stays as it is, unless the caller wants it replaced. So an interrupted
       restore is simply repeated. Only a key with a part of its siblings is written again.
@@ -31,21 +34,23 @@ from concurrent.futures import Future
 from typing import Final
 
 from dynamokv import limits
+from dynamokv.api import calls
 from dynamokv.api.batches import together
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call, Scope
+from dynamokv.api.listing import shown
 from dynamokv.api.record_reads import read_records
 from dynamokv.api.replies import error_of, put_error
-from dynamokv.api.sessions.session import Access
+from dynamokv.api.sessions.access import Access
 from dynamokv.api.sets.stored import is_set
 from dynamokv.backup import sets
 from dynamokv.backup.pace import Pace
-from dynamokv.backup.ring_rows import NO_ACTOR, ask_atomic, single_version
+from dynamokv.backup.ring_rows import NO_ACTOR, ask_atomic, single_version, split_name
 from dynamokv.backup.written_names import WrittenNames
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Dot, Version
 from dynamokv.classes import NamedTuple
-from dynamokv.errors import Indeterminate
+from dynamokv.errors import Indeterminate, TooManySiblings
 from dynamokv.logs import get_logger
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -77,6 +82,9 @@ that it only warns: a wrong clock must not prevent a restore."""
 CATCH_UP_MARGIN_SECONDS: Final = 0.1
 """Added to each wait, so that a single wait also covers the versions of the following keys."""
 
+IMPORTED_SET_BYTES_MAX: Final = limits.RECORD_BYTES_MAX - 64 * limits.KiB
+"""A set, encoded. The rest of a record is for the dots and contexts of its siblings."""
+
 _NO_DOT: Final = Dot(NO_ACTOR, 0)
 
 _EXPIRED: Final = single_version(1, b"", 1)
@@ -92,8 +100,16 @@ def check_limits(name: bytes, record: bytes, wall_ms: int) -> None:
         ValueError: no ring would take it.
     """
     atomic, found = is_atomic_name(name), sets.set_of(record, wall_ms)
-    # A set is split into values that fit, and an atomic key has one byte for the kind of its value.
-    for version in records.decode(record).versions if found is None or atomic else found.others:
+    versions: Sequence[Version] = records.decode(record).versions
+    if found is not None and len(record) > limits.VALUE_BYTES_MAX and not atomic:
+        if len(record) > IMPORTED_SET_BYTES_MAX:
+            raise ValueError(
+                f"the set has {len(record):,} bytes encoded, and an import takes at most "
+                f"{IMPORTED_SET_BYTES_MAX:,}: spread its items over several keys"
+            )
+        versions = _versions_over(b"", record, wall_ms)
+    for version in versions:
+        # An atomic key has one byte for the kind of its value.
         if len(version.value) > limits.VALUE_BYTES_MAX + atomic:
             raise ValueError(
                 f"the value has {len(version.value):,} bytes, the limit is "
@@ -126,7 +142,7 @@ class _Batch(NamedTuple):
 
 
 class RingWrites:
-    """Writes rows into a ring, in batches. The counts are complete after ``flush``.
+    """Writes rows into a ring, in batches. The counts are complete after ``finish``.
 
     Args:
         overwrite: replace the values of keys that the ring has.
@@ -153,6 +169,7 @@ class RingWrites:
         self._bytes = self._singles = 0
         self._catch_up_seconds = CATCH_UP_SECONDS
         self._has_warned = False
+        self._refused: set[bytes] = set()
 
     def add(self, name: bytes, record: bytes) -> None:
         """Write this record under this storage name, now or with later ones."""
@@ -170,6 +187,22 @@ class RingWrites:
         self._begin()
         while self._under_way:
             self._count(self._under_way.popleft())
+
+    def finish(self) -> None:
+        """``flush``, after the last row.
+
+        Raises:
+            TooManySiblings: keys were left out, because the ring does not take them whole.
+        """
+        self.flush()
+        if self._refused:
+            raise TooManySiblings(
+                f"keys with more siblings than this ring takes were left out: "
+                f"{len(self._refused):,}, such as {_described(min(self._refused))}; all other keys "
+                "were written. Raise the members' sibling_cap, and repeat. A large set needs a "
+                f"sibling for each MiB, and a key may have {limits.RECORD_BYTES_MAX // limits.MiB} "
+                "MiB in all"
+            )
 
     def _begin(self) -> None:
         """Begin to write the rows that wait."""
@@ -232,11 +265,43 @@ class RingWrites:
             if not record or name in replaced or not _is_there(record, rows[name], wall_ms)
         }
         written.update(contexts)
+        taken = yield from self._put_in_turns(new, rows, contexts)
+        for name, count in taken.items():
+            _log.warning("%s is left out: it has too many siblings for this ring", _described(name))
+            self._refused.add(name)
+            if count:
+                yield from self._take_back(name, found[name][0], rows[name][:count], rows[name])
+
+    def _take_back(
+        self, name: bytes, held: bytes, taken: list[Version], wanted: list[Version]
+    ) -> Call[None]:
+        """Replace the siblings that the ring has ``taken`` with the record that it ``held`` before.
+        A write of the application that came in between is kept."""
+        found = yield from read_records(
+            self._session, self._scope, [name], Consistency.QUORUM, sealed=True
+        )
+        (record, seal), wall_ms = found[name], self._scope.clock.wall_ms()
+        present = _values_of(record, wall_ms) if record else []
+        ours = {sets.content_of(it.value) for it in taken}
+        versions = _versions_over(record, held, wall_ms) if _is_there(held, wanted, wall_ms) else []
+        versions += [it for it in present if sets.content_of(it.value) not in ours]
+        rows = {name: versions[-len(taken) :] or _values_of(_EXPIRED, wall_ms)}
+        yield from self._put_in_turns({}, rows, {name: token_of(record, seal)})
+
+    def _put_in_turns(
+        self,
+        new: dict[bytes, bytes],
+        rows: dict[bytes, list[Version]],
+        contexts: dict[bytes, bytes],
+    ) -> Call[dict[bytes, int]]:
+        """Write the values of ``new``, and the ``rows`` that have a context, one sibling in each
+        turn. Returns the keys with a refused sibling, and how many were taken before it."""
+        taken: dict[bytes, int] = {}
         for turn in range(max([1, *map(len, rows.values())])):
             alike: dict[tuple[bool, int], dict[bytes, bytes]] = defaultdict(dict)
             alike[False, 0] = {} if turn else new
             for name, versions in rows.items():
-                if name in contexts and turn < len(versions):
+                if name in contexts and name not in taken and turn < len(versions):
                     _, value, tombstone, expires_ms = versions[turn]
                     alike[tombstone, expires_ms][name] = value
             requests = [
@@ -244,8 +309,13 @@ class RingWrites:
                 for (delete, expires_ms), values in alike.items()
                 for request in self._requests(values, contexts, delete, expires_ms)
             ]
-            for reply in (yield requests) if requests else ():
+            names = [name for request in requests for name in request.names]
+            replies = (yield from calls.write(self._scope, names, requests)) if requests else ()
+            for request, reply in zip(requests, replies, strict=True):
                 _check(reply)
+                codes = zip(request.names, reply.errors, strict=False)
+                taken |= {name: turn for name, code in codes if code}
+        return taken
 
     def _requests(
         self,
@@ -364,9 +434,16 @@ def _is_there(record: bytes, versions: Sequence[Version], wall_ms: int) -> bool:
     return not is_part or len(records.dots_of(record)) >= len(versions)
 
 
+def _described(name: bytes) -> str:
+    prefix, key = split_name(name)
+    bucket = f" in the bucket {shown(prefix[1:])!r}" if prefix[1:] else ""
+    return f"the key {shown(key)!r}{bucket}"
+
+
 def _check(reply: m.Message) -> None:
+    """Raise the error of a write, unless it only refuses a sibling."""
     if type(reply) is m.PutDone:
-        for code in filter(None, reply.errors):
+        for code in set(reply.errors) - {0, m.PutError.SIBLINGS}:
             raise put_error(code)
         return
     assert type(reply) is m.Failed

@@ -83,7 +83,8 @@ def imported(found: Any, serializer: Serializer) -> bytes:
     items += encode_items(others, serializer).values()
     if any(len(item) > SET_BYTES_MAX for item in items):
         raise ValueError(f"an item of a set may have at most {SET_BYTES_MAX:,} bytes encoded")
-    return _value_of(items, {})
+    # A repeated import has to split the items as before, and Python's sets have no fixed order.
+    return _value_of(sorted(items) if type(found) is set else items, {})
 
 
 def _value_of(items: list[bytes], seen: Context) -> bytes:

@@ -323,6 +323,7 @@ class Changes:
             self._ring[0].leave()
 
 
+@pytest.mark.slow
 def test_a_backup_has_all_keys_nevertheless(ring: Ring, kv: Any, tmp_path: Path) -> None:
     kv.batch_put(MOVING_KEYS)
     changes = Changes(ring)
@@ -331,6 +332,7 @@ def test_a_backup_has_all_keys_nevertheless(ring: Ring, kv: Any, tmp_path: Path)
     assert backup.create(kv, tmp_path, share=1).read == 0
 
 
+@pytest.mark.slow
 def test_a_restore_writes_all_keys_nevertheless(
     kv: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

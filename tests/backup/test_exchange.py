@@ -278,6 +278,7 @@ def test_a_cell_may_be_as_large_as_a_value(kv: Any) -> None:
         ("json", '{\n"": 1}', "line 2, entry 1: the key is empty"),
         ("json", "key,value\na,1", "line 1: .*not json .*csv"),
         ("csv", "a,1\n", "line 1: the first row must name the columns"),
+        ("csv", "Users\n\nkey,value\n", "line 1: .*remove any title"),
         ("csv", "key\na\n", "line 1: the file has no column 'value'"),
         ("csv", "key,value,Value\n", "line 1: two columns have the same name"),
         ("csv", "key,value,tll\n", "line 1: unknown column 'tll'"),
@@ -378,6 +379,7 @@ values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(values)
 def test_plain_values_are_read_back(value: Any) -> None:
     through_json = json.loads(json.dumps(plain(value, JSON_TYPES)))

@@ -112,6 +112,7 @@ def target(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Target]:
     found.close()
 
 
+@pytest.mark.slow
 def test_targets_are_alike(target: Target) -> None:
     assert target.names() == {}
     large = bytes(range(256)) * 50_000
@@ -153,6 +154,7 @@ def test_a_backup_leaves_files_of_other_programs_alone(kv: Any, kind: str, tmp_p
     assert backup.verify(place) == (second.name, 1)
 
 
+@pytest.mark.slow
 def test_a_ring_is_backed_up_and_restored(kv: Any, small_files: None) -> None:
     place = "s3://backups/rings/one/"
     kv.batch_put({f"key-{number}": number for number in range(300)})

@@ -129,6 +129,8 @@ def test_csv_is_read_as_it_was_written() -> None:
         rows = [[f"k{any_text(random)}", any_text(random)] for _ in range(random.randint(0, 5))]
         file = io.StringIO(newline="")
         quoting = random.choice([csv.QUOTE_ALL, csv.QUOTE_MINIMAL])
+        if quoting == csv.QUOTE_MINIMAL:
+            rows = [[key.rstrip(), value.lstrip()] for key, value in rows]
         writer = csv.writer(file, delimiter=random.choice(csv_reader.DELIMITERS), quoting=quoting)
         writer.writerow(["Key", "Value"])
         expected = []
@@ -137,6 +139,61 @@ def test_csv_is_read_as_it_was_written() -> None:
             expected.append((f"line {line}", {"key": key, "value": Foreign(value)}))
             writer.writerows([[key, value], *[["", ""]] * random.randint(0, 1)])
         assert located("csv", saved(random, file.getvalue())) == expected
+
+
+@pytest.mark.parametrize(
+    ("data", "value"),
+    [
+        ("key, value, ttl\na, b c, 60\n", "b c"),
+        ("key , value , ttl \n  a , b c  , 60 \n   \n", "b c"),
+        ("key   |value |ttl\na     |      |60\n", ""),
+        ('ttl; "key"; value\n60; "a"; " b; ""c"" "\n', ' b; "c" '),
+        ('value, key, ttl\n"b\r\n""c", a , 60\n', 'b\r\n"c'),
+        ("key,\tvalue,\tttl\na,\tb\xa0,\t60\n", "b"),
+        ('key,value,ttl,set\na, " b", 60 , \n', " b"),
+    ],
+)
+def test_spaces_around_typed_cells_are_dropped(data: str, value: str) -> None:
+    assert read("csv", data.encode()) == [{"key": "a", "value": Foreign(value), "ttl": 60}]
+
+
+@pytest.mark.parametrize(
+    ("data", "named"),
+    [
+        ("key,value\na, b", "'value' begins with a space: remove the space, or put .* in quotes"),
+        ("key,name\na,\xa0b", "'name' begins with a space"),
+        ("key,value\na ,b", "'key' ends with a space"),
+        ("bucket,key, value\nflags, a, b", "'key' begins with a space"),
+        ("bucket,key,value\nflags\t,a,b", "'bucket' ends with a space"),
+        ('key, value\n"a" , b', "remove any space after a closing one"),
+        ('key, value\na,\t"b"', "a tab or a special space precedes the quote"),
+        ("key;value;ttl\na;b;86.400", "thousands or decimals: write 86400 or 86.4000"),
+        ("key\tvalue\tttl\na\tb\t3.600", "thousands or decimals"),
+        ("key;value;ttl\na;b;86,400", "plain digits.* not '86,400'"),
+        ("key;value;ttl\na;b;1.209.600", "plain digits"),
+        ("key;value;ttl\na;b;86 400", "plain digits"),
+        ("key,value,ttl\na,b,8.64E+04", "plain digits"),
+        ("key,value\n4.00638E+12,b", "a spreadsheet has rounded: format the column as text"),
+        ("key,value\n4.00638e+12,b", "a spreadsheet has rounded"),
+        ("key;value\n4,00638E+12;b", "a spreadsheet has rounded"),
+    ],
+)
+def test_a_cell_with_two_meanings_is_refused(data: str, named: str) -> None:
+    with pytest.raises(InvalidEntry, match=f"^line 2: .*{named}"):
+        read("csv", data.encode())
+
+
+@pytest.mark.parametrize("ttl", ["86400", "86400.00", "0.500", "86.4000", "3600.125", "-1"])
+def test_a_number_with_one_meaning_is_read(ttl: str) -> None:
+    (entry,) = read("csv", f'key;value;ttl\n"1E+12";86.400;{ttl}'.encode())
+    assert entry == {"key": "1E+12", "value": Foreign("86.400"), "ttl": float(ttl)}
+
+
+def test_a_space_at_the_end_of_a_value_is_kept_with_one_warning(caplog) -> None:
+    entries = read("csv", b"key,value\na,Ada\nb,Bob \nc,Eve \n")
+    assert [entry["value"].value for entry in entries] == ["Ada", "Bob ", "Eve "]
+    (warning,) = caplog.messages
+    assert warning.startswith("line 3: the cell in the column 'value' ends with a space")
 
 
 def test_cbor_is_read_as_it_was_written() -> None:

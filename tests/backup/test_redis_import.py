@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from dynamokv import BackupError, UsageError, backup
-from dynamokv.backup.exchange import redis_import
+from dynamokv.backup.exchange import redis_server as connection
 from tests.support.redis_server import PASSWORD, RedisServer, redis_server
 
 
@@ -57,8 +57,8 @@ def test_strings_are_copied_with_their_expiry(kv: Any, server: RedisServer) -> N
 
 
 def test_many_keys_take_few_round_trips(kv: Any, server: RedisServer, monkeypatch) -> None:
-    monkeypatch.setattr(redis_import, "SCAN_KEYS", 100)
-    monkeypatch.setattr(redis_import, "READ_BYTES", 150)
+    monkeypatch.setattr(connection, "SCAN_KEYS", 100)
+    monkeypatch.setattr(connection, "READ_BYTES", 150)
     pairs = {f"key-{number}": b"%d" % number for number in range(300)}
     server.client.mset(pairs)
     server.client.config_resetstat()
@@ -68,7 +68,7 @@ def test_many_keys_take_few_round_trips(kv: Any, server: RedisServer, monkeypatc
 
 
 def test_the_progress_has_the_part_that_is_done(kv: Any, server: RedisServer, monkeypatch) -> None:
-    monkeypatch.setattr(redis_import, "SCAN_KEYS", 100)
+    monkeypatch.setattr(connection, "SCAN_KEYS", 100)
     server.client.mset({f"key-{number}": 1 for number in range(400)})
     reports: list[backup.Progress] = []
     backup.import_redis(kv, server.url, match="key-1?", progress=reports.append)
@@ -107,14 +107,14 @@ def test_what_is_not_copied_is_counted_and_logged(kv: Any, server: RedisServer, 
 
 def test_keys_may_change_during_the_import(kv: Any, server: RedisServer, monkeypatch) -> None:
     server.client.mset({"stays": 1, "goes": 1, "turns": 1})
-    read = redis_import._Server._read
+    read = connection.Server._read
 
     def changed_first(self: Any, keys: list[bytes]) -> Any:
         server.client.delete("goes", "turns")
         server.client.rpush("turns", 1)
         return read(self, keys)
 
-    monkeypatch.setattr(redis_import._Server, "_read", changed_first)
+    monkeypatch.setattr(connection.Server, "_read", changed_first)
     assert backup.import_redis(kv, server.url) == (1, 0, 1, {"type changed meanwhile": 1})
 
 

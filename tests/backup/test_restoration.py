@@ -79,6 +79,7 @@ def test_a_delete_still_hides_its_older_sibling(place: Path, other: Ring) -> Non
     assert "hidden" not in list(kv)
 
 
+@pytest.mark.slow
 def test_an_expiry_stays_at_its_moment(kv: Any, place: Path, other: Ring) -> None:
     """The clocks of both rings begin at the same time."""
     other.advance(60)
@@ -90,6 +91,7 @@ def test_an_expiry_stays_at_its_moment(kv: Any, place: Path, other: Ring) -> Non
     assert restored.get("session") is None
 
 
+@pytest.mark.slow
 def test_what_has_expired_is_left_out(place: Path, other: Ring) -> None:
     other.advance(200)
     assert backup.restore(other.client(), place)[1:] == (24, 0, 2)
@@ -176,6 +178,7 @@ def test_an_overloaded_ring_is_asked_again(kv: Any) -> None:
     assert waits == [0.1, 0.2]
 
 
+@pytest.mark.slow
 def test_it_gives_up_after_two_minutes(ring: Ring, kv: Any) -> None:
     def call() -> Any:
         raise Overloaded("busy")
@@ -186,6 +189,7 @@ def test_it_gives_up_after_two_minutes(ring: Ring, kv: Any) -> None:
     assert 110 < ring.seconds < 130
 
 
+@pytest.mark.slow
 def test_it_says_once_why_it_waits(ring: Ring, kv: Any, caplog: pytest.LogCaptureFixture) -> None:
     def call() -> Any:
         raise Overloaded("the memory is full")
@@ -372,6 +376,7 @@ def interrupt(progress: backup.Progress) -> None:
         raise Interrupted
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_files")
 @pytest.mark.parametrize("seed", range(5))
 def test_a_restored_ring_is_the_same(seed: int, tmp_path: Path) -> None:

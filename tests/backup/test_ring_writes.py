@@ -11,6 +11,7 @@ import dynamokv
 from dynamokv import Indeterminate, UsageError, backup, limits
 from dynamokv.backup import ring_writes
 from dynamokv.backup.exchange import imports
+from dynamokv.testing.ring import Ring
 from tests.waiting import SECONDS
 
 
@@ -124,3 +125,34 @@ def test_batches_grow_only_while_the_ring_is_quick(ring, kv, monkeypatch, second
     monkeypatch.setattr(ring_writes.RingWrites, "_write", slow)
     assert imported(kv, *[{"key": f"k{line}", "value": 1} for line in range(200)]).written == 200
     assert (sizes[0], max(sizes)) == (10, largest)
+
+
+@pytest.mark.parametrize(
+    ("before", "between", "left"),
+    [(None, None, []), ("old", None, ["old"]), (None, "new", ["new"])],
+)
+def test_a_restore_writes_all_siblings_of_a_key_or_none(
+    kv, tmp_path, monkeypatch, before, between, left
+):
+    """It stopped at the first sibling that was refused, and left the oldest ones as the value."""
+    context = kv.read("busy").context
+    for value in range(3):
+        kv.put("busy", value, context=context)
+    kv.batch_put({f"k{number}": number for number in range(9)})
+    backup.create(kv, tmp_path)
+    monkeypatch.setattr(ring_writes, "WRITE_AT_ONCE", 1)
+    take_back = ring_writes.RingWrites._take_back
+
+    def after_a_write(self, *arguments):
+        if between:
+            small[0].put("busy", between)
+        yield from take_back(self, *arguments)
+
+    monkeypatch.setattr(ring_writes.RingWrites, "_take_back", after_a_write)
+    with Ring(1, partitions=4, sibling_cap=2) as small:
+        if before:
+            small[0].put("busy", before)
+        with pytest.raises(dynamokv.TooManySiblings, match="left out: 1, such as the key 'busy'"):
+            backup.restore(small[0], tmp_path, overwrite=True)
+        assert list(small[0].read("busy").values) == left
+        assert [small[0].get(f"k{number}") for number in range(9)] == list(range(9))

@@ -5,12 +5,14 @@ from __future__ import annotations
 import io
 import json
 
+import cbor2
 import pytest
 
-from dynamokv import UsageError, backup
+from dynamokv import TooManySiblings, UsageError, backup, limits
 from dynamokv.api.sets.calls import SET_BYTES_MAX
-from dynamokv.backup import ring_writes
+from dynamokv.backup import ring_writes, sets
 from dynamokv.backup.exchange import FORMATS
+from dynamokv.backup.ring_rows import single_version
 from dynamokv.testing.ring import Ring
 from tests.api.test_sets import Salted, sides_of
 
@@ -55,6 +57,7 @@ def expiries(store):
     return {entry["key"]: entry.get("expires") for entry in map(json.loads, exported(store))}
 
 
+@pytest.mark.slow
 def test_restored_sets_have_their_items_and_merge_again(source, saved, ring, kv):
     assert backup.restore(kv, saved).written == 2
     carts = kv.sets("carts")
@@ -111,6 +114,45 @@ def test_an_interrupted_restore_of_an_oversized_set_is_completed(ring, kv, tmp_p
         assert other[0].sets("carts").get("ada") == set(items)
 
 
+def set_entry(items, key="ada"):
+    return {"bucket": "carts", "key": key, "value": items, "set": True}
+
+
+def lines_of(*entries):
+    return io.BytesIO("\n".join(map(json.dumps, entries)).encode())
+
+
+@pytest.mark.slow
+def test_the_largest_set_is_imported_whole_and_a_larger_one_is_refused():
+    size = ring_writes.IMPORTED_SET_BYTES_MAX // 32
+    fitting, larger = ([f"{n:02}" + "x" * it for n in range(32)] for it in (size - 30, size))
+    with Ring(1, partitions=4) as ring:
+        with pytest.raises(UsageError, match=r"^line 2: the set has .* over several keys"):
+            backup.import_from(ring[0], lines_of(set_entry(fitting), set_entry(larger, "bob")))
+        assert dict(ring[0].sets("carts").items()) == {"ada": set(fitting)}
+    assert sum(map(len, fitting)) > 0.99 * limits.RECORD_BYTES_MAX
+
+
+@pytest.mark.parametrize("before", [set(), {"tea"}])
+def test_a_set_beyond_the_sibling_cap_is_left_out_whole(monkeypatch, before):
+    monkeypatch.setattr(sets, "SET_BYTES_MAX", 110)
+    file = lines_of(set_entry([letter * 100 for letter in "abc"]), set_entry(["pen"], "bob"))
+    with Ring(1, partitions=4, sibling_cap=2) as ring:
+        carts = ring[0].sets("carts")
+        carts.add("ada", *before)
+        with pytest.raises(TooManySiblings, match=r"'ada' in the bucket 'carts'.*sibling_cap"):
+            backup.import_from(ring[0], file, overwrite=True)
+        assert (carts.get("ada"), carts.get("bob")) == (before, {"pen"})
+
+
+def test_a_set_is_split_alike_in_whichever_order_python_has_its_items(kv):
+    orders = [cbor2.loads(cbor2.dumps(cbor2.CBORTag(258, it))) for it in ([0, 8], [8, 0])]
+    assert list(orders[0]) != list(orders[1])
+    values = [sets.imported(it, kv._scope.serializer) for it in orders]
+    first, second = (sets.set_of(single_version(1, it, 0), 0).state.items for it in values)
+    assert first == second
+
+
 @pytest.mark.parametrize("format", FORMATS)
 def test_an_export_is_imported_as_sets(source, kv, format):
     assert backup.import_from(kv, exported(source[0], format), format=format).written == 2
@@ -163,3 +205,18 @@ def test_an_import_takes_a_list_and_names_a_faulty_set(kv):
     load(value=[])
     load()
     assert kv.sets("carts").get("ada") == {"tea"}
+
+
+@pytest.mark.parametrize("format", FORMATS)
+def test_an_atomic_import_keeps_sets_and_stored_values(ring, kv, format):
+    """It stopped at the first set, and the first byte of a stored value was lost."""
+    salted = ring.client(serializer=Salted())
+    salted.bucket("carts").put("owner", "Ada")
+    salted.atomic("carts").put("shop", "Tea House")
+    kv.sets("carts").add("ada", "tea")
+    file = exported(kv, format)
+    with Ring(1, partitions=4) as other:
+        assert backup.import_from(other[0], file, format=format, atomic=True).written == 3
+        assert other[0].sets("carts").get("ada") == {"tea"}
+        found = other.client(serializer=Salted()).atomic("carts")
+        assert (found.get("owner"), found.get("shop")) == ("Ada", "Tea House")

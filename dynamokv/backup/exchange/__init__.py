@@ -1,11 +1,24 @@
 """Export and import: one entry for each key, for people and for other systems.
 
 ``entries`` converts between rows and entries. The readers turn the bytes of ``streams`` into
-entries, and ``imports`` and ``redis_import`` write them to a ring.
+entries, and ``imports`` and ``redis_import`` write them to a ring. ``redis_moves`` copies the keys
+of an adapter from Redis and back, by their ``layouts``.
 """
 
 from dynamokv.backup.exchange.exports import FORMATS, export_to
 from dynamokv.backup.exchange.imports import IMPORT_FORMATS, import_from
 from dynamokv.backup.exchange.redis_import import Copied, import_redis
+from dynamokv.backup.exchange.redis_moves import ADAPTERS, Moved, export_for, import_for
 
-__all__ = ["FORMATS", "IMPORT_FORMATS", "Copied", "export_to", "import_from", "import_redis"]
+__all__ = [
+    "ADAPTERS",
+    "FORMATS",
+    "IMPORT_FORMATS",
+    "Copied",
+    "Moved",
+    "export_for",
+    "export_to",
+    "import_for",
+    "import_from",
+    "import_redis",
+]

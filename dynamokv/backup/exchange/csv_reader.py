@@ -5,6 +5,10 @@ Rules:
     - Cells stay text, so that ``007`` keeps its zeros.
     - Without a column ``value``, the value is a dict of the columns that are no fields of an entry.
     - A row with more or fewer cells than the first is refused: its cells may be in wrong columns.
+    - Spaces in quotes are data. Those around a cell are layout if the first row has one at each
+      delimiter. In other files they may be either, so they are refused. Only at the end of a value,
+      where spreadsheets often have them, they are kept with a warning.
+    - A number that a spreadsheet may have meant in another way is refused.
 """
 
 from __future__ import annotations
@@ -12,12 +16,16 @@ from __future__ import annotations
 import csv
 import io
 import re
+import reprlib
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import pairwise
 from typing import Any, Final
 
 from dynamokv.backup.exchange.entries import FIELDS, Foreign
 from dynamokv.backup.exchange.streams import Content, Entries, Text, located
+from dynamokv.classes import NamedTuple
+from dynamokv.logs import get_logger
 
 DELIMITERS: Final = ",;\t|"
 
@@ -30,6 +38,22 @@ HEADER_CHARACTERS: Final = 1 << 14
 _EXCEL_HINT: Final = re.compile(r'"?sep=."?\s*')
 _BLANK_ROWS: Final = re.compile(rf"[\s{DELIMITERS}]*[\r\n]")
 _FLAGS: Final = {"true": True, "false": False}
+_SPACES: Final = re.compile(" *")
+_NUMBER: Final = re.compile(r"-?\d+(\.\d+)?")
+_THOUSANDS: Final = re.compile(r"[1-9]\d{0,2}\.\d{3}")
+_ROUNDED: Final = re.compile(r"\d([.,]\d+)?[Ee]\+\d\d")
+"""How a spreadsheet shows and saves a number of many digits."""
+
+_log = get_logger("dynamokv.backup")
+
+
+class _Cell(NamedTuple):
+    """A cell, and the blank space around it that is not in quotes."""
+
+    before: str
+    text: str
+    after: str
+    is_quoted: bool
 
 
 def read_rows(content: Content) -> Entries:
@@ -44,19 +68,46 @@ def read_rows(content: Content) -> Entries:
             return
         start = text.line
         try:
-            rows = csv.reader(_lines(text), delimiter=_delimiter(text), strict=True)
-            columns = _columns(next(rows))
+            rows = _rows(text)
+            table = _Table(next(rows))
             start = text.line
             for row in rows:
-                if any(row):
-                    yield f"line {start}", _entry(columns, row)
+                if any(cell.text for cell in row):
+                    yield f"line {start}", table.entry(row, start)
                     text.begin_entry()
                 start = text.line
         except csv.Error as error:
-            raise ValueError(f"the row is not valid CSV ({error}): check its quotes") from None
+            raise ValueError(
+                f"the row is not valid CSV ({error}): check its quotes, and remove any space after "
+                "a closing one"
+            ) from None
 
 
-def _lines(text: Text) -> Iterator[str]:
+def _rows(text: Text) -> Iterator[list[_Cell]]:
+    """The rows. The csv module does not tell which cells had quotes, so their lines are kept."""
+    lines: list[str] = []
+    delimiter = _delimiter(text)
+    reader = csv.reader(
+        _lines(text, lines), delimiter=delimiter, skipinitialspace=True, strict=True
+    )
+    for row in reader:
+        source, at, cells = "".join(lines), 0, []
+        lines.clear()
+        for found in row:
+            spaces = _SPACES.match(source, at)[0]  # type: ignore[index]
+            at += len(spaces)
+            if source.startswith('"', at):
+                cells.append(_Cell(spaces, found, "", True))
+                at += found.count('"') + len('""')
+            else:
+                bare = found.strip()
+                before, _, after = found.partition(bare) if bare else (found, "", "")
+                cells.append(_Cell(spaces + before, bare, after, False))
+            at += len(found) + len(delimiter)
+        yield cells
+
+
+def _lines(text: Text, taken: list[str]) -> Iterator[str]:
     count = 0
     while line := text.peek_line():
         count = count + 1 if text.entry_size else 1
@@ -65,7 +116,8 @@ def _lines(text: Text) -> Iterator[str]:
         # The limit of the csv module is global, so it is raised only for a file that needs it.
         if (size := text.entry_size + len(line)) > csv.field_size_limit():
             csv.field_size_limit(2 * size)
-        yield text.take(len(line))
+        taken.append(text.take(len(line)))
+        yield line
 
 
 def _delimiter(text: Text) -> str:
@@ -77,10 +129,14 @@ def _delimiter(text: Text) -> str:
     head = text.buffer[text.at : text.at + size]
     for delimiter in DELIMITERS:
         with suppress(csv.Error):
-            names = next(csv.reader(io.StringIO(head, newline=""), delimiter=delimiter))
+            lines = io.StringIO(head, newline="")
+            names = next(csv.reader(lines, delimiter=delimiter, skipinitialspace=True))
             if "key" in (name.strip().lower() for name in names):
                 return delimiter
-    raise ValueError("the first row must name the columns, and one of them 'key', as in: key,value")
+    raise ValueError(
+        "the first row must name the columns, and one of them 'key', as in: key,value (remove any "
+        "title above that row)"
+    )
 
 
 def _columns(header: list[str]) -> list[str]:
@@ -100,23 +156,79 @@ def _columns(header: list[str]) -> list[str]:
     return columns
 
 
-def _entry(columns: list[str], row: list[str]) -> dict[str, Any]:
-    if len(row) != len(columns):
-        raise ValueError(f"the row has {len(row)} cells, but the first row has {len(columns)}")
-    if any(cell and not name for name, cell in zip(columns, row, strict=True)):
-        raise ValueError("the row has a cell in a column without a name: name or remove the column")
-    cells = {name: cell for name, cell in zip(columns, row, strict=True) if name}
-    if not cells["key"]:
+class _Table:
+    """Makes entries of the rows that follow this first row."""
+
+    def __init__(self, header: list[_Cell]) -> None:
+        self._columns = _columns([cell.text for cell in header])
+        self._is_spaced = all(left.after or right.before for left, right in pairwise(header))
+        self._has_warned = False
+
+    def entry(self, row: list[_Cell], line: int) -> dict[str, Any]:
+        columns = self._columns
+        if len(row) != len(columns):
+            raise ValueError(f"the row has {len(row)} cells, but the first row has {len(columns)}")
+        pairs = list(zip(columns, row, strict=True))
+        if any(cell.text and not name for name, cell in pairs):
+            raise ValueError(
+                "the row has a cell in a column without a name: name or remove the column"
+            )
+        cells = {name: self._text(name, cell, line) for name, cell in pairs if name}
+        entry = {name: _field(name, cell) for name in FIELDS if (cell := cells.get(name))}
+        others = {name: cell for name, cell in cells.items() if name not in FIELDS}
+        return entry | {"value": Foreign(cells.get("value", others))}
+
+    def _text(self, name: str, cell: _Cell, line: int) -> str:
+        if name in ("ttl", "expires", "atomic", "set"):
+            return cell.text.strip()
+        if name == "key":
+            _check_key(cell)
+        if cell.before and not cell.is_quoted and cell.text.startswith('"'):
+            raise ValueError(f"a tab or a special space precedes the quote in the column {name!r}")
+        if self._is_spaced or cell.is_quoted or not (cell.before or cell.after):
+            return cell.text
+        if cell.before or name in ("bucket", "key"):
+            raise ValueError(
+                f"the cell in the column {name!r} {'begins' if cell.before else 'ends'} with a "
+                "space: remove the space, or put the cell in quotes to keep it"
+            )
+        if not self._has_warned:
+            self._has_warned = True
+            _log.warning(
+                "line %d: the cell in the column %r ends with a space; such spaces are imported as "
+                "a part of the value",
+                line,
+                name,
+            )
+        return cell.text + cell.after
+
+
+def _check_key(cell: _Cell) -> None:
+    if not cell.text:
         raise ValueError("the row's cell in the column 'key' is empty")
-    entry = {name: _field(name, cell) for name in FIELDS if (cell := cells.get(name))}
-    others = {name: cell for name, cell in cells.items() if name not in FIELDS}
-    return entry | {"value": Foreign(cells.get("value", others))}
+    if not cell.is_quoted and _ROUNDED.fullmatch(cell.text):
+        raise ValueError(
+            f"the key {cell.text} looks like a number that a spreadsheet has rounded: format the "
+            "column as text, or put the key in quotes to keep it"
+        )
 
 
 def _field(name: str, cell: str) -> Any:
-    """A cell as the type of its field. If it is none, it stays text, which the field refuses."""
+    """A cell as the type of its field. If it is no flag, it stays text, which the field refuses."""
     if name in ("atomic", "set"):
         return _FLAGS.get(cell.lower(), cell)
-    if name == "ttl" and re.fullmatch(r"-?\d+(\.\d+)?", cell.strip()):
-        return float(cell)
-    return cell
+    return _seconds(cell) if name == "ttl" else cell
+
+
+def _seconds(cell: str) -> float:
+    if _THOUSANDS.fullmatch(cell):
+        raise ValueError(
+            f"the point in the ttl {cell} may separate thousands or decimals: write "
+            f"{cell.replace('.', '')} or {cell}0"
+        )
+    if not _NUMBER.fullmatch(cell):
+        raise ValueError(
+            "the field 'ttl' must be seconds in plain digits, such as 86400 or 1.5, not "
+            f"{reprlib.repr(cell)}"
+        )
+    return float(cell)

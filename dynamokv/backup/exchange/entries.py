@@ -34,6 +34,7 @@ from dynamokv.backup.ring_writes import check_limits
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import SerializationError
 from dynamokv.wire import record as records
+from dynamokv.wire.atomic import VALUE
 from dynamokv.wire.keys import is_atomic_name
 
 FIELDS: Final = ("bucket", "key", "value", "expires", "ttl", "atomic", "set")
@@ -113,18 +114,23 @@ def _decoded(scope: Scope, data: bytes) -> Any:
 
 
 def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, bytes]:
-    """The storage name and the record of an entry. ``defaults`` has fields that it may lack.
+    """The storage name and the record of an entry. ``defaults`` may have its ``bucket`` and
+    ``atomic``.
 
     Raises:
         ValueError, TypeError, ArithmeticError, RecursionError: it is faulty.
     """
     _check_fields(found)
-    found = defaults | found
+    is_set = _flag(found, "set")
+    # Nothing but an ordinary key can be made atomic by the default.
+    is_made_atomic = "atomic" not in found and not is_set and defaults.get("atomic", False)
     named = found.get("bucket")
     bucket = value_of(defaults.get("bucket", "") if named is None else named)
-    atomic, is_set = _flag(found, "atomic"), _flag(found, "set")
-    if is_set and (atomic or not bucket):
-        raise ValueError("a set must have a 'bucket', and cannot be atomic")
+    atomic = is_made_atomic or _flag(found, "atomic")
+    if is_set and atomic:
+        raise ValueError("a set cannot be atomic: remove the field 'atomic' or the field 'set'")
+    if is_set and not bucket:
+        raise ValueError("a set must have a 'bucket': add that field, or give the import a bucket")
     scope = bucket_scope(scope, bucket, atomic)
     name, value = scope.name(value_of(found["key"])), found["value"]
     is_foreign = type(value) is Foreign
@@ -135,6 +141,8 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
     if data is None:
         value = value_of(value, lenient=is_foreign)
         data = (atomic_calls.encode if atomic else _encoded)(scope, value)
+    elif is_made_atomic:
+        data = VALUE + data  # the stored value of an ordinary key lacks the byte for its kind
     wall_ms = scope.clock.wall_ms()
     record = single_version(1, data, _expires_ms(found.get("expires"), found.get("ttl"), wall_ms))
     check_limits(name, record, wall_ms)

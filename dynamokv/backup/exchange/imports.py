@@ -17,7 +17,8 @@ from dynamokv.api.calls import Key
 from dynamokv.backup.creation import Progress, Report
 from dynamokv.backup.exchange import cbor_reader, csv_reader, json_reader
 from dynamokv.backup.exchange.entries import bucket_scope, row_of
-from dynamokv.backup.exchange.redis_import import import_redis, is_redis_url
+from dynamokv.backup.exchange.redis_import import import_redis
+from dynamokv.backup.exchange.redis_server import is_redis_url
 from dynamokv.backup.exchange.streams import FAULTS, InvalidEntry, content_of
 from dynamokv.backup.pace import Pace
 from dynamokv.backup.restoration import KEYS_A_REPORT, Restored
@@ -59,7 +60,7 @@ def import_from(
         format: ``"jsonl"``, ``"json"`` (also an array of entries, or an object of keys and values),
             ``"csv"`` or ``"cbor"``.
         bucket: the bucket for the entries that name none.
-        atomic: make atomic keys of the entries that have no field ``atomic``.
+        atomic: make atomic keys of the entries that have no field ``atomic``. Sets stay sets.
         overwrite: replace the values of keys that already exist in the ring. By default, existing
             keys are skipped.
         share: the fraction of time spent sending requests, above 0 and at most 1.
@@ -72,6 +73,8 @@ def import_from(
         UsageError: an argument or an entry of the file is invalid. The message gives the entry's
             line or number; all earlier entries were imported.
         BackupError: the file cannot be read.
+        TooManySiblings: keys that the ring does not take whole were left out, and all others
+            were written.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     if isinstance(file, str) and is_redis_url(file):
@@ -103,7 +106,7 @@ def import_from(
     except InvalidEntry as error:
         writes.flush()
         raise _refusal(error, count, format) from error.__cause__
-    writes.flush()
+    writes.finish()
     return Restored("", writes.written, writes.kept, writes.expired)
 
 

@@ -1,0 +1,250 @@
+"""Copies the keys of one adapter from Redis into a ring, and back: docs/moving-from-redis.md.
+
+Rules:
+    - Both directions use the same ``layouts``, keep each key's expiry, and leave their source as it
+      is. Neither deletes a key, and neither replaces one unless it is told to.
+    - A key that is not copied is counted by its reason, and logged.
+    - Django's caches often share a database, each with a ``KEY_PREFIX``. If the caller names none,
+      a first pass over the source finds them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.calls import Key, Scope
+from dynamokv.api.values import CBOR
+from dynamokv.backup.creation import SHARE, Progress, Report
+from dynamokv.backup.exchange.entries import NO_TTL
+from dynamokv.backup.exchange.layouts import (
+    LAYOUTS,
+    OTHER_PREFIX,
+    UNKNOWN_VALUE,
+    Django,
+    Layout,
+    LeftOut,
+    adapter_of,
+)
+from dynamokv.backup.exchange.redis_server import INVALID_KEY, TOO_LARGE, Server
+from dynamokv.backup.pace import Pace
+from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows, single_version, split_name
+from dynamokv.backup.ring_writes import RingWrites
+from dynamokv.classes import NamedTuple
+from dynamokv.errors import InvalidKey, SerializationError, UsageError, ValueTooLarge
+from dynamokv.logs import get_logger
+from dynamokv.wire import record as records
+from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_name
+
+ADAPTERS: Final = tuple(sorted(LAYOUTS))
+"""The names that ``import_for`` and ``export_for`` take."""
+
+NO_ADAPTER: Final = "of no adapter"
+
+_log = get_logger("dynamokv.backup")
+
+
+class Moved(NamedTuple):
+    """The result of ``import_for`` and ``export_for``.
+
+    Attributes:
+        written: the number of keys written.
+        kept: the number of keys skipped because the destination already had them.
+        expired: the number of keys that expired or were deleted during the copy.
+        unsupported: the numbers of keys that were not copied, by their Redis type or another
+            reason, such as ``"for celery"``.
+        buckets: the names of the atomic buckets in which the adapter has these keys.
+    """
+
+    written: int
+    kept: int
+    expired: int
+    unsupported: dict[str, int]
+    buckets: list[str]
+
+
+def import_for(
+    store: BlockingStore,
+    url: str,
+    adapter: str,
+    *,
+    key_prefix: Key | None = None,
+    bucket: Key = "",
+    match: Key = "*",
+    overwrite: bool = False,
+    share: float = 1.0,
+    progress: Report = lambda _: None,
+) -> Moved:
+    """Copy what a library keeps in Redis to where its dynamokv adapter reads it, with each expiry.
+
+    Nothing is unpickled. Keys of others, and those that the adapter cannot read, are counted and
+    logged, but not copied. Needs ``pip install 'dynamokv[redis]'``.
+
+    Args:
+        store: a member or client of the ring.
+        url: of the Redis server, as for ``import_redis``.
+        adapter: one of ``ADAPTERS``, such as ``"django"``.
+        key_prefix: the key prefix in the library's settings. Default: the library's default, and
+            for Django all prefixes that are found.
+        bucket: the adapter's atomic bucket, if it is not the one that follows from the prefix.
+        match: look only at the keys that match this pattern of ``SCAN``.
+        overwrite: replace the values of keys that already exist in the ring. By default, existing
+            keys are skipped.
+        share: the fraction of time spent sending requests, above 0 and at most 1.
+        progress: called with a ``Progress`` after each page of keys.
+
+    Raises:
+        UsageError: an argument is invalid, or a package is missing.
+        BackupError: the server cannot be reached, or refuses a command.
+        QuorumError, Overloaded: the ring did not answer for two minutes.
+    """
+    layouts = [_layout(store, adapter, key_prefix, bucket)]
+    writes = RingWrites(store, Pace(store, share), overwrite=overwrite)
+    if adapter == "django" and key_prefix is None and not bucket:
+        with Server(url) as server:
+            layouts = _caches(Django.prefix_in_redis(*it[:2]) for it in server.strings(match))
+    used, as_json = set[Layout](), 0
+    with Server(url) as server:
+        for key, data, ttl in server.strings(match, progress):
+            try:
+                layout, name, value = _converted(layouts, key, data)
+                writes.add(*_row(_scope(store, layout), name, value, ttl))
+            except LeftOut as reason:
+                server.leave_out(key, str(reason))
+            else:
+                used.add(layout)
+                as_json += layout.needs_json(value)
+    writes.finish()
+    if as_json:
+        _log.warning("%d values are JSON: give the cache a JSON serializer, as in Redis", as_json)
+    expired = writes.expired + server.gone
+    return Moved(writes.written, writes.kept, expired, server.report("Redis"), _names(used))
+
+
+def export_for(
+    store: BlockingStore,
+    url: str,
+    adapter: str,
+    *,
+    key_prefix: Key | None = None,
+    bucket: Key = "",
+    overwrite: bool = False,
+    share: float = SHARE,
+    progress: Report = lambda _: None,
+) -> Moved:
+    """Copy an adapter's keys to where its library's Redis backend reads them, with each expiry.
+
+    This is the reverse of ``import_for``, and has its arguments and errors. ``overwrite`` replaces
+    the keys that Redis already has.
+    """
+    layouts, pace = [_layout(store, adapter, key_prefix, bucket)], Pace(store, share)
+    used, written, kept = set[Layout](), 0, 0
+    with Server(url, "written") as server:
+        server.ping()  # a wrong URL is refused even if there are no keys
+        if adapter == "django" and key_prefix is None and not bucket:
+            layouts = _caches(Django.prefix_in_ring(*it) for it in _atomic_keys(store, pace))
+        for finished, layout in enumerate(layouts):
+            scope, rows = _scope(store, layout), RingRows(store, pace)
+            rows.scope = rows.scope._replace(prefix=scope.prefix)
+            for page in rows.pages():
+                for start in range(0, len(page), READ_AT_ONCE):
+                    found = rows.records(page[start : start + READ_AT_ONCE])
+                    strings = list(_strings(server, layout, scope, found))
+                    taken = server.write(strings, overwrite=overwrite)
+                    written, kept = written + taken, kept + len(strings) - taken
+                    used.add(layout)
+                progress(Progress((finished + rows.done) / len(layouts), written + kept, 0))
+    return Moved(written, kept, server.gone, server.report("ring"), _names(used))
+
+
+def _layout(store: BlockingStore, adapter: str, key_prefix: Key | None, bucket: Key) -> Layout:
+    """The layout that the arguments name. Raises ``UsageError``."""
+    if adapter not in ADAPTERS:
+        raise UsageError(f"the adapter must be one of {', '.join(ADAPTERS)}, not {adapter!r}")
+    prefix = None if key_prefix is None else _bytes("key_prefix", key_prefix)
+    layout = LAYOUTS[adapter](prefix, _bytes("bucket", bucket))
+    _scope(store, layout)  # a wrong name is refused even if there are no keys
+    return layout
+
+
+def _bytes(argument: str, name: Key) -> bytes:
+    if not isinstance(name, (str, bytes)):
+        raise UsageError(f"{argument} must be str or bytes, not {type(name).__name__}")
+    return name.encode("utf-8", "surrogatepass") if isinstance(name, str) else name
+
+
+def _caches(prefixes: Iterable[bytes | None]) -> list[Layout]:
+    """Django's caches with these prefixes. Of two that fit a key, the longer one comes first."""
+    return [Django(it) for it in sorted({it for it in prefixes if it is not None}, reverse=True)]
+
+
+def _scope(store: BlockingStore, layout: Layout) -> Scope:
+    """The adapter's bucket. The serializer of the caller's handle does not count."""
+    return store._scope.atomic(layout.bucket, None, None)._replace(serializer=CBOR)
+
+
+def _names(layouts: set[Layout]) -> list[str]:
+    return sorted(it.bucket.decode(errors="backslashreplace") for it in layouts)
+
+
+# --- into the ring --------------------------------------------------------------------------------
+
+
+def _converted(layouts: list[Layout], key: bytes, data: bytes) -> tuple[Layout, bytes, Any]:
+    """The layout that takes a string, with its key and value in the ring. Raises ``LeftOut``."""
+    for layout in layouts:
+        if found := layout.to_ring(key, data):
+            return layout, *found
+    if (owner := adapter_of(key, data)) is None:
+        raise LeftOut(NO_ADAPTER)
+    is_own = any(isinstance(it, LAYOUTS[owner]) for it in layouts)
+    raise LeftOut(OTHER_PREFIX if is_own else f"for {owner}")
+
+
+def _row(scope: Scope, key: bytes, value: Any, ttl: float) -> tuple[bytes, bytes]:
+    """The storage name and the record of an atomic key. Raises ``LeftOut``."""
+    ttl_ms = min(round(ttl * 1000), limits.DURATION_MS_MAX)
+    expires_ms = 0 if ttl == NO_TTL else scope.clock.wall_ms() + ttl_ms
+    try:
+        return scope.name(key), single_version(1, atomic_calls.encode(scope, value), expires_ms)
+    except ValueTooLarge:
+        raise LeftOut(TOO_LARGE) from None
+    except InvalidKey:
+        raise LeftOut(INVALID_KEY) from None
+    except SerializationError:
+        raise LeftOut(UNKNOWN_VALUE) from None
+
+
+# --- back to Redis --------------------------------------------------------------------------------
+
+
+def _atomic_keys(store: BlockingStore, pace: Pace) -> Iterator[tuple[bytes, bytes]]:
+    """Each atomic key of the ring, after the name of its bucket."""
+    rows = RingRows(store, pace)
+    rows.with_values = False
+    for page in rows.pages():
+        for row_key, _ in page:
+            if is_atomic_name(name := row_key[ROW_PREFIX_BYTES:]):
+                prefix, key = split_name(name)
+                yield prefix[1:], key
+
+
+def _strings(
+    server: Server, layout: Layout, scope: Scope, found: dict[bytes, bytes]
+) -> Iterator[tuple[bytes, bytes, int | None]]:
+    """These records as strings of Redis, each with the milliseconds that it has to live."""
+    for row_key, record in found.items():
+        key, version = split_name(row_key[ROW_PREFIX_BYTES:])[1], records.newest_first(record)[0]
+        ttl_ms = version.expires_ms - scope.clock.wall_ms() if version.expires_ms else None
+        if ttl_ms is not None and ttl_ms <= 0:
+            server.gone += 1
+            continue
+        try:
+            yield *layout.to_redis(key, atomic_calls.decode(scope, version.value)), ttl_ms
+        except SerializationError:
+            server.leave_out(key, UNKNOWN_VALUE)
+        except LeftOut as reason:
+            server.leave_out(key, str(reason))
