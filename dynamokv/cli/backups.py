@@ -119,12 +119,12 @@ def add_overwrite(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def outcome(done: tuple[int, int, int]) -> str:
+def outcome(done: tuple[int, int, int], destination: str = "the ring") -> str:
     """What became of the keys of a restore or an import."""
     count, kept, expired = done
     text = f"{count:,} keys written"
     if kept:
-        text += f"; left as the ring has them: {kept:,} (--overwrite replaces them)"
+        text += f"; left as {destination} has them: {kept:,} (--overwrite replaces them)"
     if expired:
         text += f"; expired meanwhile: {expired:,}"
     return text

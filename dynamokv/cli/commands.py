@@ -92,7 +92,7 @@ COMMANDS: Final = (
     Command("restore", backups.restore_arguments, backups.restore,
             "write the keys of a backup into a ring of any size"),
     Command("export", exchange.export_arguments, exchange.export,
-            "write the keys and values of a ring to a JSON Lines or CBOR file", add_json=False),
+            "write a ring's keys to a JSON Lines or CBOR file, or back to Redis", add_json=False),
     Command("import", exchange.import_arguments, exchange.import_,
             "load a JSON, CSV or CBOR file, or the strings of a Redis server, into a ring"),
     Command("keygen", keygen.add_arguments, keygen.run,

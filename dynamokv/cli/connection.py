@@ -5,12 +5,13 @@ Rules:
       exactly as they do in the library.
     - The settings of a member are enough to find its ring.
     - A command only attaches to a shared member. If the command ran the member itself, the member
-      would stop when the command ends.
+      would stop when the command ends. Where it does not run, the seeds in its URL are asked.
 """
 
 from __future__ import annotations
 
 import argparse
+import re
 from collections.abc import Sequence
 from os import fsencode
 from pathlib import Path
@@ -20,8 +21,8 @@ from urllib.parse import quote
 import dynamokv
 from dynamokv.addresses import split_address
 from dynamokv.api.client import CONNECT_SECONDS
-from dynamokv.api.url import parse
-from dynamokv.config import parsing, ring_addresses, setting
+from dynamokv.config import client_of, parsing, ring_addresses, setting
+from dynamokv.config.url import load, parse
 
 Store: TypeAlias = "dynamokv.Client | dynamokv.Node"
 """A client, or a process that is attached to a shared member."""
@@ -95,9 +96,14 @@ def connected(arguments: argparse.Namespace, ring: Sequence[str], **settings: An
 def addresses_in(ring: Sequence[str]) -> tuple[str, ...]:
     """The addresses that these words list. Empty if they name the ring in another way."""
     try:
-        return parsing.addresses(ring)
+        return parsing.addresses(ring) if _are_addresses(ring) else ()
     except ValueError:
         return ()
+
+
+def _are_addresses(words: Sequence[str]) -> bool:
+    """A plain word without a port is more likely a key or a directory than a host."""
+    return parsing.have_ports(words) or all(re.match(r"\d+\.\d|\[", word) for word in words)
 
 
 def _opened(ring: Sequence[str], settings: dict[str, Any]) -> Store:
@@ -105,12 +111,25 @@ def _opened(ring: Sequence[str], settings: dict[str, Any]) -> Store:
         ring = _from_settings(settings.get("config"))
     url = _url_of(ring)
     if url is None:
+        if not _are_addresses(ring):
+            raise dynamokv.ConfigError(f"the ring must be 'host:port', not {' '.join(ring)!r}")
         return dynamokv.connect(ring, **settings)
     is_member, in_url = parse(url)
     if is_member:
         settings["shared"] = "attach"
         settings.setdefault("timeout", in_url.get("timeout", CONNECT_SECONDS))
+        member, timeout = load(url, settings)
+        assert isinstance(member, dynamokv.NodeConfig)
+        if "seeds" in in_url and not _is_running(member):
+            return dynamokv.connect(config=client_of(member), timeout=timeout or CONNECT_SECONDS)
     return dynamokv.from_url(url, **settings).start()
+
+
+def _is_running(member: dynamokv.NodeConfig) -> bool:
+    """Whether a process of this host runs this shared member, or is starting it."""
+    from dynamokv.runtime.shared.directory import SharedDirectory  # few commands need it
+
+    return SharedDirectory(member).is_taken()
 
 
 def _from_settings(file: str | None) -> Sequence[str]:

@@ -19,12 +19,12 @@ from typing import Any, BinaryIO, Final
 
 from dynamokv import backup
 from dynamokv.backup.creation import SHARE
-from dynamokv.backup.exchange.redis_import import is_redis_url
+from dynamokv.backup.exchange.redis_server import is_redis_url
 from dynamokv.cli import connection
 from dynamokv.cli.backups import add_overwrite, add_share, outcome, reporting
 from dynamokv.cli.demo.process import exit_on_sigterm
 from dynamokv.cli.export_files import STANDARD, written
-from dynamokv.cli.text import show
+from dynamokv.cli.text import printable, show
 from dynamokv.errors import BackupError, UsageError
 
 GZIP_LEVEL: Final = 6
@@ -41,7 +41,11 @@ _FORMATS: Final = {
 
 def export_arguments(parser: argparse.ArgumentParser) -> None:
     connection.add_ring(parser)
-    _add_file(parser, "FILE", "file to write; .gz compresses it (default: standard output)")
+    _add_file(
+        parser,
+        "FILE",
+        "file to write; .gz compresses it (default: standard output). With --for, a Redis URL",
+    )
     _add_format(parser, backup.FORMATS, "jsonl")
     parser.add_argument(
         "--bucket",
@@ -51,12 +55,26 @@ def export_arguments(parser: argparse.ArgumentParser) -> None:
         help="export only this bucket, with its atomic keys and sets; may be repeated, and '' "
         "means the keys without a bucket (default: all keys)",
     )
+    _add_adapter(parser, "copy this adapter's keys to where its library reads them in Redis")
+    parser.add_argument(
+        "--overwrite",
+        action="store_true",
+        help="with --for: replace the keys that already exist in Redis (default: skip them)",
+    )
     add_share(parser, SHARE)
 
 
 def export(arguments: argparse.Namespace) -> int:
+    _check_redis_arguments(arguments, "export")
+    if arguments.adapter:
+        return _export_for(arguments)
     if "://" in arguments.file:
-        raise UsageError("an export cannot be written to a URL: give a file, or use a pipe")
+        raise UsageError(
+            "an export cannot be written to a URL: give a file, or use a pipe. To copy the keys of "
+            "an adapter to Redis, add --for, as in --for django"
+        )
+    if arguments.overwrite:
+        raise UsageError("--overwrite applies to a Redis server: a file is always replaced")
     if arguments.file.endswith("/"):
         raise UsageError(f"{arguments.file} names a directory: add the name of the file to write")
     format = _format_of(arguments, "jsonl")
@@ -78,6 +96,21 @@ def export(arguments: argparse.Namespace) -> int:
             progress=report,
         )
     print(f"{count:,} keys written", file=sys.stderr)
+    return 0
+
+
+def _export_for(arguments: argparse.Namespace) -> int:
+    bucket, *others = arguments.bucket or [""]
+    if others:
+        raise UsageError("with --for, --bucket names the one bucket of the adapter")
+    with (
+        connection.connected(arguments, [arguments.ring]) as client,
+        reporting(sys.stderr) as report,
+    ):
+        options = _options(arguments, "adapter", "key_prefix")
+        options["bucket"] = bucket
+        done = backup.export_for(client, arguments.file, progress=report, **options)
+    print(printable(_moved(done, "Redis"), keep="\n"), file=sys.stderr)
     return 0
 
 
@@ -106,7 +139,7 @@ def import_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--atomic",
         action="store_true",
-        help="create atomic keys; integers from Redis become counters for incr",
+        help="create atomic keys, except for sets; integers from Redis become counters for incr",
     )
     parser.add_argument(
         "--match",
@@ -117,15 +150,15 @@ def import_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--text", action="store_true", help="Redis only: store values as str (default: bytes)"
     )
+    _add_adapter(parser, "Redis only: copy this library's keys to where its adapter reads them")
     add_overwrite(parser)
     add_share(parser, 1.0)
 
 
 def import_(arguments: argparse.Namespace) -> int:
-    if is_redis_url(arguments.ring):
-        if arguments.file != STANDARD:
-            raise UsageError("the ring comes first: dynamokv import RING redis://HOST:PORT")
-        arguments.ring, arguments.file = connection.FROM_SETTINGS, arguments.ring
+    _check_redis_arguments(arguments, "import")
+    if arguments.adapter:
+        return _import_for(arguments)
     if is_redis_url(arguments.file):
         return _import_redis(arguments)
     if arguments.match is not None or arguments.text:
@@ -137,15 +170,13 @@ def import_(arguments: argparse.Namespace) -> int:
     ):
         format = _format_of(arguments, "json")
         done = backup.import_from(
-            client, file, format=format, progress=report, **_options(arguments)
+            client, file, format=format, progress=report, **_options(arguments, "atomic")
         )
     show(arguments, outcome(done[1:]), done._asdict())
     return 0
 
 
 def _import_redis(arguments: argparse.Namespace) -> int:
-    if arguments.format:
-        raise UsageError("--format applies to a file, not to a Redis server")
     with (
         connection.connected(arguments, [arguments.ring]) as client,
         reporting(sys.stderr) as report,
@@ -156,21 +187,83 @@ def _import_redis(arguments: argparse.Namespace) -> int:
             match="*" if arguments.match is None else arguments.match,
             text=arguments.text,
             progress=report,
-            **_options(arguments),
+            **_options(arguments, "atomic"),
         )
     kind = "str" if arguments.text else "bytes (--text makes them str)"
     counters = "integers are int, other " if arguments.atomic else ""
-    lines = [outcome(done[:3]), f"{counters}values are {kind}"]
-    if done.unsupported:
-        counts = "; ".join(f"{reason}: {count:,}" for reason, count in done.unsupported.items())
-        lines.append(f"{sum(done.unsupported.values()):,} keys not copied ({counts})")
+    lines = [outcome(done[:3]), f"{counters}values are {kind}", *_not_copied(done.unsupported)]
     show(arguments, "\n".join(lines), done._asdict())
     return 0
 
 
-def _options(arguments: argparse.Namespace) -> dict[str, Any]:
-    """The options of an import from any source."""
-    return {name: getattr(arguments, name) for name in ("bucket", "atomic", "overwrite", "share")}
+def _import_for(arguments: argparse.Namespace) -> int:
+    if arguments.atomic or arguments.text:
+        raise UsageError("--atomic and --text do not apply with --for: the adapter decides")
+    with (
+        connection.connected(arguments, [arguments.ring]) as client,
+        reporting(sys.stderr) as report,
+    ):
+        done = backup.import_for(
+            client,
+            arguments.file,
+            match="*" if arguments.match is None else arguments.match,
+            progress=report,
+            **_options(arguments, "adapter", "key_prefix"),
+        )
+    show(arguments, _moved(done, "the ring"), done._asdict())
+    return 0
+
+
+def _moved(done: backup.Moved, destination: str) -> str:
+    """What became of the keys of an adapter."""
+    where = f"atomic buckets: {', '.join(done.buckets)}"
+    none = "no key of this adapter was copied: check the URLs, --key-prefix and --bucket"
+    lines = [outcome(done[:3], destination), where if done.buckets else none]
+    return "\n".join([*lines, *_not_copied(done.unsupported)])
+
+
+def _not_copied(unsupported: dict[str, int]) -> list[str]:
+    counts = "; ".join(f"{reason}: {count:,}" for reason, count in unsupported.items())
+    return [f"{sum(unsupported.values()):,} keys not copied ({counts})"] if unsupported else []
+
+
+def _check_redis_arguments(arguments: argparse.Namespace, command: str) -> None:
+    """Refuse options that conflict. With a Redis URL alone, the settings name the ring."""
+    if is_redis_url(arguments.ring):
+        if arguments.file != STANDARD:
+            raise UsageError(f"the ring comes first: dynamokv {command} RING redis://HOST:PORT")
+        arguments.ring, arguments.file = connection.FROM_SETTINGS, arguments.ring
+    if is_redis_url(arguments.file) and arguments.format:
+        raise UsageError("--format applies to a file, not to a Redis server")
+    if arguments.adapter and not is_redis_url(arguments.file):
+        raise UsageError(
+            f"--for needs a Redis server: dynamokv {command} RING redis://HOST:PORT/DB --for "
+            f"{arguments.adapter}"
+        )
+    if arguments.key_prefix is not None and not arguments.adapter:
+        raise UsageError("--key-prefix applies only with --for")
+
+
+def _options(arguments: argparse.Namespace, *others: str) -> dict[str, Any]:
+    """The options that every import has, and these others."""
+    return {name: getattr(arguments, name) for name in ("bucket", "overwrite", "share", *others)}
+
+
+def _add_adapter(parser: argparse.ArgumentParser, help: str) -> None:
+    parser.add_argument(
+        "--for",
+        dest="adapter",
+        choices=backup.ADAPTERS,
+        metavar="ADAPTER",
+        help=f"{help}: {', '.join(backup.ADAPTERS)}",
+    )
+    parser.add_argument(
+        "--key-prefix",
+        type=fsencode,
+        metavar="PREFIX",
+        help="with --for: the key prefix in the library's settings (default: the library's "
+        "default; for django, all that are found)",
+    )
 
 
 def _add_file(parser: argparse.ArgumentParser, name: str, help: str) -> None:

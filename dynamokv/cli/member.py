@@ -18,15 +18,17 @@ from contextlib import AbstractContextManager, AsyncExitStack, nullcontext
 from typing import Any
 
 import dynamokv
-from dynamokv.addresses import split_address
+from dynamokv.addresses import is_auto, split_address
 from dynamokv.api.background import BackgroundAsyncNode
-from dynamokv.api.node import refresh
+from dynamokv.api.node import JOIN_SECONDS, refresh
 from dynamokv.cli.connection import seconds
 from dynamokv.cli.http import serving
 from dynamokv.cli.text import printable
 from dynamokv.config import setting
+from dynamokv.config.url import load_member
+from dynamokv.logs import get_logger
 
-log = logging.getLogger("dynamokv.cli")
+log = get_logger("dynamokv.cli")
 
 ENV_LOG_LEVEL = "DYNAMOKV_LOG_LEVEL"
 
@@ -40,12 +42,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "address",
         nargs="?",
         metavar="ADDRESS",
-        help="host:port to listen on; port 0 picks a free port (default: from the settings)",
+        help="host:port to listen on, where port 0 picks a free port; or the dynamokv:/// URL of a "
+        "shared member (default: from the settings, or found from the seeds)",
     )
     parser.add_argument(
         "--seeds",
         nargs="+",
-        metavar="HOST:PORT",
+        metavar="HOST[:PORT]",
         help="addresses at which to find the ring; use the same list on every member. If no ring "
         "exists yet, the member with the lowest address creates it",
     )
@@ -118,6 +121,11 @@ def _add_process_options(parser: argparse.ArgumentParser) -> None:
         help="on Ctrl-C or SIGTERM, hand over the data and leave the ring permanently",
     )
     parser.add_argument(
+        "--remove-after",
+        metavar="TIME",
+        help="remove a member that is away for this long, if that is safe (default: never)",
+    )
+    parser.add_argument(
         "--http",
         metavar="HOST:PORT",
         help="serve health probes (/readyz, /livez), /metrics and a status page at this address",
@@ -128,7 +136,6 @@ def _add_process_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--timeout",
         type=seconds,
-        default=30.0,
         metavar="TIME",
         help="seconds to wait for joining the ring (default: 30)",
     )
@@ -142,14 +149,16 @@ def run(arguments: argparse.Namespace) -> int:
             f"{ENV_LOG_LEVEL}={level} is not a logging level: use DEBUG, INFO, WARNING or ERROR"
         )
     logging.basicConfig(level=level, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
-    if arguments.address is None:
-        arguments.address = setting("address", arguments.config)
-    if arguments.address is None:
+    if not (arguments.address or setting("address", arguments.config) or _finds_address(arguments)):
         raise dynamokv.ConfigError(
-            "no address to listen on: give the ADDRESS argument as host:port, or set 'address' "
-            "in the settings"
+            "no address to listen on: give the ADDRESS argument as host:port, or give seeds and a "
+            "secret, from which the member finds its address"
         )
     return asyncio.run(_serve(arguments))
+
+
+def _finds_address(arguments: argparse.Namespace) -> bool:
+    return is_auto(_settings(arguments)[0].address)
 
 
 async def _serve(arguments: argparse.Namespace) -> int:
@@ -168,8 +177,8 @@ async def _serve(arguments: argparse.Namespace) -> int:
 
     on_signal(stop)
     farewell = "stopped before the member had joined a ring"
-    settings = {"config": arguments.config, "timeout": arguments.timeout, **_given(arguments)}
-    node = BackgroundAsyncNode(arguments.address, None, **settings)
+    config, timeout = _settings(arguments)
+    node = BackgroundAsyncNode(None, None, config=config, timeout=timeout)
     try:
         async with AsyncExitStack() as stack:
             # First the probes, which have to answer during a long join.
@@ -226,9 +235,7 @@ class _Asked:
 def _reload(node: dynamokv.AsyncNode, arguments: argparse.Namespace) -> None:
     """Reload the rate limits from the settings."""
     try:
-        now = dynamokv.NodeConfig.load(
-            arguments.config, address=arguments.address, **_given(arguments)
-        )
+        now = _settings(arguments)[0]
     except dynamokv.ConfigError as error:
         log.warning("cannot reload the settings, so the rate limits stay as they are: %s", error)
         return
@@ -248,14 +255,17 @@ async def _leave(node: dynamokv.AsyncNode) -> None:
         print(f"the member could not leave, and stays in the ring: {error}", flush=True)
 
 
-def _given(arguments: argparse.Namespace) -> dict[str, Any]:
-    """Only the given arguments: the others come from the environment, the file and the defaults."""
+def _settings(arguments: argparse.Namespace) -> tuple[dynamokv.NodeConfig, float]:
+    """The member's settings, and the timeout of its join. What no argument gives comes from the
+    URL, the environment, the file and the defaults."""
     fields = (
         "seeds", "data_dir", "cluster", "zone", "weight", "durability", "expect_members",
         "advertise", "insecure", "secret_file", "replace", "shared", "memory_bytes_max",
+        "config", "timeout", "remove_after",
     )  # fmt: skip
-    given = {name: getattr(arguments, name) for name in fields}
-    return {name: value for name, value in given.items() if value is not None}
+    given = {name: value for name in fields if (value := getattr(arguments, name)) is not None}
+    config, timeout = load_member(arguments.address, given)
+    return config, timeout or JOIN_SECONDS
 
 
 def _greeting(node: dynamokv.AsyncNode) -> str:
@@ -271,6 +281,8 @@ def _greeting(node: dynamokv.AsyncNode) -> str:
 def _farewell(node: dynamokv.AsyncNode) -> str:
     if node.status()["state"] == "left":
         return "stopped: it has left the ring, and the others have its data"
+    if node.config.leave_on_exit:
+        return "stopped: under leave_on_exit it has left the ring, unless the log says otherwise"
     if node.config.data_dir is None:
         return "stopped: without --data-dir it cannot come back, and the others replace it"
     return f"stopped: it keeps its place, and comes back with {node.config.data_dir}"

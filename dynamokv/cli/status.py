@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import threading
 import time
+from collections.abc import Sequence
 from typing import Any
 
 import dynamokv
@@ -27,6 +28,7 @@ HEALING = (
     "member", "hints for others", "in bytes", "trees", "compared", "horizons", "oldest",
     "rows to forget",
 )  # fmt: skip
+LEASES = ("member", "local reads", "leases held", "mean wait", "waits for a lease", "why not")
 
 PAGE_HOST = "127.0.0.1"
 _PAUSE_SECONDS = 0.01
@@ -51,13 +53,23 @@ def status_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--all",
         action="store_true",
-        help="also show latency, storage and repair metrics for each member",
+        help="also show latency, storage, read leases and repair for each member",
+    )
+    parser.add_argument(
+        "--check",
+        action="store_true",
+        help="print one line, and exit with status 1 unless the ring is healthy, with all members "
+        "in order and no data moving",
     )
 
 
 def show_status(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, arguments.addresses, timeout=arguments.timeout) as client:
         status = status_of(client, arguments.addresses, arguments.timeout)
+        if arguments.check:
+            unsettled = _unsettled(status, getattr(client.config, "seeds", ()))
+            show(arguments, "; ".join(_verdict(status) + unsettled), {"status": status})
+            return 0 if health(status) == "well" and not unsettled else 1
         metrics = metrics_of_members(client, status)
     lines = _everything(status, metrics) if arguments.all else _essential(status)
     for node_id, figures in metrics.items():
@@ -71,28 +83,46 @@ def show_status(arguments: argparse.Namespace) -> int:
         lines.append(f"{status['node_id'][:8]} keeps {keys} hints for {target[:8]}, {oldest} old")
     for node_id, change in status["changes"].items():
         lines.append(change_text(status["members"][node_id]["address"], change))
+    for node_id, why in status.get("away", {}).items():  # earlier releases do not report it
+        lines.append(f"{status['members'][node_id]['address']} is away, and stays: {why}")
     show(arguments, "\n".join(lines), {"status": status, "metrics": metrics})
     return 0
 
 
 def _essential(status: dict[str, Any]) -> list[str]:
     """Whether the ring is well, and who is there."""
+    rows = [("member", "address", "state")]
+    rows += [_known(node_id, member) for node_id, member in status["members"].items()]
+    return [*_verdict(status), "", *table(rows)]
+
+
+def _unsettled(status: dict[str, Any], seeds: Sequence[str]) -> list[str]:
+    """Why no host should be stopped now, even if all members are in order."""
+    members, changes = status["members"], status["changes"].items()
+    reasons = [change_text(members[node_id]["address"], change) for node_id, change in changes]
+    if len(members) < min(status["n"], len(seeds)):
+        reasons.append("not all seeds have joined it: start them, and see their logs")
+    return reasons
+
+
+def _verdict(status: dict[str, Any]) -> list[str]:
+    """Whether the ring is well, and why not."""
     members = status["members"].values()
     up = sum(member["state"] == "up" for member in members)
     lines = [
         f"ring {status['cluster']!r} is {health(status)}: {up} of {len(members)} members are up"
     ]
     if not status["healthy"]:
-        lines.append(status.get("not_ready_because", "see --all"))
+        lines.append(status.get("not_ready_because") or status.get("split") or "see --all")
     elif degraded := why_degraded(status):
         lines.append(f"requests succeed, but {degraded}")
-    rows = [("member", "address", "state")]
-    rows += [_known(node_id, member) for node_id, member in status["members"].items()]
-    return [*lines, "", *table(rows)]
+    elif alone := status.get("alone"):
+        lines.append(alone)
+    return lines
 
 
 def _everything(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> list[str]:
-    """Figures of each member, and how far repair is."""
+    """Figures of each member, its read leases, and how far repair is."""
     verdict = {"well": "healthy", "not well": "not healthy"}.get(health(status), "degraded")
     rows: list[tuple[str, ...]] = [HEADINGS]
     for node_id, member in status["members"].items():
@@ -104,6 +134,8 @@ def _everything(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> l
         f"as seen by {status['node_id'][:8]} ({status['state']}, {verdict})",
         "",
         *table(rows),
+        "",
+        *table([LEASES, *(_leases(*each) for each in metrics.items())]),
         "",
         *table([HEALING, *(_healing(*each) for each in metrics.items())]),
     ]
@@ -168,6 +200,8 @@ def _known(node_id: str, member: dict[str, Any]) -> tuple[str, str, str]:
         state = f"{state}, {member['membership']}"
     elif member.get("joining"):  # members of earlier releases do not report it
         state = f"{state}, joining"
+    elif member.get("in_doubt"):
+        state = f"{state}, in doubt"
     return node_id[:8], str(member["address"]), state
 
 
@@ -182,6 +216,20 @@ def _row(node_id: str, member: dict[str, Any], metrics: dict[str, Any] | None) -
         f"{metrics['cache_hit_rate']:.0%}",
         size(metrics["storage_used"]),
         milliseconds(metrics["replication_lag"]),
+    )
+
+
+def _leases(node_id: str, metrics: dict[str, Any]) -> tuple[str, ...]:
+    """What read leases have saved a member's reads, and what they have cost its writes."""
+    if (leases := metrics.get("read_leases")) is None:
+        return (node_id[:8], "-", "-", "-", "-", "this member runs an earlier release")
+    return (
+        node_id[:8],
+        "-" if leases["local_share"] is None else f"{leases['local_share']:.0%}",
+        str(len(leases["held_from"])),
+        _latency(leases["mean_wait"]),
+        str(metrics["counters"]["lease_waits"]),
+        leases["why_not"] or "-",
     )
 
 

@@ -80,6 +80,7 @@ def test_keys_are_exported_and_imported(
     assert [path.name for path in tmp_path.iterdir()] == [name]
 
 
+@pytest.mark.slow
 def test_standard_input_and_output_serve(
     kv: dynamokv.Node, other: dynamokv.Node, tmp_path: Path
 ) -> None:

@@ -17,11 +17,11 @@ WRONG_ARGUMENTS = [
     (["nonsense"], "nonsense"),
     (["demo", "--fast"], "--fast"),
     (["member"], "ADDRESS"),
-    (["member", "nonsense"], "host:port"),
+    (["member", "non:sense"], "host:port"),
     (["member", "127.0.0.1:0", "--durability", "none"], "durability"),
     (["member", "127.0.0.1:0", "--weight", "heavy"], "weight"),
     (["member", "127.0.0.1:0", "--weight", "0"], "weight"),
-    (["member", "127.0.0.1:0", "--seeds", "here"], "seeds"),
+    (["member", "127.0.0.1:0", "--seeds", "here:"], "seeds"),
     (["member", "0.0.0.0:0"], "insecure"),
     (["member", "127.0.0.1:0", "--config", "nowhere.toml"], "nowhere.toml"),
     (["member", "127.0.0.1:0", "--replace", "lost"], "replace"),
@@ -101,12 +101,14 @@ def test_version_and_help(capsys: pytest.CaptureFixture[str]) -> None:
         assert "usage: dynamokv" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_the_module_runs_from_anywhere(tmp_path: Path) -> None:
     run = run_python("-m", "dynamokv", "--version", cwd=tmp_path)
     assert (run.returncode, run.stderr) == (0, "")
     assert run.stdout == f"dynamokv {dynamokv.__version__}\n"
 
 
+@pytest.mark.slow
 def test_a_reader_that_goes_away_is_no_traceback(tmp_path: Path) -> None:
     process = start(tmp_path, "demo")
     assert process.stdout is not None

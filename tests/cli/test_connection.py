@@ -80,6 +80,7 @@ def test_an_option_overrides_the_environment(kv, secret_file, tmp_path, monkeypa
     assert main(["status", "--config", str(file), "--cluster", "shop"]) == 0
 
 
+@pytest.mark.slow
 def test_a_member_takes_its_address_from_its_file(tmp_path):
     (tmp_path / "member.toml").write_text('address = "127.0.0.1:0"')
     member = start_member(tmp_path, "--config", "member.toml", "--timeout", "1min")

@@ -145,6 +145,7 @@ def test_a_member_that_runs_is_left_alone(
     assert "has not joined a ring yet" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_new_member_gets_its_copy_when_a_damaged_row_is_given_up(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

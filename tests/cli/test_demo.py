@@ -48,6 +48,7 @@ def pids_of(process: subprocess.Popen[str]) -> list[int]:
     return pids
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 128 + signal.SIGTERM)]
 )
@@ -61,6 +62,7 @@ def test_interrupted_it_leaves_nothing(tmp_path: Path, number: int, code: int) -
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 def test_killed_its_members_do_not_outlive_it(tmp_path: Path) -> None:
     process = start(tmp_path, "demo")
     pids = pids_of(process)
@@ -104,6 +106,7 @@ def member(tmp_path: Path) -> Iterator[MemberProcess]:
     process.discard()
 
 
+@pytest.mark.slow
 def test_a_member_answers_calls_and_comes_back_as_itself(member: MemberProcess) -> None:
     member.spawn(seeds=())
     member.ready()
@@ -119,6 +122,7 @@ def test_a_member_answers_calls_and_comes_back_as_itself(member: MemberProcess) 
     assert member.call("read", key="k", level="ONE")["value"] == [1, "a"]
 
 
+@pytest.mark.slow
 def test_a_member_that_cannot_start_says_why(member: MemberProcess) -> None:
     member.data_dir.write_text("no directory")
     member.spawn(seeds=())
@@ -126,6 +130,7 @@ def test_a_member_that_cannot_start_says_why(member: MemberProcess) -> None:
         member.ready()
 
 
+@pytest.mark.slow
 def test_a_member_that_is_gone_is_noticed(member: MemberProcess) -> None:
     with pytest.raises(MemberFailed, match="not running"):
         member.call("ring")
@@ -138,6 +143,7 @@ def test_a_member_that_is_gone_is_noticed(member: MemberProcess) -> None:
         member.call("ring")
 
 
+@pytest.mark.slow
 def test_a_writer_keeps_the_account_and_stops_at_a_failure(member: MemberProcess) -> None:
     member.spawn(seeds=())
     member.ready()

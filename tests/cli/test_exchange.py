@@ -127,6 +127,26 @@ def test_an_import_from_redis_says_what_became_of_all_keys(kv, capsys, monkeypat
         assert dict(kv) == {"n:1": "41", "other": "x"}
 
 
+def test_the_keys_of_an_adapter_go_there_and_back(kv, capsys) -> None:
+    with redis_server() as server:
+        ring = f"dynamokv://{kv.address}"
+        server.client.mset({"shop:1:visits": 41, "celery-task-meta-7": "{}"})
+        assert main(["import", ring, server.url, "--for", "django"]) == 0
+        assert "no key of this adapter was copied" in capsys.readouterr().out
+        options = ["--for", "django", "--key-prefix", "shop"]
+        assert main(["import", ring, server.url, *options]) == 0
+        assert capsys.readouterr().out.splitlines() == [
+            "1 keys written",
+            "atomic buckets: django:shop",
+            "1 keys not copied (for celery: 1)",
+        ]
+        assert kv.atomic("django:shop").incr("shop:1:visits") == 42
+        assert main(["export", ring, server.url, *options]) == 0
+        assert "left as Redis has them: 1 (--overwrite" in capsys.readouterr().err
+        assert main(["export", ring, server.url, *options, "--overwrite"]) == 0
+        assert server.client.get("shop:1:visits") == b"42"
+
+
 @pytest.mark.parametrize(
     ("words", "named"),
     [
@@ -136,6 +156,15 @@ def test_an_import_from_redis_says_what_became_of_all_keys(kv, capsys, monkeypat
         ("import RING --match a", "apply to a Redis server"),
         ("import RING otherURL", "only redis://, rediss:// and unix:// URLs"),
         ("export RING URL", "cannot be written to a URL"),
+        ("export RING URL", "add --for"),
+        ("export URL RING --for django", "the ring comes first"),
+        ("export RING --for django", "--for needs a Redis server"),
+        ("export RING --overwrite", "--overwrite applies to a Redis server"),
+        ("export RING URL --for django --bucket a --bucket b", "the one bucket"),
+        ("import RING --for django", "--for needs a Redis server"),
+        ("import RING URL --for rails", "flask-session"),
+        ("import RING URL --for django --text", "do not apply with --for"),
+        ("import RING URL --key-prefix a", "only with --for"),
     ],
 )
 def test_misplaced_arguments_are_refused_without_the_password(

@@ -83,6 +83,7 @@ def test_results_for_programs(kv: dynamokv.Node, capsys: pytest.CaptureFixture[s
     assert json.loads(capsys.readouterr().out)["secret"].startswith("dynamokv-secret-")
 
 
+@pytest.mark.slow
 def test_the_page(kv: dynamokv.Node, tmp_path_factory: pytest.TempPathFactory) -> None:
     with start(tmp_path_factory.mktemp("page"), "page", kv.address) as process:
         try:

@@ -16,8 +16,11 @@ import dynamokv
 from dynamokv.cli import main
 from tests.cli.commands import RunningMember, start, start_member
 from tests.documents import complaints
+from tests.network import in_own_network
 from tests.support.ports import free_addresses
 from tests.waiting import until
+
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
@@ -129,8 +132,9 @@ def test_status_shows_every_member_and_its_metrics(capsys: pytest.CaptureFixture
         assert " up " in row
         assert row.count(" ms") == 3
         assert " 100% " in row
-    assert everyone.splitlines()[8].startswith("member    hints for others  in bytes  trees")
-    assert len(everyone.splitlines()[9:]) == 3
+    assert everyone.splitlines()[8].startswith("member    local reads  leases held")
+    assert everyone.splitlines()[13].startswith("member    hints for others  in bytes  trees")
+    assert len(everyone.splitlines()[14:]) == 3
     assert two.count(" up ") == 2
     assert len(document["status"]["members"]) == 2
     assert len(document["metrics"]) == 2
@@ -176,3 +180,22 @@ def test_a_member_answers_probes(tmp_path: Path) -> None:
         finally:
             process.terminate()
         assert process.wait(20) == 0
+
+
+@pytest.mark.parametrize("form", ["url", "options"])
+def test_seeds_and_a_secret_are_enough(tmp_path: Path, form: str) -> None:
+    secret = tmp_path / "secret"
+    secret.write_text(dynamokv.new_secret())
+    secret.chmod(0o600)
+    url = f"dynamokv://{tmp_path}/ring?seeds=127.0.0.5&secret_file={secret}"
+    words = [url] if form == "url" else ["--seeds", "127.0.0.5", "--secret-file", str(secret)]
+
+    def run() -> None:
+        member = start_member(tmp_path, *words, "--expect-members", "1")
+        try:
+            assert member.address == "127.0.0.5:7401"
+            assert main(["status", "--check", url]) == 0
+        finally:
+            member.stop(signal.SIGTERM)
+
+    in_own_network(run)

@@ -141,6 +141,7 @@ def end(member: RunningMember) -> None:
     member.process.communicate()
 
 
+@pytest.mark.slow
 def test_a_ring_grows_and_shrinks_while_a_client_works(tmp_path: Path) -> None:
     seeds = free_addresses(3)
     (tmp_path / "ring.toml").write_text(f"seeds = {json.dumps(seeds)}\n")

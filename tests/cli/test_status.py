@@ -16,6 +16,8 @@ import pytest
 import dynamokv
 from dynamokv.cli import main
 from dynamokv.cli.status import status_of
+from tests.support.ports import free_addresses
+from tests.waiting import until
 
 HERE, THERE = "127.0.0.1:1", "127.0.0.1:2"
 
@@ -125,6 +127,28 @@ def test_hints_trees_and_horizons_are_shown(
     assert change == "a:1 is leaving: 40 partitions left, about 12,000 rows; waits for a:2"
 
 
+LEASES = {"local_share": 0.9, "held_from": [OTHER], "mean_wait": 0.004, "why_not": "a:3 is down"}
+
+
+@pytest.mark.parametrize(
+    ("figures", "expected"),
+    [
+        ({}, "11111111 - - - - this member runs an earlier release"),
+        (
+            {"read_leases": LEASES, "counters": {"lease_waits": 7}},
+            "11111111 90% 1 4.000 ms 7 a:3 is down",
+        ),
+    ],
+)
+def test_read_leases_are_shown(figures, expected, monkeypatch, capsys) -> None:
+    client = OneMemberDown()
+    metrics = client.metrics() | figures
+    monkeypatch.setattr(client, "metrics", lambda: metrics)
+    monkeypatch.setattr(dynamokv, "connect", lambda *_, **__: nullcontext(client))
+    assert main(["status", "--all", "a:1"]) == 0
+    assert expected in [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
+
+
 def test_it_starts_with_what_a_newcomer_asks(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -145,3 +169,45 @@ def test_a_full_member_is_named(capsys: pytest.CaptureFixture[str]) -> None:
             kv.put("key", bytes(1_048_500 if is_full else 1))
             assert main(["status", kv.address]) == 0
             assert (f"{kv.status()['node_id'][:8]} is full" in capsys.readouterr().out) == is_full
+
+
+@pytest.mark.slow
+def test_check_says_in_a_line_whether_the_ring_is_healthy(tmp_path, capsys) -> None:
+    """The URL works on a host that runs the member, and on any other."""
+
+    def check(url: str) -> tuple[int, str]:
+        code = main(["status", "--check", url, "--timeout", "60"])
+        [line] = capsys.readouterr().out.splitlines()
+        return code, line
+
+    with dynamokv.from_url(f"dynamokv://{tmp_path}/a") as first:
+        code, line = check(f"dynamokv://{first.start().config.data_dir}")
+        assert (code, "ring of its own" in line) == (0, True)
+        url = f"dynamokv://{tmp_path}/b?seeds={first.address}"
+        with dynamokv.from_url(url) as second:
+            address = second.start().address
+            well = (0, "ring 'dynamokv' is well: 2 of 2 members are up")
+            until(lambda: check(url) == well, "both are up")
+        until(lambda: f"{address} " in check(url)[1], "the second is down")
+        assert check(url)[0] == 1
+    assert main(["status", "--check", url, "--timeout", "0.05"]) == 1
+    assert "no member answered" in capsys.readouterr().err
+
+
+def test_check_fails_while_data_moves(monkeypatch, capsys) -> None:
+    with dynamokv.join() as kv:
+        change = {"change": "joining", "partitions": 3, "rows": None, "blocked_by": ""}
+        status = kv.status() | {"changes": {kv.node_id: change}}
+        monkeypatch.setattr("dynamokv.cli.status.status_of", lambda *_: status)
+        assert main(["status", "--check", kv.address]) == 1
+    assert "is joining" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+def test_check_fails_until_the_seeds_have_joined(tmp_path, capsys) -> None:
+    seeds = sorted(free_addresses(2))
+    url = f"dynamokv://{tmp_path}?address={seeds[0]}&seeds={','.join(seeds)}&expect_members=1"
+    with dynamokv.from_url(url) as kv:
+        kv.start()
+        assert main(["status", "--check", url]) == 1
+    assert "not all seeds" in capsys.readouterr().out

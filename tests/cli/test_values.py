@@ -90,6 +90,7 @@ def values(seed, count):
     return [*(value(random) for _ in range(count)), *deep]
 
 
+@pytest.mark.slow
 def test_put_reads_back_what_get_prints(kv, capsys):
     sent = values(seed=1, count=200)
     for one in [sent[:-2], *sent[:5], *sent[-2:]]:

@@ -26,6 +26,7 @@ def lines_of(*words):
     return closing(watch._lines(_parser().parse_args(["watch", *words])))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["Ctrl-C", "closed pipe"])
 def test_each_change_is_printed_at_once_until_the_command_is_ended(kv, tmp_path, end):
     with start(tmp_path, "watch", kv.address, end) as process:
