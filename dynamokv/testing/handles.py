@@ -13,16 +13,24 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any, Self
 
-from dynamokv.api import calls
 from dynamokv.api.calls import Scope
 from dynamokv.api.copies.metrics import with_own_metrics
-from dynamokv.api.handles import AsyncClosing, Closing, Limiting
-from dynamokv.api.management import AsyncManagement, BlockingManagement, checked
+from dynamokv.api.handles import AsyncClosing, Closing
+from dynamokv.api.management import (
+    AsyncClientRole,
+    AsyncManagement,
+    AsyncMemberRole,
+    BlockingClientRole,
+    BlockingManagement,
+    BlockingMemberRole,
+    MemberRole,
+    checked,
+)
 from dynamokv.api.views import ClientView, NodeView
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.durations import Duration
 from dynamokv.protocol.node import Node
-from dynamokv.runtime import metrics, owners, status
+from dynamokv.runtime import metrics, status
 from dynamokv.runtime.rate_limits import changed, limit_core
 from dynamokv.testing.session import SimulatedCaller, SimulatedSession
 from dynamokv.testing.simulation.process import Process
@@ -57,8 +65,17 @@ class Participant:
         return f"<{type(self).__name__} {self.name}, {self.session.state}>"
 
 
-class _AsyncChanges(AsyncManagement):
+class _Async(AsyncManagement, AsyncClosing):
     session: SimulatedSession
+
+    async def start(self) -> Self:
+        """Return this object, which is started already. Raises ``ClosedError`` if it is down."""
+        self.session.running()
+        return self
+
+    async def aclose(self) -> None:
+        """Stop the process cleanly. ``Ring.restart`` starts a member again, but not a client."""
+        self.session.stop()
 
     async def _manage(
         self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
@@ -78,8 +95,17 @@ class _AsyncChanges(AsyncManagement):
                 events.close()
 
 
-class _BlockingChanges(BlockingManagement):
+class _Blocking(BlockingManagement, Closing):
     session: SimulatedSession
+
+    def start(self) -> Self:
+        """Return this object, which is started already. Raises ``ClosedError`` if it is down."""
+        self.session.running()
+        return self
+
+    def close(self) -> None:
+        """Stop the process cleanly. ``Ring.restart`` starts a member again, but not a client."""
+        self.session.stop()
 
     def _manage(
         self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
@@ -96,7 +122,7 @@ class _BlockingChanges(BlockingManagement):
                 events.close()
 
 
-class _Member(Participant, Limiting):
+class _Member(Participant, MemberRole):
     def __init__(self, session: SimulatedSession, scope: Scope, config: NodeConfig) -> None:
         super().__init__(session, scope)
         session.config = config
@@ -120,10 +146,6 @@ class _Member(Participant, Limiting):
     def node_id(self) -> str:
         """This member's id, in hex."""
         return self.session.running().state.node_id.hex()
-
-    def ring(self) -> dict[str, Any]:
-        """Return the owners of each partition, as ``Node.ring`` does."""
-        return owners.ring(self.session.running())
 
     def status(self) -> dict[str, Any]:
         """Return this member's state and its view of the ring, as ``Node.status`` does."""
@@ -156,20 +178,19 @@ class _Member(Participant, Limiting):
             **process.executor.counters,
         }
         found = metrics.metrics_of(
-            process.member_state,
+            core,
             reads=session.reads,
             writes=session.writes,
             storage=process.engine.stats(),
             fraction=None,
             loop_lag=0.0,
-            in_flight=len(core.pending.operations),
             calls=process.calls.queue,
             counters=counted,
         )
         return with_own_metrics(found, session)
 
 
-class AsyncSimulatedNode(_Member, _AsyncChanges, AsyncClosing):
+class AsyncSimulatedNode(_Member, _Async, AsyncMemberRole):
     """A simulated ``AsyncNode``. Virtual time passes while a task awaits one of its calls."""
 
     @property
@@ -178,24 +199,11 @@ class AsyncSimulatedNode(_Member, _AsyncChanges, AsyncClosing):
         runs an event loop."""
         return NodeView(self)
 
-    async def start(self) -> Self:
-        """Return this member, which is started already. Raises ``ClosedError`` if it is down."""
-        self.session.running()
-        return self
 
-    async def aclose(self) -> None:
-        """Stop the member cleanly. ``Ring.restart`` starts it again."""
-        self.session.stop()
-
-    async def leave(self, *, timeout: Duration | None = None) -> None:
-        """Leave the ring permanently, as ``AsyncNode.leave`` does. The default ``timeout`` is 60 s
-        of virtual time."""
-        await self._manage(Management.LEAVE, [self.node_id], timeout)
-
-
-class SimulatedNode(_Member, _BlockingChanges, Closing):
+class SimulatedNode(_Member, _Blocking, BlockingMemberRole):
     """A member of a simulated ring, with the API of ``Node``. Its attribute ``asynchronous`` is the
-    same member with the API of ``AsyncNode``."""
+    same member with the API of ``AsyncNode``. A change of the membership, such as ``leave``, has a
+    default ``timeout`` of 60 s of virtual time."""
 
     def __init__(self, session: SimulatedSession, scope: Scope, config: NodeConfig) -> None:
         super().__init__(session, scope, config)
@@ -204,20 +212,6 @@ class SimulatedNode(_Member, _BlockingChanges, Closing):
         self._apply_limits(session.process)
         session.machine.describe = lambda: metrics.document_of(*self._status(), self.metrics())
 
-    def start(self) -> Self:
-        """Return this member, which is started already. Raises ``ClosedError`` if it is down."""
-        self.session.running()
-        return self
-
-    def close(self) -> None:
-        """Stop the member cleanly. ``Ring.restart`` starts it again."""
-        self.session.stop()
-
-    def leave(self, *, timeout: Duration | None = None) -> None:
-        """Leave the ring permanently, as ``Node.leave`` does. The default ``timeout`` is 60 s of
-        virtual time."""
-        self._manage(Management.LEAVE, [self.node_id], timeout)
-
 
 class _Client(Participant):
     def __init__(self, session: SimulatedSession, scope: Scope, config: ClientConfig) -> None:
@@ -225,7 +219,7 @@ class _Client(Participant):
         self.config = config
 
 
-class AsyncSimulatedClient(_Client, _AsyncChanges, AsyncClosing):
+class AsyncSimulatedClient(_Client, _Async, AsyncClientRole):
     """A simulated ``DistributedKVStore``. Virtual time passes while a task awaits one of its
     calls."""
 
@@ -235,62 +229,12 @@ class AsyncSimulatedClient(_Client, _AsyncChanges, AsyncClosing):
         runs an event loop."""
         return ClientView(self)
 
-    async def start(self) -> Self:
-        """Return this client, which is connected already. Raises ``ClosedError`` if it is
-        closed."""
-        self.session.running()
-        return self
 
-    async def aclose(self) -> None:
-        """Close the client. It cannot be restarted."""
-        self.session.stop()
-
-    async def leave(self, member: str, *, timeout: Duration | None = None) -> None:
-        """Let a member leave the ring permanently, as ``DistributedKVStore.leave`` does."""
-        await self._manage(Management.LEAVE, [member], timeout)
-
-    async def ring(self) -> dict[str, Any]:
-        """Return the owners of each partition, as ``Client.ring`` does."""
-        return owners.ring(self.session.running())
-
-    async def status(self) -> dict[str, Any]:
-        """Return the status of any member that answers."""
-        return await self._run(calls.ask_status(self._scope))
-
-    async def metrics(self) -> dict[str, Any]:
-        """Return the metrics of any member that answers."""
-        return with_own_metrics(await self._run(calls.ask_metrics(self._scope)), self._session)
-
-
-class SimulatedClient(_Client, _BlockingChanges, Closing):
+class SimulatedClient(_Client, _Blocking, BlockingClientRole):
     """A client of a simulated ring, with the API of ``Client``. Its attribute ``asynchronous`` is
-    the same client with the API of ``DistributedKVStore``."""
+    the same client with the API of ``DistributedKVStore``. A change of the membership, such as
+    ``leave``, has a default ``timeout`` of 60 s of virtual time."""
 
     def __init__(self, session: SimulatedSession, scope: Scope, config: ClientConfig) -> None:
         super().__init__(session, scope, config)
         self.asynchronous = AsyncSimulatedClient(session, scope, config)
-
-    def start(self) -> Self:
-        """Return this client, which is connected already. Raises ``ClosedError`` if closed."""
-        self.session.running()
-        return self
-
-    def close(self) -> None:
-        """Close the client. It cannot be restarted."""
-        self.session.stop()
-
-    def leave(self, member: str, *, timeout: Duration | None = None) -> None:
-        """Let a member leave the ring permanently, as ``Client.leave`` does."""
-        self._manage(Management.LEAVE, [member], timeout)
-
-    def ring(self) -> dict[str, Any]:
-        """Return the owners of each partition, as ``Client.ring`` does."""
-        return owners.ring(self.session.running())
-
-    def status(self) -> dict[str, Any]:
-        """Return the status of any member that answers."""
-        return self._run(calls.ask_status(self._scope))
-
-    def metrics(self) -> dict[str, Any]:
-        """Return the metrics of any member that answers."""
-        return with_own_metrics(self._run(calls.ask_metrics(self._scope)), self._session)

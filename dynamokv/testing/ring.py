@@ -45,6 +45,8 @@ class Ring(Closing):
         seed: seed of all random choices.
         settings: settings of all members, as for ``dynamokv.join``, for example
             ``durability="interval"``. The environment and configuration files have no effect.
+            Read leases are off unless ``read_lease`` is given, so that a fault shows in the next
+            read.
 
     Attributes:
         seed: the seed that was passed in.
@@ -511,7 +513,7 @@ def config_of(settings: dict[str, Any]) -> NodeConfig:
             f"{', '.join(ours)} cannot be set for a simulated ring, which provides its own "
             "network and disks"
         )
-    return NodeConfig.load(NodeConfig(partitions=PARTITIONS), **settings)
+    return NodeConfig.load(NodeConfig(partitions=PARTITIONS, read_lease=0.0), **settings)
 
 
 def member_settings(config: NodeConfig, addresses: list[str]) -> dict[str, Any]:

@@ -25,11 +25,12 @@ from contextlib import closing, contextmanager
 from threading import RLock
 from typing import Any, Final, TypeVar
 
-from dynamokv.api.locks.lease import Future
 from dynamokv.api.replies import error_without_answer
+from dynamokv.api.sessions.access import Access, ViewAccess
 from dynamokv.api.sessions.application_loop import ON_THE_LOOP, running_loop
+from dynamokv.api.sessions.requests import ANSWER_GRACE_SECONDS
 from dynamokv.api.sessions.scheduler import Action, Scheduler, Task
-from dynamokv.api.sessions.session import ANSWER_GRACE_SECONDS, Access, ViewAccess
+from dynamokv.api.waiting import Future
 from dynamokv.errors import (
     ClosedDuringWrite,
     ClosedError,
@@ -137,6 +138,7 @@ class SimulatedScheduler(Scheduler):
         self._run = run
         self._process = process
         self._posted: list[Action] = []
+        process.on_ring_lost = self.lose_ring
 
     def post(self, action: Action) -> None:
         """Run an action in the process, after those that were posted before."""
@@ -153,7 +155,10 @@ class SimulatedScheduler(Scheduler):
 
     def submit(self, request: Message, task: Task) -> None:
         """Send a request, whose reply resumes the task."""
-        self._process.calls.submit(request, task)
+        if reply := self._process.read_table(request):
+            self._process.later(0, lambda: task.set_result(reply))
+        else:
+            self._process.calls.submit(request, task)
 
     def poll(self, request: m.Poll, waiter: Waiter) -> None:
         """Send a long poll, whose answer goes to the waiter."""
@@ -247,6 +252,10 @@ class SimulatedSession(Access):
         """What runs the leases of the process. Raises as ``running`` does."""
         self.running()
         return self._scheduler
+
+    def view(self, function: Callable[[Process], T]) -> T:
+        """Call a function with the process. Raises as ``running`` does."""
+        return function(self.running())
 
     def for_threads(self) -> ViewAccess:
         """The access of the blocking view of an asyncio handle."""

@@ -11,7 +11,7 @@ import pytest
 from dynamokv.storage.lsm.options import LSMOptions
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.many import Campaign, play_some
-from tests.simulation.campaign.plan import Plan, draw
+from tests.simulation.campaign.plan import Plan, draw, draw_for_leases, draw_for_removals
 from tests.simulation.campaign.run import play, replay
 from tests.simulation.campaign.summary import Summary
 
@@ -44,6 +44,7 @@ RARE = ("amnesia", "clock_drift_refused", "crash in a call", "refused by a disk"
 THOROUGH = 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", range(len(ROUNDS)))
 def test_a_round_of_seeds(number: int) -> None:
     campaign = Campaign(seconds=SECONDS, operations_per_second=RATE)
@@ -60,7 +61,10 @@ def test_a_round_of_seeds(number: int) -> None:
     assert [name for name in expected if not summary.happened[name]] == []
 
 
-@pytest.mark.parametrize("name", FAMILIES)
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name", [name for name, it in FAMILIES.items() if not (it.for_leases or it.for_removals)]
+)
 def test_each_family_does_harm(name: str) -> None:
     # Alone, and strong: nothing else hides what it does, or that it does nothing.
     changes = FAMILIES[name].changes_ring and name != "join"
@@ -96,8 +100,21 @@ def test_applications_are_judged_and_repeat_themselves() -> None:
 
 def test_every_family_is_among_the_seeds() -> None:
     drawn = {name for seed in range(300) for name, _ in draw(seed).families}
+    drawn |= {name for seed in range(50) for name, _ in draw_for_leases(seed).families}
+    drawn |= {name for seed in range(50) for name, _ in draw_for_removals(seed).families}
     assert drawn == set(FAMILIES)
     assert len(FAMILIES) >= 24
+
+
+@pytest.mark.slow
+@pytest.mark.unmeasured
+def test_the_runs_of_removals_remove_members_that_then_return() -> None:
+    for seed in range(30):
+        outcome = play(draw_for_removals(seed))
+        assert outcome.findings == []
+        if outcome.happened["removed by the ring"] and outcome.happened["returned as a new member"]:
+            return
+    pytest.fail("no member was removed")
 
 
 def test_a_seed_without_faults_finds_nothing() -> None:

@@ -43,6 +43,7 @@ def test_each_broken_rule_is_named(values, marked, text):
     assert text in judged(*values, marked=marked)
 
 
+@pytest.mark.slow
 def test_a_run_under_faults_has_marked_messages_and_no_finding():
     figures, findings = messages_under_faults(0)
     assert not findings

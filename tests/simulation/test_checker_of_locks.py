@@ -43,6 +43,7 @@ def test_a_holder_that_has_released_or_is_paused_is_no_finding():
     assert not findings(tenure("a", 1, over=True), tenure("b", 2, responsive=False), tenure("c", 3))
 
 
+@pytest.mark.slow
 def test_users_get_and_lose_locks_under_faults():
     families = (("partition", 3.0), ("pause", 3.0), ("clock offset", 3.0))
     plan = Plan(seed=1, lock_users=6, operations_per_second=1.0, families=families, aftermath=False)
@@ -52,6 +53,7 @@ def test_users_get_and_lose_locks_under_faults():
     assert outcome.happened["lock lost"] > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [mutant.name for mutant in LOCKS])
 def test_each_rule_of_leases_is_missed_when_it_is_taken_out(name):
     found = next(filter(lambda tried: tried[0], (try_seed(name, seed) for seed in range(10))))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dynamokv.protocol import effects as e
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
@@ -59,6 +61,7 @@ def test_the_eleven_steps_of_a_hint_that_outlives_its_tombstone() -> None:
         assert shown(cluster, process) == []
 
 
+@pytest.mark.slow
 def test_an_owner_that_was_cut_off_has_not_kept_what_was_deleted() -> None:
     """Row 18."""
     cluster, members = ring()

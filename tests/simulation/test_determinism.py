@@ -35,23 +35,27 @@ def played(seed: int) -> Outcome:
     return play(draw(seed, 1.0))
 
 
+@pytest.mark.slow
 def test_twice_in_one_process() -> None:
     first, second = played(FIRST), play(draw(FIRST, 1.0))
     assert first.fingerprint == second.fingerprint
     assert first.happened == second.happened
 
 
+@pytest.mark.slow
 def test_seeds_differ() -> None:
     assert played(FIRST).fingerprint != played(FIRST + 1).fingerprint
 
 
+@pytest.mark.slow
 def test_two_hash_seeds() -> None:
     assert fingerprints(sys.executable, "1") == fingerprints(sys.executable, "2")
 
 
+@pytest.mark.slow
 def test_two_versions_of_python() -> None:
     other, reason = python_in(FOLDER), reason_in(FOLDER)
     if not other.exists():
-        text = reason.read_text("utf-8") if reason.exists() else "`make test` has not been run here"
+        text = reason.read_text("utf-8") if reason.exists() else "run `make test-all` first"
         pytest.skip(f"no second version of Python: {text}")
     assert fingerprints(sys.executable, "1") == fingerprints(str(other), "1")

@@ -44,6 +44,7 @@ def test_a_permanent_member_stays_where_clients_look(plan: Plan) -> None:
     replay(plan)
 
 
+@pytest.mark.slow
 def test_no_value_expires_while_replicas_are_compared() -> None:
     replay(
         Plan(
@@ -82,6 +83,7 @@ def test_two_members_without_a_client_may_probe_each_other() -> None:
     replay(Plan(seed=1, members=2, clients=0, operations_per_second=0.0, seconds=0.5))
 
 
+@pytest.mark.slow
 def test_a_former_owner_may_be_a_fallback_replica_before_the_client_knows() -> None:
     """The campaign looked for the row at a member that held it as a hint."""
     replay(
@@ -136,6 +138,7 @@ def test_a_former_owner_may_be_a_fallback_replica_before_the_client_knows() -> N
     )
 
 
+@pytest.mark.slow
 def test_a_stray_that_joined_where_a_clone_had_made_room_is_removed() -> None:
     replay(
         Plan(

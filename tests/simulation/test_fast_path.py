@@ -22,6 +22,7 @@ ANOTHER_PEER = Edit(FastPath._get, "others[turn % len(others)]", "others[0]")
 """A short path that asks somebody else than the full operation does."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_both_ways_are_one_run(seed: int) -> None:
     plan = draw(seed, SECONDS)
@@ -40,12 +41,14 @@ def test_a_plan_may_begin_with_either() -> None:
         assert [finding.rule for finding in play(plan).findings] == [Rule.SHORT_PATH]
 
 
+@pytest.mark.slow
 def test_a_campaign_plays_some_seeds_on_both() -> None:
     campaign = Campaign(seconds=0.25, both_paths=3)
     assert [campaign.plan(seed).both_paths for seed in range(4)] == [True, False, False, True]
     assert play_some(campaign, range(2, 4)).happened["slices on both paths"] == 1
 
 
+@pytest.mark.slow
 def test_a_difference_is_found_and_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # That plans are made small is shown by ``test_many``.
     monkeypatch.setattr(many, "shrink", lambda plan, *_: plan)

@@ -10,11 +10,14 @@ import pytest
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict
 from dynamokv.types import NodeId
-from tests.simulation.campaign.plan import draw
+from tests.simulation.campaign.plan import draw, draw_for_leases
+from tests.simulation.campaign.run import play
 from tests.simulation.mutants import run
 from tests.simulation.mutants.__main__ import main
 from tests.simulation.mutants.patch import Edit, Misfit, Mutant
 from tests.simulation.mutants.protocol import PROTOCOL
+from tests.simulation.mutants.read_leases import READ_LEASES
+from tests.simulation.mutants.removals import REMOVALS
 from tests.simulation.mutants.ring import RING
 from tests.simulation.mutants.run import KINDS, MUTANTS, hunt_all, try_seed
 from tests.simulation.mutants.storage import STORAGE
@@ -113,6 +116,7 @@ def test_a_mutant_that_does_not_fit_says_so(before: str, after: str, why: str) -
         pytest.fail("it was put in place")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", QUICK)
 def test_quick_ones_are_found(name: str) -> None:
     out = io.StringIO()
@@ -125,6 +129,40 @@ def test_quick_ones_are_found(name: str) -> None:
 def test_a_rule_of_the_ring_is_missed_by_its_test(name: str) -> None:
     rule, _, fails_anyway = try_seed(name, 0)
     assert (rule, fails_anyway) == ("trial", False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", [mutant.name for mutant in READ_LEASES if mutant.trial])
+def test_a_rule_of_read_leases_is_missed_by_its_scenario(name: str) -> None:
+    rule, _, fails_anyway = try_seed(name, 0)
+    assert (rule, fails_anyway) == ("trial", False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name",
+    [
+        "a write keeps the copy",
+        "a put on the fast path waits for no holder",
+        "an atomic read waits for no holder",
+        "the table of an earlier run stays open",
+    ],
+)
+def test_the_short_runs_of_leases_find_a_mutant(name: str) -> None:
+    """Many seeds find each of these, so none is pinned."""
+    with MUTANTS[name].applied():
+        found = next(plan for plan in map(draw_for_leases, range(60)) if play(plan).findings)
+    assert play(found).findings == []
+
+
+@pytest.mark.slow
+@pytest.mark.unmeasured
+@pytest.mark.parametrize("mutant", REMOVALS, ids=lambda mutant: mutant.name)
+def test_a_condition_of_removals_is_missed_by_its_scenario(mutant: Mutant) -> None:
+    """The scenarios are tests themselves, so they are known to pass without a mutant."""
+    assert mutant.trial is not None
+    with mutant.applied():
+        assert mutant.trial(0)[1]
 
 
 @pytest.mark.parametrize(
@@ -142,6 +180,7 @@ def test_each_application_finds_a_mutant(name: str) -> None:
         assert any(mutant.trial(seed)[1] for seed in range(QUICK_SEEDS))
 
 
+@pytest.mark.slow
 def test_a_survivor_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
     harmless = Mutant("harmless", "nothing", (Edit(Quorum.failures, "[:8]", "[:9]"),))
     tried = []

@@ -12,6 +12,7 @@ from tests.simulation.mutants.run import try_seed
 from tests.simulation.overload_trials import SCENARIOS, Outcome
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
 def test_a_ring_bears_it(scenario: Callable[[int], Outcome]) -> None:
     # Seed 0 is played below, with the rule and without it.
@@ -20,6 +21,7 @@ def test_a_ring_bears_it(scenario: Callable[[int], Outcome]) -> None:
     assert not wrong, f"{wrong}; {figures}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [mutant.name for mutant in LOAD])
 def test_a_ring_without_the_rule_does_not(name: str) -> None:
     rule, finding, dirty = try_seed(name, 0)

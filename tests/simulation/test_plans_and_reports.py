@@ -74,6 +74,7 @@ def test_a_plan_is_its_text() -> None:
     assert str(Plan(seed=3)) == "Plan(seed=3)"
 
 
+@pytest.mark.slow
 def test_a_plan_without_a_family_is_otherwise_the_same() -> None:
     whole = Plan(seed=4, seconds=1.5, families=(("kill", 3.0), ("clock jump", 1.0)))
     part = Plan(seed=4, seconds=1.5, families=(("kill", 3.0),))
@@ -106,6 +107,7 @@ def test_shrinking_leaves_what_it_takes() -> None:
     assert len(asked) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("counts_twice")
 def test_a_bug_is_found_made_small_and_written_down(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -131,6 +133,7 @@ def test_a_bug_is_found_made_small_and_written_down(
     assert again in out.getvalue()
 
 
+@pytest.mark.slow
 def test_two_processes_find_what_one_does(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(many, "CHUNK_SEEDS", 1)
     campaign = Campaign(first=PLAIN, seeds=2, seconds=0.5, jobs=2)
@@ -143,6 +146,7 @@ def test_two_processes_find_what_one_does(monkeypatch: pytest.MonkeyPatch) -> No
     assert (together.writes, together.reads) == (alone.writes, alone.reads)
 
 
+@pytest.mark.slow
 def test_what_a_campaign_tells(tmp_path: Path) -> None:
     out = io.StringIO()
     campaign = Campaign(first=PLAIN, seeds=2, seconds=0.5, folder=tmp_path / "found")
@@ -160,11 +164,13 @@ def test_what_a_campaign_tells(tmp_path: Path) -> None:
     assert not (tmp_path / "found").exists()
 
 
+@pytest.mark.slow
 def test_runs_for_atomic_keys_alone(capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main(["--atomic", "--seeds", "2", "--jobs", "1"]) == 0
     assert "atomic histories      4 explained" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_failure_of_atomic_keys_says_how_to_repeat_it(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -185,11 +191,13 @@ def test_the_pace_is_told_for_each_size_of_a_ring() -> None:
     assert " ".join(lines[2].split()) == "of 5 members 30; 20 in the chaos, 8 so counted"
 
 
+@pytest.mark.slow
 def test_one_fingerprint(capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main(["--fingerprints", "--seed", str(PLAIN), "--seconds", "0.5"]) == 0
     assert capsys.readouterr().out == f"{PLAIN} {fingerprint()}\n"
 
 
+@pytest.mark.slow
 def test_one_seed_again(capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main(["--seed", str(PLAIN), "--seconds", "0.5"]) == 0
     shown = capsys.readouterr().out
@@ -206,6 +214,7 @@ def test_a_long_campaign_that_never_came_to_a_rare_state_fails() -> None:
     assert long.missing() == ["parked"]
 
 
+@pytest.mark.slow
 def test_a_seed_that_hangs_is_named_and_the_others_are_played(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -231,6 +240,7 @@ def test_a_seed_that_hangs_is_named_and_the_others_are_played(
     assert summary.seeds == 2
 
 
+@pytest.mark.slow
 def test_an_interrupt_ends_all_of_it() -> None:
     command = [sys.executable, "-m", "tests.simulation.campaign", "--seeds", "5000", "--jobs", "2"]
     process = subprocess.Popen(

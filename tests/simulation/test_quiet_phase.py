@@ -21,6 +21,7 @@ def texts(plan: Plan, watcher: Watcher | None = None) -> str:
     return "\n".join(map(str, play(plan, watcher).findings))
 
 
+@pytest.mark.slow
 def test_a_ring_that_needs_all_to_write_cannot_do_without_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -38,6 +39,7 @@ def test_a_member_that_takes_no_writes_any_more() -> None:
     assert "n2 still takes no writes" in texts(PLAN, spoil)
 
 
+@pytest.mark.slow
 def test_a_storm_of_frames_that_nobody_asked_for() -> None:
     began: list[Process] = []
 

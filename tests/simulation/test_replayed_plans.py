@@ -7,9 +7,13 @@ a seed may stop showing its failure, and another seed has to be found.
 
 from __future__ import annotations
 
+import pytest
+
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play, replay
 from tests.simulation.mutants.atomic import UNSTAGED
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_replaced_member_ends_its_reads_without_a_context() -> None:

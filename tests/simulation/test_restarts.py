@@ -28,7 +28,7 @@ def test_two_lives_give_no_two_writes_the_same_name() -> None:
     """Both find the identity of the life before them, which stopped cleanly, and a clock that was
     set back since: so both begin at the same time."""
     cluster = Cluster(memory=True)
-    one, other, _ = cluster.ring(3)
+    one, other, _ = cluster.ring(3, has_witnesses=False)  # or each life takes a new id anyway
     machine = cluster.stop(one)
     machine.clock.jump(-SET_BACK_MS)
     machine.commit_latency.set(nanoseconds(DISK_SECONDS), nanoseconds(DISK_SECONDS))
@@ -45,6 +45,7 @@ def test_two_lives_give_no_two_writes_the_same_name() -> None:
     assert values(cluster, other, "k") == ["kept"]
 
 
+@pytest.mark.slow
 def test_a_member_that_returns_at_another_address_is_accepted() -> None:
     """Before its death was noticed, it was refused as a copy of its own data directory."""
     replay(
@@ -87,6 +88,7 @@ class Pages:
         self.most_bytes = max(self.most_bytes, sum(self.open.values()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("members", "holder_restarts"), [(3, False), (5, True)])
 def test_ten_thousand_missed_writes(members: int, holder_restarts: bool) -> None:
     cluster = plain_cluster()

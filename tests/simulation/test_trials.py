@@ -18,6 +18,7 @@ AT_ONCE = [name for name, it in MUTANTS.items() if getattr(it.trial, "__name__",
 played = cache(nothing_deleted_returns)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_nothing_deleted_returns(seed: int) -> None:
     figures, wrong = played(seed)
@@ -32,6 +33,7 @@ def test_most_of_what_it_can_do_is_done_by_a_few() -> None:
     }
 
 
+@pytest.mark.slow
 def test_tests_that_show_mutants_do() -> None:
     assert AT_ONCE
     for name in AT_ONCE:
@@ -47,6 +49,7 @@ def test_reads_bring_copies_up_to_date() -> None:
     assert [a_read_repairs(seed)[1] for seed in range(3)] == [[], [], []]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3, 7))
 def test_no_deleted_value_is_read(seed: int) -> None:
     race = Race(seed)

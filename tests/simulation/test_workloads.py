@@ -15,6 +15,7 @@ FAULTS = (("loss", 1.0), ("kill", 1.0), ("partition", 1.0))
 CHANGES = (("join", 2.0), ("leave", 2.0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("families", [(), FAULTS, CHANGES], ids=["peace", "faults", "changes"])
 def test_an_unchanged_key_is_listed_once(families: tuple[tuple[str, float], ...]) -> None:
     plan = Plan(
@@ -39,6 +40,7 @@ def test_a_third_of_the_seeds_have_listings_and_a_third_concurrent_calls() -> No
     assert 20 < sum(draw(seed).listings for seed in range(100)) < 45
 
 
+@pytest.mark.slow
 def test_concurrent_calls_are_batched_and_checked_one_by_one() -> None:
     joined: list[int] = []
 
@@ -90,6 +92,7 @@ def test_half_of_the_seeds_have_such_users() -> None:
     assert 30 < with_sessions < 70
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "families", [(), (*FAULTS, ("clock offset", 1.0)), CHANGES], ids=["peace", "faults", "changes"]
 )

@@ -24,6 +24,7 @@ def outcomes(stdout: str) -> dict[str, int]:
     return {kind: int(n) for n, kind in re.findall(r"(\d+) (passed|failed|error)", stdout[-100:])}
 
 
+@pytest.mark.slow
 def test_fixtures_give_a_ring_and_a_node(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(
         """
@@ -54,6 +55,7 @@ def test_node(dynamokv_node):
     assert outcomes(run.stdout) == {"passed": 3}, run.stdout + run.stderr
 
 
+@pytest.mark.slow
 def test_a_failure_says_how_to_repeat_it(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(FAILING)
     run = run_pytest("test_it.py", cwd=tmp_path)
@@ -82,6 +84,7 @@ def test_broken_later(rings):
 """
 
 
+@pytest.mark.slow
 def test_a_fixture_that_fails_afterwards_says_it_too(tmp_path: Path) -> None:
     """Once, whatever seeds its rings have, and from whichever folder it was run."""
     folder = tmp_path / "tests"
@@ -109,6 +112,7 @@ class TestIt(unittest.TestCase):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("-W", "error")])
 def test_a_marker_without_effect_says_so(tmp_path: Path, options: tuple[str, ...]) -> None:
     """And it is a warning also where all others are errors, which would end the run."""
@@ -137,12 +141,14 @@ class TestIt:
 """
 
 
+@pytest.mark.slow
 def test_a_marker_of_a_module_is_for_those_that_use_a_ring(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(MODULE)
     run = run_pytest("-W", "error", "test_it.py", cwd=tmp_path)
     assert outcomes(run.stdout) == {"passed": 4}, run.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "expected"),
     [
@@ -160,6 +166,7 @@ def test_seeds_can_be_chosen(
     assert outcomes(run.stdout) == expected, run.stdout
 
 
+@pytest.mark.slow
 def test_a_test_can_ask_for_seeds_itself(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(
         """
@@ -181,6 +188,7 @@ def test_asked_for_later(request):
     assert "test_marked[b-seed9] PASSED" in run.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("marker", ["dynamokv_seeds", "dynamokv_seeds(0)", "dynamokv_seeds('1')"])
 def test_a_marker_that_says_nothing_is_refused(tmp_path: Path, marker: str) -> None:
     (tmp_path / "test_it.py").write_text(
@@ -191,6 +199,7 @@ def test_a_marker_that_says_nothing_is_refused(tmp_path: Path, marker: str) -> N
     assert "passed" not in run.stdout
 
 
+@pytest.mark.slow
 def test_who_does_not_use_it_does_not_notice_it(tmp_path: Path) -> None:
     """Neither sockets nor event loops are imported, and names come when they are used."""
     (tmp_path / "test_it.py").write_text(
@@ -215,6 +224,7 @@ def test_names_come_when_they_are_used():
     assert outcomes(run.stdout) == {"passed": 2}, run.stdout
 
 
+@pytest.mark.slow
 def test_doubles_of_the_package_have_all_of_it_and_stay(tmp_path: Path) -> None:
     """Names that come later are there for whoever looks first, and take nobody's directory."""
     (tmp_path / "test_it.py").write_text(

@@ -41,6 +41,7 @@ def test_every_call_is_the_real_one(ring: Ring) -> None:
         a.get("")
 
 
+@pytest.mark.slow
 def test_time_is_virtual(ring: Ring) -> None:
     node = ring[0]
     receipt = node.put("key", 1, ttl=60)
@@ -209,6 +210,7 @@ def test_a_member_whose_disk_was_lost_is_filled_again(ring: Ring) -> None:
     assert ring["n3"].get("key", consistency="ONE") == 1
 
 
+@pytest.mark.slow
 def test_a_ring_that_cannot_heal_says_who_is_missing(ring: Ring) -> None:
     for name in ("n2", "n3"):
         ring.crash(name)

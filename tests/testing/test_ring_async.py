@@ -78,6 +78,7 @@ def test_tasks_run_side_by_side_and_alike_in_every_run() -> None:
     assert run() == (values, took, fingerprint)
 
 
+@pytest.mark.slow
 def test_more_calls_than_pay_at_once_wait_for_their_turn(ring: Ring) -> None:
     async def application(kv: AsyncStore) -> None:
         receipts = await asyncio.gather(*(kv.put(f"k{n}", n) for n in range(1100)))

@@ -129,13 +129,14 @@ def test_a_change_goes_on_after_its_timeout(ring: Ring) -> None:
         began = ring.seconds
         with pytest.raises(dynamokv.ChangeTimeout, match=r"within 3 s, .*2 of the 3 .* are down"):
             call(timeout=3)
-        assert 3 <= ring.seconds - began < 4
+        assert 3 <= round(ring.seconds - began, 6) < 4
     ring.heal()
     ring.advance(10)
     assert a.status()["state"] == "left"
     assert names(ring) == ["n2", "n3"]
 
 
+@pytest.mark.slow
 def test_a_call_without_a_timeout_logs_its_progress_and_times_out(
     ring: Ring, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -146,6 +147,17 @@ def test_a_call_without_a_timeout_logs_its_progress_and_times_out(
         ring[0].leave()
     assert CHANGE_SECONDS <= ring.seconds - began < CHANGE_SECONDS + 1
     assert caplog.text.count("a membership change is not done yet: 2 of the 3") == 1
+
+
+def test_a_removal_that_timed_out_takes_effect_when_the_voters_are_back(ring: Ring) -> None:
+    ring.crash("n2")
+    ring.crash("n3")
+    ring.advance(2)
+    with pytest.raises(dynamokv.ChangeTimeout, match="unless the member that was asked stops"):
+        ring.client().remove("n3:1", timeout=2)
+    ring.restart("n2")
+    ring.advance(10)
+    assert len(ring[0].status()["members"]) == 2
 
 
 def test_most_members_are_given_up(ring: Ring) -> None:
@@ -271,6 +283,7 @@ def test_the_story_tells_of_changes(ring: Ring) -> None:
     assert events[-1].endswith("remove n2:1: ChangeRefused")
 
 
+@pytest.mark.slow
 def test_a_ring_grows_and_shrinks_with_all_of_its_data(ring: Ring) -> None:
     d = ring.add()
     assert (d.name, names(ring)) == ("n4", ["n1", "n2", "n3", "n4"])
@@ -293,6 +306,7 @@ def test_a_new_member_has_the_settings_of_the_others() -> None:
         assert new.session.machine.durability is ring[0].session.machine.durability
 
 
+@pytest.mark.slow
 def test_a_new_member_that_finds_no_ring_joins_when_it_heals(ring: Ring) -> None:
     ring.crash("n2")
     ring.crash("n3")
@@ -303,6 +317,7 @@ def test_a_new_member_that_finds_no_ring_joins_when_it_heals(ring: Ring) -> None
     assert ring["n4"].batch_get(ROWS) == ROWS
 
 
+@pytest.mark.slow
 def test_changes_are_alike_in_every_run() -> None:
     def run() -> tuple[float, str]:
         with Ring(3, seed=6) as ring:

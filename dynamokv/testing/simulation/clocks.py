@@ -38,12 +38,13 @@ class NodeClock:
         self._since_ns = schedule.now_ns
         self._local_ns = schedule.now_ns
         self._drift_ppm = drift_ppm
+        self._slept_ms = 0
 
     def wall_ms(self) -> int:
         """Milliseconds since 1970, by this machine's clock."""
         if self._frozen_ms is not None:
             return self._frozen_ms
-        return START_MS + self._elapsed_ns() // MILLISECOND + self.offset_ms
+        return START_MS + self._elapsed_ns() // MILLISECOND + self.offset_ms + self._slept_ms
 
     def monotonic(self) -> float:
         """Seconds since the start of the simulation, by this machine's clock."""
@@ -67,6 +68,12 @@ class NodeClock:
         """Set the drift, from now on."""
         self._local_ns, self._since_ns = self._elapsed_ns(), self._schedule.now_ns
         self._drift_ppm = ppm
+
+    def slept(self, duration_ns: int) -> None:
+        """The machine wakes from a suspension, which only the wall clock has counted."""
+        slept_ms = duration_ns * (PARTS + self._drift_ppm) // PARTS // MILLISECOND
+        self._local_ns -= slept_ms * MILLISECOND
+        self._slept_ms += slept_ms
 
     def due_ns(self, deadline: float) -> int:
         """The virtual time at which ``monotonic`` has passed a deadline."""

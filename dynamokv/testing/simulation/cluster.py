@@ -26,7 +26,8 @@ from typing import Any, Final
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
-from dynamokv.protocol.process_state import Settings
+from dynamokv.protocol.process_state import ProcessState, Settings
+from dynamokv.protocol.worker import WorkerNode
 from dynamokv.runtime.executor import Core
 from dynamokv.runtime.startup import boot
 from dynamokv.runtime.startup.client import client_core
@@ -39,6 +40,7 @@ from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.network import Network
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND, Schedule, nanoseconds
+from dynamokv.testing.simulation.table import DictTable
 from dynamokv.types import Durability
 from dynamokv.wire.messages import Message
 
@@ -67,6 +69,7 @@ class Cluster:
 
     Attributes:
         running: the running processes, by name.
+        local: the network of local sockets, between workers and their members.
         watchers: called with each step of a core, before its effects are carried out.
         machines: all machines by name, also those without a process.
         random: a random source for the users of the cluster, which does not use it itself.
@@ -75,6 +78,7 @@ class Cluster:
     def __init__(self, seed: object = 0, *, memory: bool = False, shuffled: bool = True) -> None:
         self.schedule = Schedule(Random(f"{seed} ties") if shuffled else None)
         self.network = Network(self.schedule, seed)
+        self.local = Network(self.schedule, f"{seed} local")
         self.running: dict[str, Process] = {}
         self.watchers: list[Watcher] = []
         self._numbers = itertools.count(1)
@@ -137,11 +141,14 @@ class Cluster:
         machine.settings.update(settings)
         given = {"partitions": PARTITIONS, **machine.settings, "address": machine.address}
         engine, known = machine.open()
+        machine.table.close()
+        machine.table = DictTable(machine.clock)
         process = Process(self, machine, next(self._numbers), engine)
         assert process.committer is not None
         core = boot.member(
             known,
             Settings(**given),
+            table=machine.table,
             reader=process.committer,
             clock=machine.clock,
             rng=machine.random,
@@ -173,6 +180,17 @@ class Cluster:
         self._live(process, core)
         return process
 
+    def worker(self, name: str, host: Machine, **settings: Any) -> Process:
+        """Start a worker of the member on ``host``, with the clocks of that machine. It is served
+        while that member has a ``LocalSocket``."""
+        machine = Machine(name, MemoryDisk(), host.clock, seed=self.seed)
+        self.running[name] = process = Process(self, machine, next(self._numbers), None)
+        process.host = host
+        state = ProcessState(Settings(**settings), machine.clock, machine.random)
+        core = WorkerNode(state, host.name, lambda: None, lambda: f"{host.name} is down")
+        process.live(core, self.local.add(process.address, process))
+        return process
+
     def stop(self, process: Process) -> Machine:
         """Stop a process cleanly and at once. Its clean-shutdown mark is on the disk, and its last
         frames are in flight. Returns its machine, as ``kill`` and ``power_cut`` do."""
@@ -198,14 +216,14 @@ class Cluster:
 
         def notice() -> None:
             if process.paused and process.alive and process.pauses == pauses:
-                self.network.silence(process.address, silent=True)
+                self._silence(process, silent=True)
 
         if frozen:
             self.schedule.after(HEARTBEAT_NS, notice)
 
     def resume(self, process: Process) -> None:
         """Continue a process. It handles the waiting frames first, then its missed timers."""
-        self.network.silence(process.address, silent=False)
+        self._silence(process, silent=False)
         process.resume()
 
     # --- time -------------------------------------------------------------------------------------
@@ -290,8 +308,13 @@ class Cluster:
         process.end()
         del self.running[process.name]
         # A frozen process had silenced its address, which its successor needs.
-        self.network.silence(process.address, silent=False)
-        self.network.remove(process.endpoint)
+        self._silence(process, silent=False)
+        for endpoint in filter(None, (process.endpoint, process.local_endpoint)):
+            endpoint.network.remove(endpoint)
+
+    def _silence(self, process: Process, *, silent: bool) -> None:
+        for endpoint in filter(None, (process.endpoint, process.local_endpoint)):
+            endpoint.network.silence(endpoint.address, silent=silent)
 
     def _live(self, process: Process, core: Core) -> None:
         self.running[process.name] = process

@@ -23,6 +23,7 @@ from dynamokv.testing.disk_loss import Kill, Loss
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.memory import MemoryDisk
+from dynamokv.testing.simulation.table import DictTable
 from dynamokv.types import Durability
 
 DIRECTORY: Final = Path("/data")
@@ -54,6 +55,7 @@ class Machine:
         fsync_interval_seconds: time between two fsyncs at ``Durability.INTERVAL``.
         loss: what its disk loses when the process ends at a disk call (``SimulatedDisk.crash_at``).
         random: source of identities and salts.
+        table: the copies of its last member, which workers go on reading when that has ended.
     """
 
     def __init__(
@@ -82,6 +84,7 @@ class Machine:
         self._when = Random(f"{seed} interrupted {name}")
         self.describe: Callable[[], bytes] | None = None
         self.fsync_interval_seconds = FSYNC_INTERVAL_SECONDS
+        self.table = DictTable(clock)
 
     def open(self) -> tuple[StorageEngine, boot.Remembered]:
         """Open the store. Returns it with what it knows of the node.

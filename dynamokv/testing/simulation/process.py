@@ -1,5 +1,5 @@
-"""A simulated process: one run of a member or a client. It has the real core and the production
-executor, over a simulated transport and a simulated disk.
+"""A simulated process: one run of a member, a client or a worker. It has the real core and the
+production executor, over a simulated transport and a simulated disk.
 
 Rules:
 
@@ -31,17 +31,21 @@ from dynamokv.ports import StorageEngine
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import After, Effect, Event
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.read_leases.replies import READS, reply_from
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.commit_queue import text_of
 from dynamokv.runtime.executor import Core, Executor
 from dynamokv.testing.disk_faults import Crash
 from dynamokv.testing.simulation.committer import SimulatedCommitter
 from dynamokv.testing.simulation.machine import Machine
-from dynamokv.testing.simulation.network import Endpoint
+from dynamokv.testing.simulation.network import Endpoint, Listener
 from dynamokv.testing.simulation.schedule import Action, Schedule
 from dynamokv.types import Durability
 from dynamokv.wire import codec
 from dynamokv.wire.messages import ManageRequest, Message, Poll
+
+LINE: Final = b"direct line "
+"""The names of the connections of direct calls begin with this."""
 
 BACKGROUND_JOBS_SECONDS: Final = 1.0
 """Time between two runs of the background jobs of an LSM store."""
@@ -65,13 +69,29 @@ class Surroundings(Protocol):
         ...
 
 
+class Lines(Listener, Protocol):
+    """The connections of a process's direct calls (``direct.py``)."""
+
+    def call(self, ticket: int, request: Message) -> bool:
+        """Send a request past the core. False if it has to go through the core."""
+        ...
+
+    def forget(self, ticket: int) -> bool:
+        """Interrupt a call. False if the core has it."""
+        ...
+
+
 class Process:
     """A process, from ``start`` to the cluster's ``stop``, ``kill`` or ``power_cut``.
 
     Attributes:
         number: identifies the process in this simulation.
-        core: ``Node`` or ``ClientNode``.
-        committer: None for a client.
+        core: ``Node``, ``ClientNode`` or ``WorkerNode``.
+        committer: None for a client or a worker.
+        direct: if it is set, single requests try the way of blocking calls first.
+        local_endpoint: where a shared member serves its workers.
+        host: the machine of a worker's member.
+        table: the copies of a member. A worker has those of the run that it last connected to.
         alive: False once the process has ended.
         paused: whether it is suspended.
         service_ns: duration of each of its actions.
@@ -104,12 +124,17 @@ class Process:
             self.committer.run_background_jobs(BACKGROUND_JOBS_SECONDS)
             if machine.durability is Durability.INTERVAL:
                 self.committer.sync_every(machine.fsync_interval_seconds)
+        self.direct: Lines | None = None
+        self.local_endpoint: Endpoint | None = None
+        self.host: Machine | None = None
+        self.table = machine.table
         self.alive = True
         self.paused = False
         self.pauses = 0
         self.ready = False
         self.replies: dict[int, Message] = {}
         self.on_reply: Callable[[int, Message], None] | None = None
+        self.on_ring_lost: Callable[[], None] = lambda: None
         self.refused: list[str] = []
         self.reports: list[str] = []
         self._tickets = 0
@@ -147,17 +172,27 @@ class Process:
     def request(self, message: Message, *, together: bool = False) -> int:
         """Send a request to the core. The answer appears in ``replies`` under the returned ticket.
         ``together``: send it as an application does, whose concurrent calls share batches."""
-        if together:
+        reply = self.read_table(message)
+        if together and reply is None:
             return self.calls.begin(message)
         self._tickets += 1
-        self.feed(e.Request(self._tickets, message))
+        if reply is not None:
+            self.executor.listener.on_reply(self._tickets, reply)
+        elif self.direct is None or not self.direct.call(self._tickets, message):
+            self.feed(e.Request(self._tickets, message))
         return self._tickets
+
+    def read_table(self, request: Message) -> Message | None:
+        """The reply that a worker finds in its member's table, past its own core."""
+        if self.host is None or self.paused or type(request) not in READS:
+            return None
+        return reply_from(self.table, self.state, 0, request)
 
     def forget(self, ticket: int) -> None:
         """The application has cancelled a request."""
         if ticket > TICKETS:
             self.do(partial(self.calls.forget, ticket))
-        else:
+        elif self.direct is None or not self.direct.forget(ticket):
             self.feed(e.Forget(ticket))
 
     # --- what happens to it -----------------------------------------------------------------------
@@ -223,12 +258,21 @@ class Process:
 
     def on_frame(self, source: bytes, frame: bytes) -> None:
         """A frame arrived."""
-        self._arrive(partial(self.executor.on_frame, source, frame), self.do)
+        reader = self.direct if self.direct and source.startswith(LINE) else self.executor
+        self._arrive(partial(reader.on_frame, source, frame), self.do)
 
     def on_link(self, peer: bytes, up: bool) -> None:
         """A link works, or broke."""
-        event = e.PeerUp(peer) if up else e.PeerDown(peer)
-        self._arrive(partial(self.executor.step, event), self.do)
+        if up and self.host is not None:
+            self.table = self.host.table
+        if self.direct and peer.startswith(LINE):
+            self.arrive(partial(self.direct.on_link, peer, up))
+        else:
+            self.arrive(partial(self.executor.step, e.PeerUp(peer) if up else e.PeerDown(peer)))
+
+    def arrive(self, action: Action) -> None:
+        """Run an action for something that came from outside, in the next round of the loop."""
+        self._arrive(action, self.do)
 
     # --- inside -----------------------------------------------------------------------------------
 
@@ -345,6 +389,9 @@ class _Listener:
     def on_ready(self) -> None:
         assert not self.process.ready, "a process is ready once"
         self.process.ready = True
+
+    def on_new_ring(self) -> None:
+        self.process.on_ring_lost()
 
     def on_join_failed(self, reason: int, text: str) -> None:
         process = self.process

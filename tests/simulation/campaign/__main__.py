@@ -33,6 +33,8 @@ def main(arguments: list[str]) -> int:
     parser.add_argument(
         "--atomic", action="store_true", help="short runs of atomic keys and locks alone"
     )
+    parser.add_argument("--leases", action="store_true", help="short runs of read leases")
+    parser.add_argument("--removals", action="store_true", help="runs of remove_after")
     parser.add_argument("--folder", type=Path, default=Path("sim-findings"), help="for traces")
     parser.add_argument("--fingerprints", action="store_true", help="print one for each seed")
     options = parser.parse_args(arguments)
@@ -45,6 +47,8 @@ def main(arguments: list[str]) -> int:
         folder=options.folder,
         both_paths=options.both_paths if options.seed is None else 1,
         atomic=options.atomic,
+        leases=options.leases,
+        removals=options.removals,
     )
     if options.fingerprints:
         quietly()

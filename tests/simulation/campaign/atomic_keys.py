@@ -138,12 +138,12 @@ class AtomicUsers:
     def _count_all(self, keys: list[str], user: Process | None = None) -> None:
         """Increment these counters at once."""
         if user := user or self._user():
-            shared = _Shared(self.world, user, self.random)
+            shared = Shared(self.world, user, self.random)
             for key in keys:
                 self._count_on(user, key, shared)
             shared.batcher.flush()
 
-    def _count_on(self, user: Process, key: str, shared: _Shared) -> None:
+    def _count_on(self, user: Process, key: str, shared: Shared) -> None:
         """An increment with a dated token, as calls without a name have."""
         self._count += 1
         scope = Scope(prefix=atomic_name(b"", b""), clock=user.clock)
@@ -152,7 +152,7 @@ class AtomicUsers:
         self._run(shared, key, _with_token(call, token), _increment, "incr")
 
     def _user(self) -> Process | None:
-        users = [one for one in self.world.users() if one.ready and not one.paused]
+        users = self.world.callers()
         return self.random.choice(users) if users else None
 
     def _rest(self) -> None:
@@ -161,12 +161,16 @@ class AtomicUsers:
 
     def _ask(self) -> None:
         if user := self._user():
-            shared = _Shared(self.world, user, self.random)
-            for _ in range(self.random.choice(TOGETHER)):
-                self._call(user, self.random.choice(KEYS), shared)
-            shared.batcher.flush()
+            self.ask(user)
             self._create()
         self._rest()
+
+    def ask(self, user: Process) -> None:
+        """Begin one call, or several at once."""
+        shared = Shared(self.world, user, self.random)
+        for _ in range(self.random.choice(TOGETHER)):
+            self._call(user, self.random.choice(KEYS), shared)
+        shared.batcher.flush()
 
     def _create(self) -> None:
         """Create counters, and increment each once more through another process."""
@@ -175,7 +179,7 @@ class AtomicUsers:
         for key in keys:
             self._count_soon(key)
 
-    def _call(self, user: Process, key: str, shared: _Shared) -> None:
+    def _call(self, user: Process, key: str, shared: Shared) -> None:
         """One of the calls that there are."""
         self._count += 1
         value, budget = self._count * STEP, self.world.plan.budget_ms / 1_000
@@ -202,16 +206,16 @@ class AtomicUsers:
 
     def read(self, user: Process, key: str) -> None:
         """Read a key."""
-        shared = _Shared(self.world, user, self.random)
+        shared = Shared(self.world, user, self.random)
         self._read(user, key, shared)
         shared.batcher.flush()
 
-    def _read(self, user: Process, key: str, shared: _Shared) -> None:
+    def _read(self, user: Process, key: str, shared: Shared) -> None:
         scope = Scope(prefix=atomic_name(b"", b""), clock=user.clock)
         call = atomic_calls.get(scope, key, None, self.world.plan.budget_ms / 1_000)
         self._run(shared, key, call, _get, "get")
 
-    def _run(self, shared: _Shared, key: str, call: ApiCall[Any], apply: Any, text: str) -> None:
+    def _run(self, shared: Shared, key: str, call: ApiCall[Any], apply: Any, text: str) -> None:
         calls, begin_ns, user = self.calls.setdefault(key, []), self.world.now_ns, shared.user
         at = len(calls)
         calls.append(Call(begin_ns, NEVER, apply, None, f"{text} by {user.name}"))
@@ -275,7 +279,7 @@ class AtomicUsers:
                 self.world.history.report(Rule.LINEARIZABLE, b"", text)
 
 
-class _Shared:
+class Shared:
     """Calls of one user that begin at once, and share requests as in a process."""
 
     def __init__(self, world: ProcessManager, user: Process, random: Random) -> None:

@@ -39,6 +39,8 @@ STATES: Final[dict[str, str]] = {
     "contexts_refused": "a context of another key, or a forged one",
     "sibling_cap_refused": "a write is refused because its key has too many siblings",
     "damaged_reads": "a replica cannot read what it holds",
+    "doubts": "a member may have lost what it acknowledged",
+    "abstentions": "a member in doubt refuses a request",
     "collected": "a row is forgotten, because all owners agree that it is dead",
     "below_horizon": "a write comes that is older than what its owner may have forgotten",
     "rounds_given_up": "owners do not agree on what they hold, or somebody does not answer",
@@ -92,7 +94,15 @@ STATES: Final[dict[str, str]] = {
     "sets read": "the items of a set are judged",
     "marked messages": "a subscriber is told that messages may have been lost",
     "subscription without a majority": "a subscription raises, and goes on",
+    "lost writes found": "a worker finds that its lost member has applied a put",
+    "lost writes repeated": "a worker finds that a put was not applied, and sends it again",
+    "lost writes left indeterminate": "a worker cannot tell whether a put was applied",
+    "direct calls handed over": "the core goes on with a request that was sent past it",
     "lock lost": "a holder loses a lock or an election, and is told",
+    "local reads": "a read is answered from the table of a holder of read leases",
+    "held_answers": "an answer that has its quorum waits for a holder",
+    "lease_waits": "an answer waits until a lease has run out",
+    "lease_pauses": "a holder is refused for a while, because answers have waited for it",
 }
 """What each name means."""
 

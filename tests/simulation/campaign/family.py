@@ -25,12 +25,15 @@ class Family:
         lossy: it destroys what was acknowledged.
         spares_quorums: it destroys a copy, never one that a quorum needs: so it cannot go with a
             lossy one.
+        alone: it destroys a copy without asking the others that do, so it goes with none of them.
         damages: it leaves rows that cannot be read.
         loses_unsynced: it destroys what no fsync has made durable.
         needs_reopening: a store that it met takes no writes before it is opened again.
         repeats: a frame may come twice, and so a request.
         wrong_clocks: stamps may be of the future, as far as a clock may be wrong.
         changes_ring: members come or go for good.
+        for_leases: only the short runs of read leases have it.
+        for_removals: only the runs of ``remove_after`` have it.
         period_seconds: between two strikes of the usual strength.
         strength: 1.0 is usual.
         struck: how often it did some harm.
@@ -39,12 +42,15 @@ class Family:
     name: ClassVar[str] = ""
     lossy: ClassVar[bool] = False
     spares_quorums: ClassVar[bool] = False
+    alone: ClassVar[bool] = False
     damages: ClassVar[bool] = False
     loses_unsynced: ClassVar[bool] = False
     needs_reopening: ClassVar[bool] = False
     repeats: ClassVar[bool] = False
     wrong_clocks: ClassVar[bool] = False
     changes_ring: ClassVar[bool] = False
+    for_leases: ClassVar[bool] = False
+    for_removals: ClassVar[bool] = False
     period_seconds: ClassVar[float] = 2.0
 
     def __init__(self, world: World, strength: float) -> None:

@@ -8,11 +8,14 @@ from __future__ import annotations
 from typing import Final
 
 from tests.simulation.campaign import (
+    faults_amnesia,
     faults_client,
     faults_clock,
     faults_disk,
+    faults_leases,
     faults_network,
     faults_process,
+    faults_removals,
     faults_ring,
 )
 from tests.simulation.campaign.family import Family
@@ -66,6 +69,18 @@ _ALL: Final[tuple[type[Family], ...]] = (
     faults_ring.Visitor,
     faults_process.LateLoops,
     faults_ring.DamagedStreams,
+    faults_amnesia.DamagedLog,
+    faults_amnesia.OlderCopy,
+    faults_leases.ClockRates,
+    faults_leases.Suspension,
+    faults_leases.Isolation,
+    faults_leases.HeldMessages,
+    faults_leases.QuickRestart,
+    faults_removals.LongCut,
+    faults_removals.Flapping,
+    faults_removals.LongOutage,
+    faults_removals.LongPause,
+    faults_removals.DestroyedHost,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}

@@ -57,7 +57,7 @@ class Gatherer:
         self.world.during_chaos(pause * self.random.uniform(0.2, 1.8), self._ask)
 
     def _ask(self) -> None:
-        users = [one for one in self.world.users() if one.ready and not one.paused]
+        users = self.world.callers()
         if users:
             user = self.random.choice(users)
             usual = self.random.getrandbits(32)

@@ -93,6 +93,7 @@ class Read(NamedTuple):
     everywhere: dict[int, int]
     buried: int
     replaced: int
+    began_ns: int
 
 
 class Checker:
@@ -133,6 +134,11 @@ class History:
     Attributes:
         findings: all that the checkers reported, the first ``FINDINGS_MAX`` of them.
         now_ns: to be called for the virtual time.
+        found: receipts for which a worker has found a lost write, by row, value and context: the
+            writes that a quorum has to have.
+        forgot_ns: by the name of a member, when a fault last took writes from its disk.
+        unnoticed: by member and record, when it was last shown from an older copy of a directory
+            that nobody could notice (``unnoticed.py``).
     """
 
     FINDINGS_MAX = 20
@@ -142,6 +148,9 @@ class History:
         self.keys: dict[bytes, KeyHistory] = {}
         self.checkers: list[Checker] = []
         self.findings: list[Finding] = []
+        self.found: dict[tuple[bytes, bytes, bytes], int] = {}
+        self.forgot_ns: dict[str, int] = {}
+        self.unnoticed: dict[tuple[bytes, bytes], int] = {}
         self.writes = self.reads = 0
 
     def report(self, rule: Rule, key: bytes, text: str) -> None:
@@ -242,6 +251,10 @@ class History:
         nothing to those who read."""
         self.writes += 1
         history, token = self.of(asked.key), done.contexts[position]
+        if (found := self.found.pop((asked.key, asked.value, token), None)) is not None:
+            history.quorum |= found
+            history.quorum_at.append((self.now_ns(), history.quorum))
+            return
         minted = history.named_by(token)
         known = 0
         if minted is not None:
@@ -256,6 +269,9 @@ class History:
             history.quorum_at.append((self.now_ns(), history.quorum))
             replaces = 0 if asked.token else asked.before
             history.replaced |= replaces
+        if minted is not None:
+            # A member may have lost the write while the receipt was on its way.
+            copies = [it for it in copies if self.forgot_ns.get(it[0], -1) < minted.at_ns]
         told = Acknowledged(asked, history, minted, known, done, copies, owners, replaces)
         for checker in self.checkers:
             checker.on_acknowledged(told)
@@ -272,12 +288,15 @@ class History:
             must_know = history.quorum
         here = dict(history.everywhere)
         replaced = history.replaced if level in (Consistency.QUORUM, Consistency.ALL) else 0
-        return Read(key, level, must_know, here, history.buried, replaced)
+        return Read(key, level, must_know, here, history.buried, replaced, self.now_ns())
 
     def read_ends(self, read: Read, record: bytes, done: GetDone) -> None:
         """A user got this record."""
         self.reads += 1
         history = self.of(read.key)
+        alone = done.replicas[0] if len(done.replicas) == 1 else b""
+        if self.unnoticed.get((alone, record), -1) >= read.began_ns:
+            read = read._replace(everywhere={})
         seen = history.seen(record)
         history.shown |= seen.known
         history.give(token_of(record, bytes(SEAL_BYTES)), seen.known)

@@ -74,6 +74,7 @@ class KeyHistory:
         handed: contexts that some user was given, as they are.
         promised: writes that a receipt names a member for, which will be given them.
         values_repeat: different writes may have equal values.
+        repeated: the values that a worker has sent again, after it lost its member.
         touched: the expiry of some values may be later than their writes said.
         lives_until: by write, the expiry that an answer has promised since.
     """
@@ -93,6 +94,7 @@ class KeyHistory:
         self.handed: dict[bytes, None] = {}
         self.promised: dict[NodeId, int] = {}
         self.values_repeat = self.touched = False
+        self.repeated: set[bytes] = set()
         self.lives_until: dict[Dot, int] = {}
         self._lines: dict[Actor, _Line] = {}
         self._given: dict[bytes, int] = {}

@@ -25,6 +25,8 @@ class Machines:
         machines: those of members that have come.
         coming: names of members that are still to come.
         clients: processes that own nothing.
+        workers: processes that share the member of a machine.
+        suspended: machines that sleep, on which nobody reads a clock.
         happened: what came up, for the summary and the rare states.
         chaos: whether things go wrong now.
     """
@@ -40,6 +42,8 @@ class Machines:
         self.machines: list[Machine] = []
         self.coming: list[str] = [f"n{number + 1}" for number in range(plan.members)]
         self.clients: list[Process] = []
+        self.workers: list[Process] = []
+        self.suspended: set[Machine] = set()
 
     @property
     def now_ns(self) -> int:
@@ -55,13 +59,19 @@ class Machines:
         """Who asks: clients, and the applications in which members live."""
         return [*self.clients, *self.members()]
 
+    def callers(self) -> list[Process]:
+        """The users and workers that can make a call now."""
+        return [one for one in (*self.users(), *self.workers) if one.ready and not one.paused]
+
     def process_on(self, machine: Machine) -> Process | None:
         """What runs there."""
         return self.cluster.running.get(machine.name)
 
     def all_ready(self) -> bool:
-        """Whether all members are there."""
+        """Whether all members are there, and count."""
         running = self.cluster.running
+        if any(member.state.doubt.partitions for member in self.members()):
+            return False
         return all(
             machine.name in running and running[machine.name].ready for machine in self.machines
         ) and all(client.ready for client in self.clients)

@@ -25,7 +25,14 @@ from typing import Final, TextIO
 
 from tests.simulation.campaign.coverage import STATES
 from tests.simulation.campaign.findings import Finding, Rule
-from tests.simulation.campaign.plan import OPERATIONS_PER_SECOND, SECONDS, Plan, draw
+from tests.simulation.campaign.plan import (
+    OPERATIONS_PER_SECOND,
+    SECONDS,
+    Plan,
+    draw,
+    draw_for_leases,
+    draw_for_removals,
+)
 from tests.simulation.campaign.shrink import shrink
 from tests.simulation.campaign.summary import Summary
 from tests.simulation.campaign.trace import trace_of
@@ -56,6 +63,8 @@ class Campaign:
         limit_seconds: of real time, for one seed.
         both_paths: one seed in so many is played on both paths (``Plan.both_paths``).
         atomic: only users of atomic keys (``Plan.for_atomic_keys``).
+        leases: short runs of read leases (``draw_for_leases``).
+        removals: runs of ``remove_after`` (``draw_for_removals``).
     """
 
     first: int = 0
@@ -67,10 +76,16 @@ class Campaign:
     limit_seconds: float = 120.0
     both_paths: int = BOTH_PATHS
     atomic: bool = False
+    leases: bool = False
+    removals: bool = False
 
     def plan(self, seed: int) -> Plan:
         """Of one of its seeds."""
         plan = draw(seed, self.seconds, self.operations_per_second)
+        if self.leases:
+            plan = draw_for_leases(seed)
+        if self.removals:
+            plan = draw_for_removals(seed)
         if self.atomic:
             return plan.for_atomic_keys
         return replace(plan, both_paths=seed % self.both_paths == 0)
@@ -144,7 +159,7 @@ def run_campaign(campaign: Campaign, out: TextIO) -> int:
     progress.end()
     for line in summary.lines(time.perf_counter() - began):
         out.write(line + "\n")
-    missing = [] if campaign.atomic else summary.missing()
+    missing = [] if campaign.atomic or campaign.leases else summary.missing()
     for name in missing:
         out.write(f"never reached: {name} ({STATES[name]})\n")
     failed = sorted(summary.failed)
@@ -197,8 +212,9 @@ def explain(
 
 def _again(campaign: Campaign, seed: int) -> str:
     """A command. How long and how much is asked makes another run of a seed."""
-    if campaign.atomic:
-        return f"python -m tests.simulation.campaign --atomic --seed {seed}"
+    if campaign.atomic or campaign.leases:
+        kind = "atomic" if campaign.atomic else "leases"
+        return f"python -m tests.simulation.campaign --{kind} --seed {seed}"
     if (campaign.seconds, campaign.operations_per_second) == (SECONDS, OPERATIONS_PER_SECOND):
         return f"make sim SEED={seed}"
     return (

@@ -43,6 +43,27 @@ ATOMIC_SECONDS: Final = 3.0
 ATOMIC_PER_SECOND: Final = 8.0
 """The same, where atomic keys are what a run is about."""
 
+EARLIER_SHARE: Final = 0.1
+"""The share of seeds in which one member runs a release without read leases."""
+
+LEASE_FAULTS: Final = {
+    **dict.fromkeys(("held messages", "clock rates", "one-way cut", "clock freeze"), 0.6),
+    **dict.fromkeys(("isolation", "quick restart", "suspension"), 0.25),
+    **dict.fromkeys(("partition", "slow links", "pause", "kill", "clean restart"), 0.3),
+    **dict.fromkeys(("loss", "reordering", "very late", "duplication", "broken links"), 0.2),
+    **dict.fromkeys(("slow disk", "join", "leave", "lost member"), 0.25),
+    **dict.fromkeys(("failing writes", "wiped disk", "older copy", "young deaths"), 0.1),
+}
+"""The faults of the short runs of read leases, and the greatest share of runs that have each."""
+
+REMOVAL_FAULTS: Final = {
+    **dict.fromkeys(("long cut", "long outage", "destroyed host"), 0.4),
+    **dict.fromkeys(("flapping", "long pause", "join"), 0.25),
+    **dict.fromkeys(("leave", "killed proposer", "one-way cut", "kill", "damaged log"), 0.1),
+    **dict.fromkeys(("loss", "reordering", "very late", "duplication", "broken links"), 0.1),
+}
+"""The same for the runs of ``remove_after``."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
@@ -64,14 +85,23 @@ class Plan:
         copy_readers: processes that read from local copies.
         set_users: users of sets.
         subscribers: users of ``subscribe``. With any, all processes publish.
+        workers: processes that share a member, which is taken over now and then.
+        direct_calls: clients and workers send single requests past their cores.
         listings: applications that list all keys, again and again.
         touches: applications that extend the expiry of values.
+        read_lease: the term, in seconds; with 0, there are no read leases.
+        lease_readers: read-heavy users of a few keys, who also look into all tables of copies.
+        lease_write_share: of their calls. With few writes, a stale copy lasts long.
+        begins_with_leases: the members hold their leases when the chaos begins.
+        earlier_releases: members that know no read leases, until they are upgraded.
+        remove_after: the setting of all members, in seconds; with 0, operators remove them.
         both_paths: the chaos is played a second time without the short path of usual requests, and
             has to be the same.
         values_bytes: the largest value.
         stream_block_bytes: of first copies; with 0, they are made row by row.
         hint_bytes: that a member keeps for another one.
         families: what goes wrong, and how much: 1.0 is the usual strength.
+        heals: the run goes on after the chaos.
         aftermath: what the ring does long after it has healed is looked at as well.
     """
 
@@ -107,13 +137,22 @@ class Plan:
     copy_readers: int = 0
     set_users: int = 0
     subscribers: int = 0
+    workers: int = 0
+    direct_calls: bool = False
     listings: int = 0
     touches: int = 0
+    read_lease: float = 0.0
+    lease_readers: int = 0
+    lease_write_share: float = 0.25
+    begins_with_leases: bool = False
+    earlier_releases: int = 0
+    remove_after: float = 0.0
     values_bytes: int = 32
     budget_ms: int = 1_500
     operations_per_second: float = OPERATIONS_PER_SECOND
     seconds: float = SECONDS
     families: tuple[tuple[str, float], ...] = ()
+    heals: bool = True
     aftermath: bool = True
 
     @property
@@ -148,6 +187,7 @@ class Plan:
             subscribers=0,
             listings=0,
             touches=0,
+            lease_readers=0,
             operations_per_second=ATOMIC_PER_SECOND,
             seconds=ATOMIC_SECONDS,
             tree_check_interval=30.0,
@@ -172,19 +212,11 @@ def draw(
     lossy = random.random() < LOSSY_SHARE
     share = random.choice((0.1, 0.2, 0.35))
     changes = Random(f"{seed} plan changes").random() < CHANGES_SHARE
-    families = []
-    for name, family in FAMILIES.items():
-        often = CHANGE_SHARE if family.changes_ring else share
-        dice = Random(f"{seed} plan {name}")
-        drawn, strength = dice.random() < often, dice.choice((0.3, 1.0, 1.0, 3.0))
-        # A row that cannot be read holds up every newcomer, until something refills it.
-        fits = not family.damages if changes else not family.changes_ring
-        if drawn and fits and (lossy or not family.lossy):
-            families.append((name, strength))
-    if any(FAMILIES[name].lossy for name, _ in families):
-        families = [each for each in families if not FAMILIES[each[0]].spares_quorums]
+    families = _draw_families(seed, share, lossy=lossy, changes=changes)
     members = random.choice((3, 3, 4, 5, 6)) if grows else members
     synced = not lossy or random.random() < 0.5
+    leases = Random(f"{seed} plan leases")
+    read_lease = leases.choice((0.0, 0.25, 0.5, 0.5, 1.0))
     return Plan(
         seed=seed,
         members=members,
@@ -214,8 +246,13 @@ def draw(
         copy_readers=Random(f"{seed} plan copies").choice((0, 0, 2)),
         set_users=Random(f"{seed} plan sets").choice((0, 0, 3)),
         subscribers=Random(f"{seed} plan subscribers").choice((0, 0, 4)),
+        workers=Random(f"{seed} plan workers").choice((0, 0, 0, 1, 2)),
+        direct_calls=Random(f"{seed} plan direct").random() < 0.5,
         listings=Random(f"{seed} plan listings").choice((0, 0, 1)),
         touches=Random(f"{seed} plan touches").choice((0, 0, 1)),
+        read_lease=read_lease,
+        lease_readers=leases.choice((0, 1, 2)) if read_lease else 0,
+        earlier_releases=int(leases.random() < EARLIER_SHARE),
         values_bytes=random.choice((16, 64, 600)),
         budget_ms=random.choice((300, 1_500, 1_500)),
         operations_per_second=operations_per_second,
@@ -225,6 +262,103 @@ def draw(
         tree_check_interval=random.choice((0.1, 1.0, 30.0)),
         hint_bytes=random.choice((300, 3 * KiB, 4 * MiB, 4 * MiB)),
     )
+
+
+def _draw_families(
+    seed: int, share: float, *, lossy: bool, changes: bool
+) -> list[tuple[str, float]]:
+    families = []
+    for name, family in FAMILIES.items():
+        often = CHANGE_SHARE if family.changes_ring else share
+        dice = Random(f"{seed} plan {name}")
+        drawn, strength = dice.random() < often, dice.choice((0.3, 1.0, 1.0, 3.0))
+        # A row that cannot be read holds up every newcomer, until something refills it.
+        fits = not family.damages if changes else not family.changes_ring
+        is_special = family.for_leases or family.for_removals
+        if drawn and fits and (lossy or not family.lossy) and not is_special:
+            families.append((name, strength))
+    if any(FAMILIES[name].lossy for name, _ in families):
+        families = [each for each in families if not FAMILIES[each[0]].spares_quorums]
+    for alone in [name for name, _ in families if FAMILIES[name].alone][:1]:
+        families = [it for it in families if it[0] == alone or not FAMILIES[it[0]].spares_quorums]
+    return families
+
+
+def draw_for_leases(seed: int) -> Plan:
+    """A short run that is about read leases: many more of their histories in the same time."""
+    random = Random(f"{seed} plan for leases")
+    # Under many faults, few tables are open. So most runs have hardly any but those for leases.
+    others = random.choice((0.2, 0.2, 1.0))
+    scale = {it: 1.0 if FAMILIES[it].for_leases else others for it in LEASE_FAULTS}
+    names = [it for it, share in LEASE_FAULTS.items() if random.random() < share * scale[it]]
+    if "suspension" in names:
+        # A machine notices a suspension by its wall clock.
+        names = [name for name in names if name != "clock freeze"]
+    # After a start, a member waits half a second for its witnesses, which outlasts a short lease.
+    terms = (0.5, 1.0, 1.0) if "quick restart" in names else (0.2, 0.2, 0.5)
+    for alone in [name for name in names if FAMILIES[name].alone][:1]:
+        names = [name for name in names if name == alone or not FAMILIES[name].spares_quorums]
+    return Plan(
+        seed=seed,
+        members=random.choice((3, 3, 4)),
+        newcomers=2,
+        n=random.choice((3, 3, 3, 3, 2)),
+        partitions=4,
+        latency_us=random.choice(((100, 1_000), (100, 5_000), (100, 20_000))),
+        notice_us=random.choice((500, 200_000, 2_000_000)),
+        disk_us=random.choice((50, 300, 3_000)),
+        tombstone_grace=random.choice((1.0, NO_GRACE_SECONDS, NO_GRACE_SECONDS)),
+        hot_keys=1,
+        cold_keys=0,
+        set_users=random.choice((0, 0, 0, 0, 1)),
+        workers=random.choice((0, 0, 0, 1)),
+        direct_calls=random.random() < 0.5,
+        read_lease=random.choice(terms),
+        lease_readers=8,
+        begins_with_leases=random.random() < 0.8,
+        lease_write_share=random.choice((0.1, 0.25, 0.5)),
+        earlier_releases=int(random.random() < EARLIER_SHARE / 2),
+        operations_per_second=2.0,
+        seconds=3.0,
+        families=tuple((name, random.choice((1.0, 1.0, 3.0))) for name in names),
+        heals=random.random() < 0.2,
+        aftermath=False,
+    )
+
+
+def draw_for_removals(seed: int) -> Plan:
+    """A run that is about ``remove_after``: long absences, and few requests."""
+    random = Random(f"{seed} plan for removals")
+    names = [name for name, share in REMOVAL_FAULTS.items() if random.random() < share]
+    for alone in [name for name in names if FAMILIES[name].alone][:1]:
+        names = [name for name in names if name == alone or not FAMILIES[name].spares_quorums]
+    if not any(FAMILIES[name].for_removals for name in names):
+        names.append(random.choice(("long cut", "long outage")))
+    members = random.choice((3, 4, 4, 4, 4, 4, 5, 5, 6))
+    plan = Plan(
+        seed=seed,
+        members=members,
+        newcomers=1,
+        n=random.choice((3, 3, 3, 3, 2, max(3, members - 1))),
+        partitions=random.choice((4, 8)),
+        latency_us=random.choice(((100, 1_000), (100, 20_000))),
+        notice_us=random.choice((500, 200_000, 2_000_000)),
+        disk_us=random.choice((50, 300, 3_000)),
+        tombstone_grace=random.choice((3.0, NO_GRACE_SECONDS, NO_GRACE_SECONDS)),
+        hot_keys=2,
+        cold_keys=10,
+        atomic_users=int(random.random() < 0.2),
+        read_lease=random.choice((0.0, 0.0, 0.0, 0.5)),
+        remove_after=random.choice((1.0, 3.0, 6.0)),
+        operations_per_second=6.0,
+        seconds=13.0,
+        families=tuple((name, 1.0 if FAMILIES[name].for_removals else 0.3) for name in names),
+        heals=random.random() < 0.4,
+        aftermath=random.random() < 0.3,
+    )
+    # The aftermath stops a member, and expects all others to have noticed within a second.
+    is_looked_at = plan.heals and plan.aftermath
+    return replace(plan, notice_us=min(plan.notice_us, 200_000)) if is_looked_at else plan
 
 
 def _draw_store(random: Random) -> LSMOptions:

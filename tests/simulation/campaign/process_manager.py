@@ -10,6 +10,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -23,6 +24,7 @@ from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
 from tests.simulation.campaign.atomic_keys import AtomicUsers
+from tests.simulation.campaign.earlier_releases import make_earlier
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.inspection import disk_of
 from tests.simulation.campaign.machines import Machines
@@ -33,6 +35,9 @@ DOWN_SECONDS: Final = (0.01, 0.1, 0.5, 2.0)
 """How long a process that ended stays down."""
 
 CLONE_SECONDS: Final = 4.0
+
+UPGRADE_SHARE: Final = 0.7
+"""Of the restarts of a member of an earlier release."""
 
 OPENING_CALLS: Final = 40
 """To a disk, until a store is open: about so many."""
@@ -49,6 +54,7 @@ class ProcessManager(Machines):
         twins: processes on copies of directories.
         armed: disks one of whose next calls is the last.
         wiped: machines whose member has lost its disk once.
+        not_upgraded: names of the machines that have a release without read leases.
     """
 
     def __init__(self, plan: Plan) -> None:
@@ -60,6 +66,8 @@ class ProcessManager(Machines):
         self.twins: list[Process] = []
         self.armed: list[SimulatedDisk] = []
         self.wiped: set[Machine] = set()
+        self.not_upgraded = set(self.coming[: plan.earlier_releases])
+        self._upgrades = Random(f"{plan.seed} upgrades")
         self._resumed: dict[Process, int] = {}
         self.workload = Workload(self, self.history)
         self.atomic_users = AtomicUsers(self)
@@ -68,19 +76,27 @@ class ProcessManager(Machines):
         """Boot what is on a machine; ``None`` when its store cannot be opened."""
         self.happened["starts"] += 1
         machine.settings["seeds"] = self.seeds()
+        if self.chaos and self._upgrades.random() < UPGRADE_SHARE:
+            self.not_upgraded.discard(machine.name)
+        is_earlier = machine.name in self.not_upgraded
         try:
-            process = self.cluster.start(machine)
+            process = self.cluster.start(
+                machine, read_lease=self.plan.read_lease * (not is_earlier)
+            )
         except StorageError as error:
             self.happened[f"start: {type(error).__name__}"] += 1
             if isinstance(error, CorruptionError):
                 self._damaged(machine, error)
             return None
+        if is_earlier:
+            make_earlier(process, partial(self.history.report, Rule.LIVENESS, b""))
         self.process_manager.append(process)
         self.workload.meet(process)
         if machine not in self.lent and self._is_somebody_else(machine, process):
             return None
         engine = process.engine
-        if self.plan.durable and isinstance(engine, LSMEngine) and engine.files_damaged:
+        is_sound = self.plan.durable and not any(kind.damages for kind in self.plan.kinds)
+        if is_sound and isinstance(engine, LSMEngine) and engine.files_damaged:
             text = f"{machine.name} finds damage in its store, which nobody did"
             self.history.report(Rule.LIVENESS, b"", text)
         if engine.forgot:

@@ -30,6 +30,9 @@ TEND_SECONDS: Final = 0.5
 CALL_SECONDS: Final = 5.0
 """An operator asks again after this time, perhaps another member."""
 
+LEASE_TIME_SCALE: Final = 0.02
+"""A run is short, and so are the pauses of holders, and the time until idle ones rest."""
+
 NEVER_FOUNDS: Final = 100
 """Members that a process waits for before it founds a ring: it is to join the one that there is."""
 
@@ -92,6 +95,10 @@ class RingChanges(ProcessManager):
             "n": plan.members if plan.grows else min(plan.n, plan.members),
             "expect_members": NEVER_FOUNDS if self.formed else founders,
             "hedge_after": plan.hedge_after,
+            "read_lease": plan.read_lease,
+            "remove_after": plan.remove_after,
+            "lease_reads_min": 1,
+            "lease_time_scale": LEASE_TIME_SCALE,
             "fast_path": plan.fast_path,
             "sibling_cap": plan.sibling_cap,
             "in_flight_max": plan.in_flight_max,
@@ -199,6 +206,8 @@ class RingChanges(ProcessManager):
 
     def tend(self) -> None:
         """Remove who is lost, and close who has left."""
+        if self.plan.remove_after:
+            self._set_data_aside()
         record = self.record()
         if record is None:
             return
@@ -223,6 +232,19 @@ class RingChanges(ProcessManager):
         if not self.chaos:
             for machine in list(self.visitors):
                 self._end_visit(machine, clean=True)
+
+    def _set_data_aside(self) -> None:
+        """Members that have found that they were removed start again, as new ones."""
+        last = {process.machine: process for process in self.process_manager}
+        for machine in self.machines:
+            process = last[machine]
+            life = process.core.life
+            if life.replaced and machine not in self.leaving and machine not in self.lent:
+                self.happened["returned as a new member"] += 1
+                self.stop(process)
+                machine.wipe()
+                self.forget(machine)
+                self.start(machine)
 
     def nobody_goes(self) -> bool:
         """Whether all that was to go is gone."""

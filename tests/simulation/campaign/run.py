@@ -28,6 +28,7 @@ from dynamokv.wire.messages import Message
 from tests.simulation.campaign.checkers import all_checkers
 from tests.simulation.campaign.checkers.changes import ChangeChecks
 from tests.simulation.campaign.checkers.membership import MembersAgree
+from tests.simulation.campaign.checkers.removals import RemovalChecks
 from tests.simulation.campaign.coverage import Coverage
 from tests.simulation.campaign.detector_checks import DetectorChecks, doubts
 from tests.simulation.campaign.findings import Finding, Rule
@@ -104,8 +105,9 @@ class _Run:
         repeats = any(kind.repeats for kind in plan.kinds)
         history.checkers = all_checkers(history.report, durable=plan.durable, repeats=repeats)
         lossy = any(kind.lossy for kind in plan.kinds)
+        forgets = lossy or any(kind.damages for kind in plan.kinds)
         detector_checks = DetectorChecks(
-            lambda text: self._report(Rule.LIVENESS, text), durable=not lossy
+            lambda text: self._report(Rule.LIVENESS, text), durable=not forgets
         )
         members = MembersAgree(
             history.report,
@@ -121,6 +123,11 @@ class _Run:
         writes = Writes(history, wrong_clocks=wrong_clocks)
         world.cluster.watchers += [writes.watch, members.watch, changes.watch]
         world.cluster.watchers += [Coverage(world.happened).watch, detector_checks.watch]
+        if plan.remove_after:
+            removals = RemovalChecks(
+                lambda text: self._report(Rule.MEMBERSHIP, text), world.happened
+            )
+            world.cluster.watchers.append(removals.watch)
 
     def play(self) -> None:
         began = time.perf_counter()
@@ -128,7 +135,7 @@ class _Run:
             self.marks += self.chaos()
             self.chaos_real_seconds = time.perf_counter() - began
             self._trees_are_right()
-            if not self.history.findings:
+            if self.world.plan.heals and not self.history.findings:
                 self._peace()
                 self._trees_are_right()
             if self.world.plan.both_paths and not self.history.findings:
@@ -141,6 +148,9 @@ class _Run:
         happened = world.happened + world.workload.happened
         for life in world.process_manager:
             happened.update(life.state.counters)
+            happened["local reads"] += life.table.hits
+        for process in (*world.clients, *world.workers):
+            happened.update(process.direct.counters if process.direct else ())
         return Outcome(
             plan=world.plan,
             findings=history.findings,
@@ -162,6 +172,8 @@ class _Run:
         """Everything goes wrong. After each slice of it: the fingerprint so far."""
         world = self.world
         world.form()
+        if world.plan.begins_with_leases:
+            world.lease_readers.warm_up()
         world.chaos = True
         for family in world.families:
             family.begin()
@@ -172,6 +184,7 @@ class _Run:
             begin(world)
         world.atomic_users.begin()
         world.lock_users.begin()
+        world.lease_readers.begin()
         for application in world.applications:
             application.begin()
         ends_ns = world.now_ns + round(world.plan.seconds * 1e9)
@@ -212,6 +225,7 @@ class _Run:
             return
         self._work_off()
         self._calm_down()
+        world.lease_readers.check()
         for application in world.applications:
             application.check()
         for host in world.hosts.values():

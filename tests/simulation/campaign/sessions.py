@@ -93,7 +93,7 @@ class Session:
         self.world.during_chaos(seconds, ask)
 
     def _ask(self) -> None:
-        ready = [one for one in self.world.users() if one.ready and not one.paused]
+        ready = self.world.callers()
         others = [one for one in ready if one is not self.last]
         budget_seconds = self.world.plan.budget_ms / 1_000
         if not others:

@@ -50,12 +50,18 @@ class SetUsers(Application):
         if host := self.some_host():
             self._get(host, Consistency.ALL)
 
+    def some_host(self) -> Host | None:
+        """Workers use sets too."""
+        processes = self.world.callers()
+        return self.host(self.random.choice(processes)) if processes else None
+
     def _turn(self, host: Host) -> None:
         self._get(host, self.random.choice(LEVELS))
         for _ in range(self.random.randint(1, self.count)):
-            self._change(self.some_host() or host)
+            self.change(self.some_host() or host)
 
-    def _change(self, host: Host) -> None:
+    def change(self, host: Host) -> None:
+        """Begin an add, a discard or a delete."""
         items = self.random.sample(ITEMS, self.random.choice((1, 1, 2)))
         added, removed = self.random.choice([(items, ()), ((), items)] * 3 + [((), None)])
         level, saw = self.random.choice(LEVELS), 0

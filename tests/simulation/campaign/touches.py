@@ -59,7 +59,7 @@ class Toucher:
         self.rest()
 
     def _touch(self, name: bytes, ttl_ms: int, renewals: int) -> None:
-        users = [one for one in self.world.users() if one.ready and not one.paused]
+        users = self.world.callers()
         if not users:
             return
         user = self.random.choice(users)

@@ -16,7 +16,7 @@ from dynamokv.ring.record import MemberState, MovePhase, RingRecord
 from dynamokv.ring.record_codec import decode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
-from dynamokv.types import Actor
+from dynamokv.types import Actor, NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -149,8 +149,11 @@ class Trace:
             return f"hint for {self.name(target)} {self.key(missed)}"
         if row_keys.COPIES <= row < row_keys.END_OF_COPIES:
             return f"copy {row_keys.partition_of(row[len(row_keys.COPIES) :])}"
-        own = (row_keys.IDENTITY_ROW, row_keys.TOPOLOGY_ROW, row_keys.VOTES_ROW)
-        return row[3 if row in own else 4 :].decode(errors="replace")
+        if row_keys.TERMS <= row < row_keys.END_OF_TERMS:
+            return f"term {row_keys.partition_of(row[len(row_keys.TERMS) :])}"
+        if row.startswith(marks := row_keys.marks_row(NodeId(b""))):
+            return f"marks for {self.name(row.removeprefix(marks))}"
+        return row[3 if row >= row_keys.END_OF_HINTS else 4 :].decode(errors="replace")
 
     def record(self, record: bytes | None) -> str:
         """What it holds."""

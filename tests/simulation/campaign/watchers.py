@@ -19,7 +19,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.feeds.watcher import AtomicWatcher, KeyWatcher, Mark, State
+from dynamokv.api.atomic.watcher import AtomicWatcher
+from dynamokv.api.feeds.watcher import KeyWatcher, Mark, State
 from dynamokv.errors import DynamoKVError, Overloaded, QuorumError
 from dynamokv.protocol.effects import Effect, Event, Received
 from dynamokv.testing.simulation.process import Process

@@ -104,7 +104,7 @@ class Workload(ClientOperations):
         self._again()
 
     def _user(self) -> Process | None:
-        users = [one for one in self.world.users() if one.ready and not one.paused]
+        users = self.world.callers()
         return self.random.choice(users) if users else None
 
     def _name(self) -> bytes:

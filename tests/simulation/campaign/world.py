@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.protocol.effects import SeedResolved
+from dynamokv.testing.simulation.direct import ClientCalls
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
@@ -16,6 +17,7 @@ from tests.simulation.campaign.applications import Application, Host
 from tests.simulation.campaign.copy_readers import CopyReaders
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults import FAMILIES
+from tests.simulation.campaign.lease_readers import LeaseReaders
 from tests.simulation.campaign.lock_users import LockUsers
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.process_manager import CLONE_SECONDS
@@ -28,12 +30,14 @@ from tests.simulation.campaign.ring_changes import (
 from tests.simulation.campaign.set_users import SetUsers
 from tests.simulation.campaign.subscribers import Subscribers
 from tests.simulation.campaign.watchers import Watchers
+from tests.simulation.campaign.workers import Workers
 
 APPLICATIONS: Final[tuple[type[Application], ...]] = (
     Subscribers,
     Watchers,
     CopyReaders,
     SetUsers,
+    Workers,
 )
 
 FORM_SECONDS: Final = 20.0
@@ -61,6 +65,7 @@ class World(RingChanges):
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan)
         self.lock_users = LockUsers(self)
+        self.lease_readers = LeaseReaders(self)
         self.applications = [kind(self) for kind in APPLICATIONS if getattr(plan, kind.name)]
         self.hosts: dict[Process, Host] = {}
         self.families: list[Family] = [
@@ -79,6 +84,7 @@ class World(RingChanges):
                 self.cluster.run_until(self.all_ready, FORM_SECONDS)
         for number in range(plan.clients):
             client = self.cluster.client(f"c{number + 1}", *self.seeds())
+            client.direct = ClientCalls(client) if plan.direct_calls else None
             self.clients.append(client)
             self.workload.meet(client)
         self.cluster.run_until(self.all_ready, FORM_SECONDS)
@@ -113,6 +119,7 @@ class World(RingChanges):
         """Nothing goes wrong any more, and all members are there."""
         self.chaos = False
         self.lock_users.end()
+        self.suspended.clear()
         for machine in list(self.lent):
             self.give_back(machine)
         for family in self.families:
@@ -133,7 +140,9 @@ class World(RingChanges):
             machine.clock.jump(-machine.clock.offset_ms)
             machine.commit_latency.set(MILLISECOND // 5, MILLISECOND // 5)
             here = self.process_on(machine)
-            if here is not None and reopen:
+            is_upgraded = machine.name in self.not_upgraded
+            self.not_upgraded.discard(machine.name)
+            if here is not None and (reopen or is_upgraded):
                 self.kill(here)
             for _ in range(STARTS_MAX):
                 if self.process_on(machine) is None:

@@ -185,7 +185,7 @@ _MUTANTS: Final = (
     Mutant(
         "a coordinator whose clock is behind makes a lower version",
         "versions only grow",
-        (Edit(operation.settle, "register.version + 1", "dot.time"),),
+        (Edit(operation.settle, "register.version + 1", "time"),),
         trial=shown_by(test_leases.test_tokens_grow_when_the_coordinator_is_far_behind),
     ),
     Mutant(
@@ -224,13 +224,19 @@ _MUTANTS: Final = (
     Mutant(
         "an owner counts before all others have restored it",
         "an owner with a damaged partition shows nothing of it",
-        (Edit(replica.awaits_repair, "return True", "return False"),),
+        (Edit(replica.awaits_repair, "not unreadable.has_loss(partition)", "True"),),
         trial=shown_by(test_damaged_owner.test_it_refuses_claims_of_any_term_until_it_is_restored),
     ),
     Mutant(
         "a read waits for a silent owner",
         "a read that finds no majority goes to the coordinator soon",
-        (Edit(AtomicReadsOp.on_timer, "if not self.spare:", "if now >= self.deadline:"),),
+        (
+            Edit(
+                AtomicReadsOp.on_timer,
+                "if not self.spare and (self.quorum.failed or now >= halfway):",
+                "if now >= self.deadline:",
+            ),
+        ),
         trial=shown_by(test_reads.test_a_silent_owner_is_not_waited_for),
     ),
     Mutant(

@@ -93,7 +93,7 @@ CHANNELS: Final = (
     Mutant(
         "a silent subscription reports no message",
         "a subscription without owners raises",
-        (Edit(Inbox._expire, "if it.stands", "if False"),),
+        (Edit(Inbox._expire, "if source.is_wanted", "if False"),),
         trial=messages_under_faults,
     ),
     Mutant(

@@ -56,8 +56,8 @@ PUTS: Final = (
         (
             Edit(
                 PutOp._replicate,
-                "= quorum_of(self.request.level, *owner_sets)",
-                "= self.quorum if rows else quorum_of(self.request.level, *owner_sets)",
+                "= quorum_of(level, *owner_sets)",
+                "= self.quorum if rows else quorum_of(level, *owner_sets)",
             ),
         ),
     ),

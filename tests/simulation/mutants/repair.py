@@ -71,8 +71,8 @@ TREES: Final = (
         (
             Edit(
                 Node._event_handlers,
-                "e.Stop: lambda _: self.streams.stop() + shutdown.begin(state),",
-                "e.Stop: life.identity.write_clean_shutdown,",
+                "+ shutdown.begin(state)",
+                "+ life.identity.write_clean_shutdown(_)",
             ),
         ),
     ),
@@ -85,7 +85,7 @@ EXCHANGES: Final = (
         (
             Edit(
                 AntiEntropyScheduler.on_return,
-                "if peer in _others(self.state, partition):",
+                "if peer in self.state.other_owners(partition):",
                 "if False:",
             ),
             Edit(AntiEntropyScheduler.schedule, "self._schedule(peer, partition)", "pass"),

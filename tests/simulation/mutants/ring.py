@@ -119,8 +119,8 @@ REQUESTS: Final = (
         (
             Edit(
                 request_gate.has_to_wait,
-                "known = state.stored_epoch if",
-                "known = state.epoch if",
+                "known = state.stored_epoch",
+                "known = state.epoch",
             ),
         ),
     ),

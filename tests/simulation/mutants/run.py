@@ -30,6 +30,7 @@ from tests.simulation.mutants.batches import BATCHES
 from tests.simulation.mutants.channels import CHANNELS
 from tests.simulation.mutants.collecting import COLLECTING
 from tests.simulation.mutants.copies import COPIES
+from tests.simulation.mutants.doubt import DOUBT
 from tests.simulation.mutants.hints import HINTS
 from tests.simulation.mutants.listing import LISTINGS
 from tests.simulation.mutants.liveness import LIVENESS
@@ -38,6 +39,8 @@ from tests.simulation.mutants.locks import LOCKS
 from tests.simulation.mutants.patch import Mutant, Trial
 from tests.simulation.mutants.protocol import PROTOCOL
 from tests.simulation.mutants.puts import PUTS
+from tests.simulation.mutants.read_leases import READ_LEASES
+from tests.simulation.mutants.removals import REMOVALS
 from tests.simulation.mutants.repair import REPAIR
 from tests.simulation.mutants.ring import RING
 from tests.simulation.mutants.sets import SETS
@@ -46,12 +49,16 @@ from tests.simulation.mutants.storage import STORAGE
 from tests.simulation.mutants.streams import STREAMS
 from tests.simulation.mutants.touch import TOUCHES
 from tests.simulation.mutants.watches import WATCHES
+from tests.simulation.mutants.workers import WORKERS
 
 KINDS: Final = (
     *(PROTOCOL, PUTS, LIVENESS, HINTS, REPAIR, RING),
     CHANNELS,
+    DOUBT,
+    READ_LEASES,
+    REMOVALS,
     *(COLLECTING, STOPPING, STORAGE, LOAD, BATCHES, LISTINGS, TOUCHES, ATOMIC, LOCKS),
-    *(WATCHES, COPIES, SETS, STREAMS),
+    *(WATCHES, COPIES, SETS, STREAMS, WORKERS),
 )
 MUTANTS: Final[dict[str, Mutant]] = {mutant.name: mutant for kind in KINDS for mutant in kind}
 

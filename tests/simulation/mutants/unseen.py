@@ -20,6 +20,10 @@ REDUNDANT: Final[dict[str, str]] = {
         "without threads the flush that follows a rotation syncs the directory before anything is "
         "acknowledged; with threads it does not"
     ),
+    "an owner is its own source while earlier leases run": (
+        "a move also needs a comparison between two members, whose source waits for those leases; "
+        "if a single owner is left, the holder has voted for the move, or is lost and waited for"
+    ),
     "own old writes prove amnesia": (
         "a new actor is minted too often, which costs room in contexts and nothing else; "
         "protocol/state/test_horizons.py shows the rule"

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from dynamokv.api.atomic.watcher import AtomicWatcher
 from dynamokv.api.feeds import watcher
 from dynamokv.protocol.feeds.owner_polls import OwnerPolls
 from dynamokv.protocol.feeds.poller import Poller
@@ -79,7 +80,7 @@ WATCHES: Final = (
     Mutant(
         "a watch hides deletes",
         "a delete is a change",
-        (Edit(watcher._follows, "not (mark.values or seen.values)", "not mark.values"),),
+        (Edit(watcher._differs, "mark.values or seen.values", "mark.values"),),
         trial=_CUTS,
     ),
     Mutant(
@@ -91,7 +92,7 @@ WATCHES: Final = (
     Mutant(
         "a watch reads an atomic key only once",
         "each change of the copies starts an atomic read",
-        (Edit(watcher.AtomicWatcher._state, " and self._read[0] is report", ""),),
+        (Edit(AtomicWatcher._state, " and self._read[0] is report", ""),),
         trial=_CUTS,
     ),
     Mutant(
@@ -178,8 +179,14 @@ WATCHES: Final = (
     Mutant(
         "wait returns a state from before the seen one",
         "a watch never goes back, even behind a read that saw more than a majority has",
-        (Edit(watcher._follows, "dominates(seen.context, mark.context)", "False"),),
+        (Edit(watcher._is_earlier, "dominates(seen.context, mark.context)", "False"),),
         trial=in_a_ring(test_watch.test_wait_never_returns_a_state_from_before_the_seen_one),
+    ),
+    Mutant(
+        "a watch skips the state to which the ring went back",
+        "a watch is not silent while a get returns another value",
+        (Edit(watcher.Watcher._is_lost, "return not dominates", "return False and dominates"),),
+        trial=in_a_ring(test_watch.test_a_watch_shows_that_the_ring_went_back, "ordinary", "put"),
     ),
     Mutant(
         "a client stays with a member that is cut off",

@@ -17,7 +17,6 @@ from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import partition_range
 from tests.simulation.campaign.trees import differing_owners, wrong_trees
 from tests.support.fingerprint import Fingerprint
 from tests.testing.simulation.clusters import back, get_of, held, put, put_of, values
@@ -81,6 +80,7 @@ def test_an_answer_that_does_not_come_is_an_error() -> None:
 # --- one seed is one run --------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_seed_is_a_run() -> None:
     prints = [some_trouble(seed)[0] for seed in (1, 1, 2)]
     assert prints[0] == prints[1] != prints[2]
@@ -96,6 +96,7 @@ def test_a_seed_is_a_run() -> None:
     assert len(disks[0]) == 3
 
 
+@pytest.mark.slow
 def test_ties_and_disks_matter() -> None:
     prints = {
         some_trouble(1, memory=memory, shuffled=shuffled)[0]
@@ -105,6 +106,7 @@ def test_ties_and_disks_matter() -> None:
     assert len(prints) == 4
 
 
+@pytest.mark.slow
 def test_a_run_does_not_depend_on_pythons_hash_seed() -> None:
     code = (
         "from tests.testing.simulation.test_cluster import some_trouble;print(some_trouble(5)[0])"
@@ -194,7 +196,6 @@ def test_a_forgotten_request_has_no_answer() -> None:
 
 
 KEYS = 300
-END_OF_RING = partition_range(8)[0]
 
 
 def engine_of(process: Process) -> LSMEngine:
@@ -226,12 +227,12 @@ def ring_with_rot(*, restart: bool) -> tuple[Cluster, Process]:
 
 
 def is_whole(cluster: Cluster, member: Process) -> bool:
-    # Behind the last partition are only rows of the node itself, which no other has.
-    lost = [start for start, _ in engine_of(member).quarantined() if start < END_OF_RING]
+    lost = engine_of(member).quarantined()
     known = not lost and len(member.state.trees.by_partition) == 8
     return known and not any(differing_owners(list(cluster.running.values())))
 
 
+@pytest.mark.slow
 def test_rot_that_the_slow_round_finds_is_mended() -> None:
     cluster, first = ring_with_rot(restart=False)
     cluster.run_until(lambda: first.state.counters["partitions_mended"] > 0, 120.0)
@@ -241,12 +242,14 @@ def test_rot_that_the_slow_round_finds_is_mended() -> None:
     assert sum(one.state.counters["read_repairs"] for one in cluster.running.values()) == 0
 
 
+@pytest.mark.slow
 def test_rot_that_is_there_at_the_start_is_mended() -> None:
     cluster, first = ring_with_rot(restart=True)
     cluster.run_until(lambda: is_whole(cluster, first), 120.0)
     assert [held(first, f"key {number}") for number in range(KEYS)] == [["x" * 40]] * KEYS
 
 
+@pytest.mark.slow
 def test_a_range_is_in_quarantine_until_all_other_owners_have_given_what_they_have() -> None:
     cluster, first = ring_with_rot(restart=False)
     third = next(one for one in cluster.running.values() if one.name == "n3")

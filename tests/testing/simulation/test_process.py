@@ -98,6 +98,7 @@ def test_a_stop_writes_and_sends_what_is_on_its_way() -> None:
     assert held(back(cluster, first), "key") == ["value"]
 
 
+@pytest.mark.slow
 def test_what_was_under_way_to_the_disk_is_there_or_not_and_the_store_is_sound() -> None:
     found = []
     for seed in range(40):

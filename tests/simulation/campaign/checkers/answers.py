@@ -54,7 +54,8 @@ class AnswersAreTrue(Checker):
 class RefusedIsNotMade(Checker):
     """A client that is told that nothing was done may ask again. So nothing may have been done, nor
     be done later. Not to be held where the network repeats requests: one of two may be refused.
-    Nor of deletes, which look alike, nor of sets, whose next attempt may have the same bytes."""
+    Nor of deletes, which look alike, nor of sets, whose next attempt may have the same bytes. Nor
+    of what a worker has repeated, which ``lost_writes.py`` judges."""
 
     def __init__(self, report: Callable[[Rule, bytes, str], None], *, durable: bool) -> None:
         super().__init__(report, durable=durable)
@@ -69,7 +70,7 @@ class RefusedIsNotMade(Checker):
     def on_refused(self, refused: Refused) -> None:
         """It was not made before."""
         asked = refused.asked
-        if asked.delete or is_set(asked.value):
+        if asked.delete or is_set(asked.value) or asked.value in refused.history.repeated:
             return
         self._refused[asked.value] = refused.reason
         if any(minted.version.value == asked.value for minted in refused.history.minted):

@@ -34,6 +34,8 @@ class MadeOnce(Checker):
         version = mint.minted.version
         if version.tombstone or mint.history.values_repeat:
             return
+        if version.value in mint.history.repeated:
+            return  # ``lost_writes.py`` judges these
         self._written[mint.key, version.value] += 1
         times = self._written[mint.key, version.value]
         if times > 1:

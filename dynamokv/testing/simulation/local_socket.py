@@ -1,0 +1,60 @@
+"""The local socket of a simulated shared member, which serves workers as ``runtime.shared.server``
+does. Their requests join the member's own calls, and are queued and batched with them."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, cast
+
+from dynamokv.protocol.node import Node
+from dynamokv.runtime.shared.server import Answer
+from dynamokv.testing.simulation.network import Network
+from dynamokv.testing.simulation.process import Process
+from dynamokv.wire import frame as frames
+from dynamokv.wire import messages as m
+
+
+class LocalSocket:
+    """Listens in a network of local sockets, under the name of the member's machine."""
+
+    def __init__(self, network: Network, member: Process) -> None:
+        assert member.state.topology is not None, "a member that serves has one"
+        tag = frames.tag_of(member.state.topology.cluster_id)
+        self._head = frames.head(tag, member.state.node_id)
+        self._read = frames.FrameReader().messages
+        self._member = member
+        self._greeted: list[bytes] = []
+        self._closing = False
+        self.endpoint = network.add(member.name, self)
+
+    def on_frame(self, source: bytes, frame: bytes) -> None:
+        """A frame of a worker arrived."""
+        for message in self._read(frame):
+            if type(message) is not m.Stamp:
+                self._member.arrive(partial(self._serve, source, message))
+
+    def on_link(self, peer: bytes, up: bool) -> None:
+        """It has no links of its own."""
+
+    def hand_over(self) -> None:
+        """The member is about to stop. Tell the workers, and refuse their further requests."""
+        self._closing = True
+        for route in self._greeted:
+            self._send(route, m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING))
+
+    def _serve(self, route: bytes, message: Any) -> None:
+        member, send = self._member, partial(self._send, route)
+        if type(message) is m.Identify:
+            self._greeted.append(route)
+            send(m.Identified(message.id, member.state.node_id, member.state.epoch))
+        elif type(message) is m.TopologyRequest:
+            if not self._closing:
+                topology = cast(Node, member.core).life.gossip.topology_for(route)
+                send(m.TopologyReply(message.id, topology))
+        elif self._closing:
+            send(m.Refused(message.id, m.RefusedReason.NOT_READY, m.CLOSING))
+        else:
+            member.calls.submit(message, Answer(send, message.id))
+
+    def _send(self, route: bytes, message: Any) -> None:
+        self.endpoint.send(route, frames.encode_frame(self._head, [message]))

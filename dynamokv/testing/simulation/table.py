@@ -1,0 +1,42 @@
+"""The table of a simulated member's copies under read leases."""
+
+from __future__ import annotations
+
+from math import inf
+
+from dynamokv.ports import Clock
+
+
+class DictTable:
+    """``ports.CopyTable`` without a bound, which reads the clock of its machine."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.hits = 0
+        self.copies: dict[bytes, bytes] = {}
+        self._clock = clock
+        self._until = (-inf, 0)
+
+    @property
+    def is_open(self) -> bool:
+        monotonic, wall_ms = self._until
+        return self._clock.monotonic() < monotonic and self._clock.wall_ms() < wall_ms
+
+    def get(self, name: bytes) -> bytes | None:
+        copy = self.copies.get(name) if self.is_open else None
+        self.hits += copy is not None
+        return copy
+
+    def put(self, name: bytes, copy: bytes) -> None:
+        self.copies[name] = copy
+
+    def drop(self, name: bytes) -> bool:
+        return self.copies.pop(name, None) is not None
+
+    def clear(self) -> None:
+        self.copies.clear()
+
+    def open_until(self, monotonic: float, wall_ms: int) -> None:
+        self._until = monotonic, wall_ms
+
+    def close(self) -> None:
+        self._until = (-inf, 0)

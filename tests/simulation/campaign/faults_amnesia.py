@@ -1,0 +1,192 @@
+"""Amnesia: one member loses writes that it has acknowledged, while another owner has missed them.
+
+Afterwards these two are cut off from the members that still have the writes, and would be a
+majority. The run is not lossy: the checkers demand all that they demand without this fault, except
+of a read at ONE from an older copy that no member can have noticed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.protocol.node import Node
+from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.storage.lsm.file_names import SYNCED
+from dynamokv.storage.lsm.wal.synced_mark import decode_mark
+from dynamokv.testing.simulation.machine import DIRECTORY, Machine
+from dynamokv.testing.simulation.process import Process
+from dynamokv.wire.keys import marks_row
+from tests.simulation.campaign.family import Family
+from tests.simulation.campaign.inspection import disk_of
+from tests.simulation.campaign.unnoticed import UnnoticedCopies
+
+LOOK_SECONDS: Final = 0.05
+LOOKS_MAX: Final = 60
+
+
+class _Amnesia(Family):
+    """One member at a time, and the next only when the last one has caught up."""
+
+    spares_quorums = damages = alone = True
+    period_seconds = 0.3
+    is_busy = False
+
+    def strike(self) -> bool:
+        """Restart a member, which puts its identity and topology into a table. Then go on."""
+        world, process = self.world, self.world.pick(self.random)
+        if self.is_busy or process is None or len(world.members()) < 3 or not self._is_calm():
+            return False
+        if not world.may_lose(process):
+            return False
+        self.is_busy, self.machine, self.epoch = True, process.machine, process.state.epoch
+        self.votes = _votes(process)
+        world.stop(process)
+        self._begin()
+        return False
+
+    def _begin(self) -> None:
+        raise NotImplementedError
+
+    def _lose(self, process: Process) -> bool:
+        """End the process and damage its disk; False if that cannot be done."""
+        raise NotImplementedError
+
+    def _is_calm(self) -> bool:
+        states = [member.state for member in self.world.members()]
+        has_doubt = any(state.doubt.partitions or state.unheard for state in states)
+        return self.world.all_whole() and not has_doubt
+
+    def _when(self, is_due: Callable[[], bool], action: Callable[[], None], looks: int) -> None:
+        if is_due():
+            action()
+        elif looks:
+            self.world.during_chaos(LOOK_SECONDS, lambda: self._when(is_due, action, looks - 1))
+        else:
+            self.is_busy = False
+
+    def _leave_one_behind(self) -> None:
+        world = self.world
+        behind = self.random.choice([it for it in world.machines if it is not self.machine]).address
+        sides = [behind], [one for one in world.addresses() if one != behind]
+        world.network.partition(*sides)
+
+        def go_on() -> None:
+            world.network.reunite(*sides)
+            self.is_busy = False
+            process = world.process_on(self.machine)
+            # A lost vote, or a lost topology, is another fault.
+            if process is None or (process.state.epoch, _votes(process)) != (
+                self.epoch,
+                self.votes,
+            ):
+                return
+            if self.machine not in world.lent and self._lose(process):
+                self.struck += 1
+                world.history.lost_a_copy()
+                world.history.forgot_ns[process.name] = world.now_ns
+                self._hide_the_others([self.machine.address, behind])
+                world.start(self.machine)
+
+        world.during_chaos(self.random.uniform(0.2, 0.8), go_on)
+
+    def _hide_the_others(self, pair: list[str]) -> None:
+        world = self.world
+        others = [it.address for it in world.machines if it.address not in pair]
+        world.network.partition(pair, others)
+        world.during_chaos(
+            self.random.uniform(0.8, 2.0), lambda: world.network.reunite(pair, others)
+        )
+
+    def _restart(self) -> None:
+        if self.world.process_on(self.machine) is None:
+            self.world.start(self.machine)
+
+    def end(self) -> None:
+        """All members reach each other."""
+        self.world.network.heal()
+
+
+class DamagedLog(_Amnesia):
+    """A log has flipped bits, has lost its end, or is gone."""
+
+    name = "damaged log"
+
+    def _begin(self) -> None:
+        self._restart()
+        self._when(self._is_calm, self._leave_one_behind, LOOKS_MAX)
+
+    def _lose(self, process: Process) -> bool:
+        engine = process.engine
+        assert isinstance(engine, LSMEngine)
+        self.world.stop(process)
+        disk = disk_of(self.machine)
+        files = disk.contents()
+        # Without the mark of a clean stop, a log that lost its end is like one that a crash tore.
+        if decode_mark(files.get(DIRECTORY / SYNCED, b""))[0] != engine.log.sequence:
+            return False
+        log = max(path for path in files if path.name.startswith("wal-"))
+        how = self.random.choice(("flip", "cut", "lose"))
+        if how == "flip":
+            for bit in self.random.sample(range(8 * len(files[log])), 20):
+                disk.flip(log, bit)
+        elif how == "cut":
+            disk.cut(log, self.random.randrange(len(files[log])))
+        else:
+            disk.lose(log)
+        return True
+
+
+class OlderCopy(_Amnesia):
+    """A member starts from a copy of its directory. Each other member has met it since."""
+
+    name = "older copy"
+
+    def begin(self) -> None:
+        """From now on things go wrong, and the answers of older copies are watched."""
+        self.unnoticed = UnnoticedCopies(self.world.history)
+        self.world.cluster.watchers.append(self.unnoticed.watch)
+        super().begin()
+
+    def _begin(self) -> None:
+        self.copy = self.machine.snapshot()
+        self._restart()
+        process = self.world.process_on(self.machine)
+        self.told = {} if process is None else self._marks(process, of_others=False)
+        self._when(self._is_remembered, self._leave_one_behind, LOOKS_MAX)
+
+    def _marks(self, process: Process, *, of_others: bool) -> dict[Machine, bytes]:
+        """For each member that shares a partition, the mark that it or ``process`` has stored."""
+        found, me = {}, process.state.node_id
+        for other in self.world.members():
+            peer = other.state.node_id
+            if peer != me and any({me, peer} <= set(owners) for owners in process.state.owners):
+                row = _row(other, marks_row(me)) if of_others else _row(process, marks_row(peer))
+                found[other.machine] = row[9:] if of_others else row[1:9]
+        return found
+
+    def _is_remembered(self) -> bool:
+        process = self.world.process_on(self.machine)
+        if process is None or not self._is_calm():
+            return False
+        heard = self._marks(process, of_others=True)
+        return all(mark > self.told.get(other, b"\xff") for other, mark in heard.items())
+
+    def _lose(self, process: Process) -> bool:
+        self.world.kill(process)
+        self.machine.restore(self.copy)
+        self.unnoticed.restored.add(self.machine)
+        return True
+
+
+def _row(process: Process, key: bytes) -> bytes:
+    try:
+        return process.state.reader.visible(key) or bytes(17)
+    except StorageError:
+        return bytes(17)
+
+
+def _votes(process: Process) -> object:
+    assert isinstance(process.core, Node)
+    return process.core.life.ballots.acceptor.state

@@ -1,0 +1,154 @@
+"""What goes wrong for read leases in particular. Only the short runs of leases have these faults:
+they go to the limits of what leases bear, and beyond those of locks."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.protocol.effects import Effect, Received
+from dynamokv.testing.simulation.process import Process
+from dynamokv.wire import atomic, read_leases
+from dynamokv.wire import messages as m
+from dynamokv.wire.marks import Mark
+from tests.simulation.campaign.family import Family
+from tests.simulation.campaign.faults_clock import ClockDrift
+
+RATE_PPM: Final = 50_000
+
+HELD_KINDS: Final = {
+    (m.Replicate, m.Hint, atomic.Propose, atomic.ProposeAll): 0.7,
+    (m.Replicated, m.Siblings): 0.2,
+    (m.Same, m.Fetched, atomic.Claimed): 0.3,
+    (read_leases.DropCopies,): 0.4,
+    (read_leases.WritesSettled,): 0.5,
+    (read_leases.LeaseGranted,): 0.3,
+    (read_leases.LeaseRequest,): 0.1,
+    (read_leases.LeaseRefused, read_leases.LeaseReturned, Mark): 0.5,
+}
+"""Groups of messages, and the share of the strikes that hold each group."""
+
+HELD_TERMS: Final = (0.2, 0.6, 0.6, 2.0)
+"""For how many terms a group is held."""
+
+LOST_SHARE: Final = 0.4
+"""Of the groups that are held. The others arrive late."""
+
+
+class ClockRates(ClockDrift):
+    """Each clock runs 5 % fast or 5 % slow."""
+
+    name = "clock rates"
+    for_leases = True
+
+    def begin(self) -> None:
+        for machine in self.world.machines:
+            machine.clock.drift(self.random.choice((-RATE_PPM, RATE_PPM)))
+            self.struck += 1
+
+
+class Suspension(Family):
+    """A machine sleeps. Its processes do nothing, and its monotonic clock stands still."""
+
+    name = "suspension"
+    for_leases = True
+
+    def strike(self) -> bool:
+        world = self.world
+        member = world.pick(self.random)
+        if member is None or member.paused or any(it.clock is member.clock for it in world.workers):
+            return False
+        world.cluster.pause(member)
+        world.suspended.add(member.machine)
+        pauses, since_ns = member.pauses, world.now_ns
+
+        def wake() -> None:
+            world.suspended.discard(member.machine)
+            if self._has_slept(member, pauses):
+                member.clock.slept(world.now_ns - since_ns)
+                world.lease_readers.look()
+                world.resume(member)
+
+        world.after(self._some_seconds(), wake)
+        return True
+
+    def _has_slept(self, member: Process, pauses: int) -> bool:
+        """Whether no other fault has ended the pause, so that nobody has read the clock."""
+        return member.alive and member.paused and member.pauses == pauses
+
+
+class Isolation(Family):
+    """A member is cut off from all others, for about as long as a lease runs."""
+
+    name = "isolation"
+    for_leases = True
+    period_seconds = 1.0
+
+    def strike(self) -> bool:
+        world = self.world
+        member = world.pick(self.random)
+        if member is None:
+            return False
+        sides = [member.address], [one for one in world.addresses() if one != member.address]
+        world.network.partition(*sides)
+        seconds = world.plan.read_lease * self.random.uniform(0.1, 2.0)
+        world.during_chaos(seconds, lambda: world.network.reunite(*sides))
+        return True
+
+
+class HeldMessages(Family):
+    """Some kinds of messages to a member are late or lost, and the others pass. After a cut, a
+    holder soon finds an owner down and drops all copies, which hides most mistakes."""
+
+    name = "held messages"
+    for_leases = True
+    period_seconds = 0.4
+
+    def strike(self) -> bool:
+        member, source = self.world.pick(self.random), self.world.pick(self.random)
+        if member is None or source is None:
+            return False
+        for kinds, share in HELD_KINDS.items():
+            if self.random.random() < share:
+                self._hold(kinds, None if source is member else source, member)
+        return True
+
+    def _hold(self, kinds: tuple[type, ...], source: Process | None, member: Process) -> None:
+        """Hold these messages for a while, from one source or from all."""
+        receive, held, is_holding = member.core.receive, list[Received](), True
+        are_lost = self.random.random() < LOST_SHARE
+
+        def receive_unless_held(peer: bytes, message: m.Message) -> list[Effect]:
+            is_its_way = source is None or peer == source.state.node_id
+            if is_holding and is_its_way and type(message) in kinds:
+                held.append(Received(peer, message))
+                return []
+            return receive(peer, message)
+
+        def end() -> None:
+            nonlocal is_holding
+            is_holding = False
+            for event in () if are_lost else held:
+                member.feed(event)
+
+        member.core.receive = receive_unless_held
+        self.world.after(self.world.plan.read_lease * self.random.choice(HELD_TERMS), end)
+
+
+class QuickRestart(Family):
+    """A member is killed, runs again at once, and writes. Another one may freeze for a term."""
+
+    name = "quick restart"
+    for_leases = True
+
+    def strike(self) -> bool:
+        world, random = self.world, self.random
+        member, other = world.pick(random), world.pick(random)
+        if member is None or other is None or member.machine not in world.machines:
+            return False
+        if other is not member and not other.paused:
+            world.pause(other)
+            world.after(world.plan.read_lease, lambda: world.resume(other))
+        world.kill(member)
+        if restarted := world.start(member.machine):
+            world.during_chaos(random.uniform(0, 0.3), lambda: world.lease_readers.write(restarted))
+        return True

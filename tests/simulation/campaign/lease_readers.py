@@ -1,0 +1,225 @@
+"""Read-heavy users of a few keys, whose reads are answered under read leases.
+
+After each of their calls, they *look* into the table of every member, as a worker does: also while
+that member is paused or dead. So a stale copy is seen in the moment in which it becomes stale.
+
+Rules:
+    - A read of an ordinary key from a table is judged as a read at ``QUORUM``.
+    - A read of an atomic counter shows at least what any call was told before the read began.
+    - No answer is held for longer than a lease can run.
+    - After healing, every owner reads from its table again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from random import Random
+from typing import TYPE_CHECKING, Any, Final
+
+from dynamokv import limits
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.calls import Call, Scope
+from dynamokv.errors import DynamoKVError
+from dynamokv.protocol.read_leases.answers import OVERDUE_SHARE
+from dynamokv.protocol.read_leases.grants import MARGIN
+from dynamokv.protocol.read_leases.replies import reply_from
+from dynamokv.testing.simulation.process import Process
+from dynamokv.testing.simulation.schedule import nanoseconds
+from dynamokv.types import Consistency
+from dynamokv.wire import messages as m
+from dynamokv.wire.keys import atomic_name, name_of
+from tests.simulation.campaign.atomic_keys import Shared
+from tests.simulation.campaign.findings import Rule
+
+if TYPE_CHECKING:
+    from tests.simulation.campaign.world import World
+
+NAMES: Final = (name_of(b"", b"page"), name_of(b"", b"fragment"))
+COUNTERS: Final = ("visits", "likes")
+
+TURN_SECONDS: Final = 0.1
+"""The mean time between two calls of one user."""
+
+LATE_SECONDS: Final = 0.1
+"""That the timer of a busy member may be late."""
+
+LOCAL_AGAIN_SECONDS: Final = 20.0
+PACE_SECONDS: Final = 0.1
+
+
+class LeaseReaders:
+    """All of one run."""
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.random = Random(f"{world.plan.seed} lease readers")
+        self._told = dict.fromkeys(COUNTERS, 0)
+        self._increments = 0
+        self._judged: dict[tuple[Process, bytes], object] = {}
+
+    def warm_up(self) -> None:
+        """Let each member ask for its leases, as after a read."""
+        for member in self.world.members():
+            if holder := member.core.read_leases.holder:
+                member.do(partial(holder.on_miss, 10))
+        self.world.cluster.run(self.world.plan.read_lease)
+
+    def begin(self) -> None:
+        """Ask until the chaos ends."""
+        for _ in range(self.world.plan.lease_readers):
+            self._rest()
+
+    def _rest(self) -> None:
+        self.world.during_chaos(self.random.expovariate(1 / TURN_SECONDS), self._turn)
+
+    def _turn(self) -> None:
+        if users := self.world.callers():
+            user, random = self.random.choice(users), self.random
+            writes = random.random() < self.world.plan.lease_write_share
+            if random.random() < 0.5:
+                (self._write if writes else self._read)(user, random.choice(NAMES))
+            else:
+                keys = random.sample(COUNTERS, random.choice((1, 1, 2)))
+                self._use_counters(user, keys, writes=writes)
+        self.look()
+        self._check_held_answers()
+        self._rest()
+
+    # --- calls ------------------------------------------------------------------------------------
+
+    def write(self, user: Process) -> None:
+        """Write an ordinary key in this process, if it takes calls."""
+        if user in self.world.callers():
+            self._write(user, self.random.choice(NAMES))
+
+    def _write(self, user: Process, name: bytes) -> None:
+        workload, random = self.world.workload, self.random
+        value = b"" if random.random() < 0.1 else workload.value()
+        token = random.choice((b"", b"", *workload.tokens.get((user.name, name), [])[-1:]))
+        level = random.choice((Consistency.QUORUM,) * 5 + (Consistency.ONE,))
+        workload.write(user, [name], [value], [token], level, self.look, random)
+
+    def _read(self, user: Process, name: bytes) -> None:
+        self.world.workload.read(user, [name], Consistency.QUORUM, self.look, self.random)
+
+    def _use_counters(self, user: Process, keys: list[str], *, writes: bool = False) -> None:
+        """Read or increment them at once. Beside an increment, the second one may be read."""
+        shared = Shared(self.world, user, self.random)
+        for key in keys:
+            if writes:
+                self._increments += 1
+                options: Any = {"request": f"visit {self._increments}", "timeout": self._timeout}
+                call = atomic_calls.increment(_scope(user), key, 1, 0, **options)
+            else:
+                call = atomic_calls.get(_scope(user), key, 0, self._timeout)
+            self._run(shared, call, partial(self._on_count, user, key, self._told[key] + writes))
+            writes = writes and self.random.random() < 0.5
+        shared.batcher.flush()
+
+    @property
+    def _timeout(self) -> float:
+        return self.world.plan.budget_ms / 1_000
+
+    def _run(self, shared: Shared, call: Call[int], then: Callable[[int], None]) -> None:
+        def on_reply(reply: m.Message) -> None:
+            try:
+                shared.ask(call.send(reply), on_reply)
+                shared.batcher.flush()
+            except StopIteration as done:
+                then(done.value)
+                self.look()
+            except DynamoKVError:
+                pass
+
+        shared.ask(next(call), on_reply)
+
+    def _on_count(self, user: Process, key: str, least: int, count: int) -> None:
+        if count < least and self.world.plan.durable:
+            text = f"{user.name} is told that {key} is {count}, which must be at least {least}"
+            self.world.history.report(Rule.LINEARIZABLE, b"", text)
+        self._told[key] = max(self._told[key], count)
+
+    # --- tables -----------------------------------------------------------------------------------
+
+    def look(self, _: object = None) -> None:
+        """Read all keys from all tables."""
+        for member in self.world.process_manager:
+            if member.table.is_open and member.machine not in self.world.suspended:
+                for name in NAMES:
+                    self._look_for_name(member, name)
+                for key in COUNTERS:
+                    self._look_for_counter(member, key)
+
+    def _look_for_name(self, member: Process, name: bytes) -> bool:
+        request = m.GetRequest(0, 0, 0, Consistency.QUORUM, True, [name])
+        reply = reply_from(member.table, member.state, 0, request)
+        if reply is None:
+            return False
+        case = reply.records, self.world.history.writes
+        if self._judged.get((member, name)) != case:
+            self._judged[member, name] = case
+            self.world.workload.recorder(member, request)(reply)
+        return True
+
+    def _look_for_counter(self, member: Process, key: str) -> bool:
+        if atomic_name(b"", key.encode()) not in member.table.copies:
+            return False
+        call = atomic_calls.get(_scope(member), key, 0, self._timeout)
+        reply = reply_from(member.table, member.state, 0, next(call))
+        try:
+            return reply is not None and call.send(reply)
+        except StopIteration as done:
+            self._on_count(member, key, self._told[key], done.value)
+            return True
+
+    # --- liveness ---------------------------------------------------------------------------------
+
+    def _check_held_answers(self) -> None:
+        world = self.world
+        awake_ns = world.now_ns - nanoseconds(LATE_SECONDS)
+        for member in world.members():
+            if member.paused or world.resumed_ns(member) > awake_ns:
+                continue
+            for held in member.state.answers.held.values():
+                term = world.plan.read_lease
+                if any(lease.is_assumed for lease in held.leases.values()):
+                    term = max(term, limits.READ_LEASE_SECONDS)
+                seconds = member.clock.monotonic() - held.since
+                if seconds > term * (MARGIN + OVERDUE_SHARE) + LATE_SECONDS:
+                    self._report(f"{member.name} has held an answer for {seconds:.3f} s")
+
+    def check(self) -> None:
+        """All is healed: reads become local again."""
+        world, plan = self.world, self.world.plan
+        if not (plan.lease_readers and plan.read_lease and plan.durable):
+            return
+        if any(kind.damages for kind in plan.kinds):
+            return
+        ends_ns = world.now_ns + nanoseconds(LOCAL_AGAIN_SECONDS)
+        while remote := self._read_where_not_local():
+            if world.now_ns >= ends_ns:
+                why_not = remote[0].core.read_leases.holder.why_not
+                self._report(f"{remote[0].name} does not read from its table: {why_not}")
+                return
+            world.cluster.run(PACE_SECONDS)
+
+    def _read_where_not_local(self) -> list[Process]:
+        """Read a key of each kind at the owners whose tables lack it. Returns those."""
+        name, key, remote = NAMES[0], COUNTERS[0], []
+        for owner in self.world.owners_of(name)[1]:
+            if not self._look_for_name(owner, name):
+                self._read(owner, name)
+                remote.append(owner)
+        for owner in self.world.owners_of(atomic_name(b"", key.encode()))[1]:
+            if not self._look_for_counter(owner, key):
+                self._use_counters(owner, [key])
+                remote.append(owner)
+        return remote
+
+    def _report(self, text: str) -> None:
+        self.world.history.report(Rule.LIVENESS, b"", text)
+
+
+def _scope(user: Process) -> Scope:
+    return Scope(prefix=atomic_name(b"", b""), clock=user.clock)

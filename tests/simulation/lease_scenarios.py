@@ -1,0 +1,534 @@
+"""Schedules in which one rule of read leases alone prevents a wrong answer.
+
+Each raises ``WrongAnswer`` without its rule. They name messages and members, and no seeds, so they
+stay valid when the protocol changes elsewhere.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from mmap import mmap
+from typing import Any, Final
+
+from dynamokv.protocol.effects import Received
+from dynamokv.ring.record import JointOwners
+from dynamokv.runtime.read_table.table import STAMP_BYTES, ReadTable, TableReader
+from dynamokv.testing.simulation.chance import Delay
+from dynamokv.testing.simulation.local_socket import LocalSocket
+from dynamokv.testing.simulation.process import Process
+from dynamokv.testing.simulation.schedule import nanoseconds
+from dynamokv.types import Consistency
+from dynamokv.wire import messages as m
+from dynamokv.wire import record as records
+from dynamokv.wire.keys import BARRIER_BUCKET, name_of, partition_of
+from dynamokv.wire.marks import Mark
+from dynamokv.wire.polls import Feed
+from dynamokv.wire.read_leases import (
+    DropCopies,
+    LeaseGranted,
+    LeaseRequest,
+    LeaseReturned,
+    WritesSettled,
+)
+from tests.simulation.campaign.earlier_releases import make_earlier
+from tests.simulation.campaign.faults_leases import RATE_PPM
+from tests.simulation.leased_ring import MOMENT, TERM, LeasedRing, WrongAnswer
+
+LONG_TERM: Final = 10.0
+"""Longer than a change of the ring takes."""
+
+
+def with_a_copy(members: int = 3, **options: Any) -> tuple[LeasedRing, ...]:
+    """A ring and the owners of its key. The last one has a copy."""
+    ring = LeasedRing(members, **options)
+    ring.make_copy(ring.owners[-1])
+    return ring, *ring.owners
+
+
+# --- writes ---------------------------------------------------------------------------------------
+
+
+def nothing_goes_wrong() -> None:
+    ring, writer, _, _ = with_a_copy()
+    ring.write(writer)
+
+
+def a_holder_is_cut_off_from_the_writer(*, fast_path: bool = True, is_atomic: bool = False) -> None:
+    """Its clock is slow, and the writer's is fast."""
+    ring, writer, _, holder = with_a_copy(fast_path=fast_path, is_atomic=is_atomic)
+    holder.clock.drift(-RATE_PPM)
+    writer.clock.drift(RATE_PPM)
+    ring.renew(holder)
+    ring.hold(writer, holder)
+    ring.hold(holder, writer)
+    ring.write(writer)
+
+
+def a_holder_gets_nothing_but_its_leases() -> None:
+    ring, writer, _, holder = with_a_copy()
+    ring.hold(writer, holder, but=(LeaseGranted,))
+    ring.write(writer)
+
+
+def a_holder_misses_a_write() -> None:
+    """Afterwards it reads its own record, at ``ONE``."""
+    ring, writer, _, holder = with_a_copy()
+    ring.hold(writer, holder, m.Replicate)
+    ring.write(writer)
+    ring.call(holder, ring.get_request(level=Consistency.ONE))
+
+
+def a_lease_begins_during_a_write() -> None:
+    ring = LeasedRing()
+    writer, other, holder = ring.owners
+    ring.hold(writer, holder, m.Replicate, m.Fetched)
+    late = ring.hold(writer, other, m.Replicate)
+    ticket = ring.begin(writer, ring.put_request())
+    ring.make_copy(holder)
+    late.deliver()
+    ring.finish(writer, ticket)
+
+
+def a_member_that_owns_nothing_touches_the_key() -> None:
+    """One owner does not get the touch."""
+    ring = LeasedRing(4)
+    (stranger,), holder = ring.others, ring.owners[-1]
+    ring.write(holder, ttl_ms=60_000)
+    ring.make_copy(holder)
+    for member in (*ring.owners, stranger):
+        ring.hold(member, holder, m.Replicate)
+    ring.call(stranger, m.Touch(0, 0, 5_000, Consistency.QUORUM, 120_000, ring.name))
+    _check_touch(ring, holder)
+
+
+def an_earlier_release_touches_a_key_that_it_does_not_own() -> None:
+    """It sends the record to the owners itself, and two of them are enough for it."""
+    ring = LeasedRing(4)
+    earlier = _start_earlier_release(ring, ring.others[0])
+    *majority, holder = ring.owners
+    ring.write(holder, ttl_ms=60_000)
+    ring.ask_for_leases(holder)
+    (record,) = ring.call(holder, ring.get_request()).records
+    row, now_ms = holder.state.locate(ring.name)[0], earlier.clock.wall_ms()
+    touched = records.extended(record, now_ms, now_ms + 120_000)
+    touch = m.Replicate(0, earlier.state.version, 5_000, [row], [touched])
+    for owner in majority:
+        owner.feed(Received(earlier.state.node_id, touch))
+    ring.run(MOMENT)
+    _check_touch(ring, holder)
+
+
+def _check_touch(ring: LeasedRing, reader: Process) -> None:
+    (record,) = ring.call(reader, ring.get_request()).records
+    if not records.live_values(record, reader.clock.wall_ms() + 90_000):
+        raise WrongAnswer(f"a read of {reader.name} lacks an acknowledged touch")
+
+
+def a_worker_finds_its_lost_put() -> None:
+    """The holder gets the worker's barrier, but neither the put nor its repair."""
+    ring, member, _, holder = with_a_copy()
+    LocalSocket(ring.cluster.local, member)
+    worker = ring.cluster.worker("worker", member.machine)
+    ring.run_until(lambda: worker.ready)
+    row = holder.state.locate(ring.name)[0]
+    ring.hold_if(member, holder, lambda it: type(it) is m.Replicate and row in it.keys)
+    ring.hold(member, holder, DropCopies)
+    ticket = ring.begin(worker, ring.put_request())
+    ring.run(MOMENT)
+    ring.cluster.local.break_links(worker.address, member.name)
+    ring.finish(worker, ticket)
+
+
+def a_holder_is_the_last_to_store_a_barrier() -> None:
+    """After the barrier, a worker would acknowledge the put that the holder has missed."""
+    ring, writer, other, holder = with_a_copy()
+    ring.hold(writer, holder)
+    ring.begin(writer, ring.put_request())
+    ring.run(MOMENT)
+    ring.hold(other, holder, DropCopies)
+    _slow_down(ring, holder, other)
+    (found,) = ring.call(other, ring.get_request()).records
+    barrier = name_of(BARRIER_BUCKET, b"0")
+    ring.write(other, names=[barrier], values=[b""], delete=True)
+    ring.was_acknowledged(records.context_of(found))
+    ring.run(MOMENT)
+
+
+def a_watch_is_ahead_of_its_member() -> None:
+    """A read that follows the watch's news has to show as much."""
+    ring, writer, _, holder = with_a_copy()
+    ring.hold(writer, holder, m.Replicate, DropCopies)
+    ring.begin(writer, ring.put_request())
+    ring.run(MOMENT)
+    news = ring.call(holder, m.Poll(0, 0, 5_000, Feed.KEYS, 1, 1, 1_000, [1], [ring.name], []))
+    ring.was_acknowledged(records.context_of(news.records[0]))
+    ring.call(holder, ring.get_request())
+
+
+def _slow_down(ring: LeasedRing, source: Process, target: Process) -> None:
+    """The source's answers come after those of the other members."""
+    network = ring.cluster.network
+    late = Delay(ring.cluster.random, nanoseconds(MOMENT), nanoseconds(MOMENT))
+    network.latencies[source.address, target.address] = late
+
+
+# --- atomic keys ----------------------------------------------------------------------------------
+
+
+def a_write_that_waits_is_read() -> None:
+    """The holder answers the read last, and says that it has another record."""
+    ring, writer, reader, holder = with_a_copy(is_atomic=True)
+    ring.hold(writer, holder)
+    _slow_down(ring, holder, reader)
+    ring.begin(writer, ring.put_request())
+    ring.run(MOMENT)
+    ring.call(reader, ring.get_request())
+
+
+def a_write_that_waits_makes_another_one_fail() -> None:
+    ring, writer, _, holder = with_a_copy(is_atomic=True)
+    ring.hold(writer, holder)
+    ring.begin(writer, ring.put_request())
+    ring.run(MOMENT)
+    ring.write(writer, expected=ring.first_write.version)
+
+
+def a_proposal_overtakes_a_read() -> None:
+    """Only the reader has the proposal when its read ends, and another holder has a copy."""
+    ring, writer, reader, holder = with_a_copy(is_atomic=True)
+    ring.ask_for_leases(reader)
+    answers = [ring.hold(owner, reader, m.Same) for owner in (writer, holder)]
+    ticket = ring.begin(reader, ring.get_request())
+    ring.run(MOMENT)
+    ring.hold(writer, holder)
+    ring.begin(writer, ring.put_request())
+    ring.run(MOMENT)
+    for answer in answers:
+        answer.deliver()
+    ring.finish(reader, ticket)
+
+
+def a_value_expires() -> None:
+    ring, writer, _, holder = with_a_copy(is_atomic=True)
+    ring.write(writer, ttl_ms=200)
+    ring.make_copy(holder)
+    ring.run(0.3)
+
+
+# --- leases and clocks ----------------------------------------------------------------------------
+
+
+def one_owner_grants_nothing() -> None:
+    ring = LeasedRing()
+    writer, _, holder = ring.owners
+    ring.hold(holder, writer, LeaseRequest)
+    ring.ask_for_leases(holder)
+    ring.call(holder, ring.get_request())
+    ring.hold(writer, holder)
+    ring.write(writer)
+
+
+def a_grant_is_late() -> None:
+    ring, writer, _, holder = with_a_copy()
+    late = ring.hold(writer, holder, LeaseGranted)
+    ring.renew(holder)
+    ring.hold(holder, writer)
+    ring.run(TERM / 2)
+    late.deliver()
+    ring.hold(writer, holder)
+    ring.write(writer)
+
+
+def a_holder_returns_after_a_write(*, has_waited: bool) -> None:
+    """The write has waited for the end of its lease, or has begun after that."""
+    ring, writer, _, holder = with_a_copy()
+    ring.hold(writer, holder, but=(LeaseGranted,))
+    requests = ring.hold(holder, writer)
+    ring.run(0 if has_waited else 1.2 * TERM)
+    ring.write(writer)
+    ring.run(TERM / 4)
+    requests.stop()
+    ring.run(TERM)
+
+
+def a_lease_is_returned_late() -> None:
+    """The holder has a new one by then."""
+    ring, writer, other, holder = with_a_copy()
+    late = ring.hold(holder, writer, LeaseReturned)
+    ring.cluster.network.break_links(other.address, holder.address)
+    ring.renew(holder)
+    ring.make_copy(holder)
+    late.deliver()
+    ring.hold(writer, holder)
+    ring.write(writer)
+
+
+def a_holder_is_suspended() -> None:
+    ring, writer, _, holder = with_a_copy()
+    ring.cluster.pause(holder)
+    ring.suspended.add(holder)
+    since_ns = ring.cluster.now_ns
+    ring.write(writer)
+    holder.clock.slept(ring.cluster.now_ns - since_ns)
+    ring.suspended.clear()
+    ring.run(MOMENT)
+
+
+def the_wall_clock_of_a_holder_is_set_back() -> None:
+    ring, writer, _, holder = with_a_copy()
+    ring.cluster.pause(holder)
+    holder.clock.jump(-60_000)
+    ring.write(writer)
+
+
+# --- copies and notices ---------------------------------------------------------------------------
+
+
+def a_write_overtakes_a_read(*, has_leases: bool) -> None:
+    """The reader misses the write. Without leases, it gets them before the read ends."""
+    ring = LeasedRing()
+    writer, other, reader = ring.owners
+    if has_leases:
+        ring.ask_for_leases(reader)
+    answers = [ring.hold(owner, reader, m.Same) for owner in (writer, other)]
+    ticket = ring.begin(reader, ring.get_request())
+    ring.run(MOMENT)
+    for answer in answers:
+        answer.stop()
+    ring.hold(writer, reader, m.Replicate, m.Fetched)
+    ring.hold(other, reader, m.Fetched)
+    ring.write(writer)
+    ring.ask_for_leases(reader)
+    for answer in answers:
+        answer.deliver()
+    ring.finish(reader, ticket)
+
+
+def a_notice_is_late() -> None:
+    """The holder has missed the next write by then."""
+    ring, writer, _, holder = with_a_copy()
+    ring.renew(holder)
+    late = ring.hold(writer, holder, WritesSettled)
+    ring.write(writer)
+    ring.run_until(lambda: late.messages)
+    ring.hold(writer, holder, m.Replicate)
+    ring.write(writer)
+    late.deliver()
+    ring.run(MOMENT)
+
+
+def a_write_overtakes_another(*, of_the_holder: bool) -> None:
+    """All have the first write, whose acknowledgements are late. The holder misses the second."""
+    ring, writer, other, holder = with_a_copy()
+    slow = holder if of_the_holder else other
+    late = [ring.hold(owner, slow, m.Replicated) for owner in ring.owners]
+    ticket = ring.begin(slow, ring.put_request())
+    ring.run(MOMENT)
+    ring.hold(writer, holder, m.Replicate)
+    ring.write(writer)
+    ring.renew(holder)
+    for acknowledgements in late:
+        acknowledgements.deliver()
+    ring.finish(slow, ticket)
+    ring.renew(holder)
+
+
+def a_holder_writes_beside_a_write_that_it_has_missed(*, has_sibling: bool) -> None:
+    """With a sibling in its own record, the other owners do not report theirs."""
+    ring, writer, other, holder = with_a_copy()
+    contexts = ring.first_write.contexts
+    if has_sibling:
+        ring.write(other, contexts=contexts)
+        ring.make_copy(holder)
+    ring.hold(writer, holder, m.Replicate)
+    ring.write(writer, contexts=contexts)
+    ring.write(holder, contexts=contexts)
+
+
+# --- restarts -------------------------------------------------------------------------------------
+
+
+def a_holder_stops() -> None:
+    ring, writer, _, holder = with_a_copy()
+    ring.cluster.stop(holder)
+    ring.write(writer)
+
+
+def a_holder_is_taken_over() -> None:
+    """Its workers still have the table of the run that was killed."""
+    ring, writer, _, holder = with_a_copy()
+    ring.start(ring.cluster.kill(holder))
+    ring.run(4 * MOMENT)
+    ring.write(writer)
+
+
+def a_table_in_shared_memory_is_taken_over() -> None:
+    """The same with the real table, whose next run writes its stamp."""
+    memory, stamp = mmap(-1, 1 << 16), mmap(-1, STAMP_BYTES)
+    stamp[:] = b"1" * STAMP_BYTES
+    table = ReadTable(memory, stamp[:])
+    table.open_until(inf, 1 << 62)
+    table.put(b"key", b"old")
+    worker = TableReader(memory, stamp)
+    assert worker.get(b"key") == b"old"
+    stamp[:] = b"2" * STAMP_BYTES
+    if worker.get(b"key"):
+        raise WrongAnswer("a worker reads the table of an earlier run")
+
+
+def messages_of_a_holders_earlier_run_are_late() -> None:
+    """It has asked for a lease, and returned it."""
+    ring, writer, _, holder = with_a_copy()
+    late = ring.hold(holder, writer, LeaseRequest, LeaseReturned)
+    ring.renew(holder)
+    machine = ring.cluster.stop(holder)
+    ring.run(1.2 * TERM)
+    late.stop()
+    ring.make_copy(holder := ring.start(machine))
+    late.deliver()
+    ring.hold(writer, holder)
+    ring.write(writer)
+
+
+def a_grantor_restarts_unnoticed() -> None:
+    """The holder names its release to the new run, and freezes before it hears of that run."""
+    ring, writer, _, holder = with_a_copy()
+    ring.renew(holder)
+    ring.hold(writer, holder, Mark)
+    writer = ring.start(ring.cluster.kill(writer))
+    ring.run(4 * MOMENT)
+    ring.cluster.pause(holder)
+    ring.write(writer)
+
+
+def a_grantor_restarts_between_two_renewals() -> None:
+    """The last grant of its earlier run arrives after that."""
+    ring, writer, _, holder = with_a_copy()
+    late = ring.hold(writer, holder, LeaseGranted)
+    ring.renew(holder)
+    writer = ring.start(ring.cluster.kill(writer))
+    ring.run(4 * MOMENT)
+    late.deliver()
+    ring.run(MOMENT)
+    ring.call(holder, ring.get_request())
+    ring.hold(writer, holder)
+    ring.write(writer)
+
+
+def a_member_starts_beside_an_earlier_release() -> None:
+    """Its write waits for a lease that it assumes of that member."""
+    ring = LeasedRing()
+    writer, _, earlier = ring.owners
+    earlier = _start_earlier_release(ring, earlier)
+    ring.hold(earlier, writer)
+    writer = ring.start(ring.cluster.stop(writer))
+    ring.run(4 * MOMENT)
+    ring.write(writer)
+
+
+def _start_earlier_release(ring: LeasedRing, member: Process) -> Process:
+    def report(text: str) -> None:
+        raise WrongAnswer(text)
+
+    member = ring.start(ring.cluster.stop(member), read_lease=0)
+    make_earlier(member, report)
+    ring.run(4 * MOMENT)
+    return member
+
+
+# --- changes of the ring --------------------------------------------------------------------------
+
+
+def a_holder_freezes_and_leaves() -> None:
+    """Of four owners, the three others are enough for the move."""
+    ring, leader, *_, holder = with_a_copy(5, n=4, read_lease=LONG_TERM)
+    (successor,) = ring.others
+    ring.cluster.pause(holder)
+    ring.manage(leader, m.Management.LEAVE, holder)
+    ring.run_until(lambda: successor.state.owns(ring.name))
+    ring.write(successor)
+
+
+def a_holder_freezes_just_before_its_move_ends() -> None:
+    ring, leader, _, holder = with_a_copy(4, read_lease=LONG_TERM)
+    (successor,) = ring.others
+    ring.manage(leader, m.Management.LEAVE, holder)
+    ring.run_until(lambda: type(holder.state.locate(ring.name)[1]) is JointOwners)
+    reports = [ring.hold(successor, owner, m.CopyReport) for owner in ring.owners]
+    ring.ask_for_leases(holder)
+    ring.call(holder, ring.get_request())
+    ring.cluster.pause(holder)
+    for report in reports:
+        report.deliver()
+    ring.run_until(lambda: successor.state.owns(ring.name))
+    ring.write(successor)
+
+
+def a_holder_that_leaves_gets_nothing_but_its_leases() -> None:
+    ring, leader, other, holder = with_a_copy(4)
+    (successor,) = ring.others
+    for member in (leader, other, successor):
+        ring.hold(member, holder, but=(LeaseGranted,))
+    ring.manage(leader, m.Management.LEAVE, holder)
+    ring.run_until(lambda: successor.state.owns(ring.name))
+    ring.write(successor)
+
+
+def a_holder_is_given_up_by_force() -> None:
+    """So is the third member."""
+    ring, writer, *lost = with_a_copy(read_lease=LONG_TERM)
+    for member in lost:
+        ring.cluster.pause(member)
+    ring.run_until(lambda: writer.state.up == {writer.state.node_id})
+    ring.manage(writer, m.Management.RECOVER, *lost)
+    ring.run_until(lambda: len(writer.state.owners[0]) == 1)
+    ring.write(writer)
+
+
+def a_grantor_forgets_a_move() -> None:
+    """Its disk stalls when the move ends. The new owner asks it for a lease, and freezes."""
+    ring, _, staying, holder = _while_the_key_moves()
+    writer = next(it for it in staying if it.state.leader() != it.state.node_id)
+    ring.run_until(lambda: holder.state.node_id in writer.state.locate(ring.name)[1])
+    writer.committer.abandon()
+    ring.run(4 * MOMENT)
+    ring.ask_for_leases(holder)
+    ring.call(holder, ring.get_request())
+    ring.cluster.pause(holder)
+    writer = ring.start(ring.cluster.power_cut(writer))
+    ring.run(4 * MOMENT)
+    ring.write(writer)
+
+
+def a_put_outlasts_the_move_of_its_key() -> None:
+    """Its coordinator is no owner any more when it hears of the move, and sends the put again."""
+    ring, writer, staying, holder = _while_the_key_moves()
+    ring.run_until(lambda: type(writer.state.locate(ring.name)[1]) is JointOwners)
+    reports = [ring.hold(holder, owner, m.CopyReport) for owner in staying]
+    ring.run(TERM)
+    ways = [way for it in (*staying, holder) for way in ((writer, it), (it, writer))]
+    late = [ring.hold(*way) for way in ways]
+    ticket = ring.begin(writer, ring.put_request())
+    for report in reports:
+        report.deliver()
+    ring.run_until(lambda: holder.state.owns(ring.name))
+    ring.make_copy(holder)
+    ring.hold(writer, holder, m.Replicate)
+    for messages in late:
+        messages.deliver()
+    ring.run(TERM, lambda: ticket in writer.replies)
+
+
+def _while_the_key_moves() -> tuple[LeasedRing, Process, list[Process], Process]:
+    """A ring, the owner that gives up the key, those that keep it, and the newcomer that gets it.
+    All stay members."""
+    ring = LeasedRing(partitions=4)
+    newcomer, state = ring.join(), ring.owners[0].state
+    ring.run_until(lambda: any(state.topology.moves))
+    names = (name_of(b"", b"%d" % number) for number in range(99))
+    moves = ((it, state.topology.moves[partition_of(state.locate(it)[0])]) for it in names)
+    name, move = next(it for it in moves if it[1] and state.leader() in it[1].next_owners)
+    ring.move_to(name)
+    staying = [it for it in ring.owners if it.state.node_id in move.next_owners]
+    (leaving,) = set(ring.owners).difference(staying)
+    return ring, leaving, staying, newcomer

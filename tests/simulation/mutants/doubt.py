@@ -1,0 +1,94 @@
+"""Mutants of doubt: what keeps a member that has lost writes out of quorums until it has caught
+up."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.protocol.atomic.replica import awaits_repair
+from dynamokv.protocol.coordinator.get import GetOp
+from dynamokv.protocol.coordinator.quorum import why_not_here
+from dynamokv.protocol.doubt import abstention, catching_up
+from dynamokv.protocol.doubt.partitions import PartitionsInDoubt
+from dynamokv.protocol.doubt.witnesses import Witnesses
+from dynamokv.storage.lsm.wal.recovery import recover_logs
+from tests.protocol.doubt import test_catching_up, test_witnesses
+from tests.simulation.mutants.applications import short_runs
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
+
+
+def _under(family: str):
+    return short_runs(
+        hot_keys=3, atomic_users=2, operations_per_second=40.0, families=((family, 3.0),)
+    )
+
+
+DOUBT: Final = (
+    Mutant(
+        "a member that lost writes counts at once",
+        "a member that may have lost writes counts in no quorum until it has caught up",
+        (Edit(PartitionsInDoubt.begin, "for partition in partitions}", "for partition in ()}"),),
+    ),
+    Mutant(
+        "a log that lost its end passes for torn",
+        "a crash never takes a record that was synced",
+        (Edit(recover_logs, "recovery.found.sequence < synced", "False"),),
+        trial=_under("damaged log"),
+    ),
+    Mutant(
+        "a higher mark is no news",
+        "a witness that remembers more than the store holds proves an older copy",
+        (Edit(Witnesses.on_marked, "effects += self._on_loss(", "int("),),
+        trial=_under("older copy"),
+    ),
+    Mutant(
+        "a member in doubt answers others",
+        "its copy counts for no other coordinator",
+        (Edit(abstention.abstain, "not _counts(state, peer, message)", "True"),),
+        trial=_under("damaged log"),
+    ),
+    Mutant(
+        "a member in doubt reads its own copy",
+        "its copy does not count for its own reads",
+        (Edit(why_not_here, "state.doubt.covers(map(partition_of, keys))", "False"),),
+        trial=_under("damaged log"),
+    ),
+    Mutant(
+        "a member in doubt coordinates atomic keys",
+        "its copy does not count for its own atomic calls",
+        (Edit(awaits_repair, "partition in state.doubt.partitions", "False"),),
+        trial=shown_by(test_catching_up.test_a_counter_does_not_go_back),
+    ),
+    Mutant(
+        "one owner ends a doubt",
+        "any other owner may be the only one that still has a write",
+        (
+            Edit(
+                catching_up.CatchingUp._has_caught_up,
+                "_missing(state, partition)",
+                "not state.doubt.partitions[partition]",
+            ),
+        ),
+        trial=_under("damaged log"),
+    ),
+    Mutant(
+        "a restart ends a doubt",
+        "the doubt is stored before the evidence of the loss is gone",
+        (Edit(PartitionsInDoubt.load, "elif row is not None:", "elif False:"),),
+        trial=shown_by(test_catching_up.test_a_restart_does_not_end_the_doubt),
+    ),
+    Mutant(
+        "a restarted member counts before it has heard its witness",
+        "the first request may come before the news of an older copy",
+        (Edit(Witnesses.holds_back, "type(message) not in _WAITING", "True"),),
+        trial=shown_by(test_witnesses.test_no_request_overtakes_the_answer_of_a_witness),
+    ),
+    Mutant(
+        "a restarted member reads alone before it has heard its witnesses",
+        "a read at ONE may come before the news of an older copy",
+        (Edit(GetOp.start, "state.in_grace and", "False and"),),
+        trial=shown_by(
+            test_witnesses.test_a_read_at_one_does_not_overtake_the_news_of_an_older_copy
+        ),
+    ),
+)

@@ -1,0 +1,57 @@
+"""Workers and direct calls in a campaign: what happens, and what their checker finds."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from tests.simulation.campaign.plan import Plan, draw
+from tests.simulation.campaign.run import play
+from tests.simulation.mutants.run import MUTANTS
+
+TAKEOVERS = Plan(
+    seed=0,
+    workers=2,
+    direct_calls=True,
+    set_users=1,
+    hot_keys=1,
+    cold_keys=5,
+    operations_per_second=10.0,
+    seconds=5.0,
+    families=(("broken links", 1.0),),
+    aftermath=False,
+)
+
+
+def outcomes():
+    return (play(replace(TAKEOVERS, seed=seed)) for seed in range(20))
+
+
+@pytest.mark.slow
+def test_lost_writes_end_in_all_three_ways_and_break_no_rule():
+    missing = {f"lost writes {end}" for end in ("found", "repeated", "left indeterminate")}
+    missing |= {"takeovers", "direct calls", "direct calls handed over"}
+    for outcome in outcomes():
+        assert not outcome.findings
+        missing -= {*+outcome.happened}
+        if not missing:
+            break
+    assert not missing
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name",
+    ["a worker repeats a lost put without looking", "a worker repeats a put that was overwritten"],
+)
+def test_a_put_that_is_applied_twice_is_found(name):
+    with MUTANTS[name].applied():
+        finding = next(it for outcome in outcomes() for it in outcome.findings)
+    assert "has applied" in finding.text
+
+
+def test_many_seeds_have_workers_and_direct_calls():
+    plans = [draw(seed) for seed in range(40)]
+    assert sum(plan.workers > 0 for plan in plans) >= 10
+    assert sum(plan.direct_calls for plan in plans) >= 10
