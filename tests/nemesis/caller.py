@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import itertools
 import logging
 
 import dynamokv
-from tests.nemesis.history import Outcome
+from tests.nemesis.history import Outcome, Repeats
 from tests.nemesis.threads import InThreads
 
 KEY_SECONDS = 40.0
@@ -68,7 +69,13 @@ class Caller:
 
     def key(self, among):
         """One of so many keys that all processes use now. They are replaced one by one."""
-        number = self.random.randrange(among)
+        return self._key(self.random.randrange(among), among)
+
+    def keys(self, among):
+        """All keys that ``key`` chooses from."""
+        return [self._key(number, among) for number in range(among)]
+
+    def _key(self, number, among):
         return f"{number}/{int(self.now() / KEY_SECONDS + number / among)}"
 
     async def call(self, key, action, argument, awaitable):
@@ -85,6 +92,13 @@ class Caller:
             return FAILED
         self._recorder.end(number, Outcome.OK, result)
         return result
+
+    @contextlib.contextmanager
+    def repeating(self):
+        """A caller for one read that is made again and again. Its history is short."""
+        reader = copy.copy(self)
+        with contextlib.closing(Repeats(self._recorder)) as reader._recorder:
+            yield reader
 
     def observe(self, key, action, argument, look=lambda: None):
         """Record something that does not wait, such as an attribute or a callback."""

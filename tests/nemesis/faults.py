@@ -2,7 +2,8 @@
 entering causes the fault, and leaving repairs it.
 
 They stay within what the documentation promises to survive. A disk is only lost while all other
-copies exist: a change of members is done before the next one begins.
+copies exist: a change of members is done before the next one begins, and only one member
+is damaged at a time.
 """
 
 from __future__ import annotations
@@ -10,14 +11,28 @@ from __future__ import annotations
 import shutil
 import signal
 from contextlib import ExitStack, contextmanager
+from functools import partial
 
+from dynamokv.storage.lsm.file_names import Kind
+from tests.nemesis import damage
 from tests.nemesis.machines import dropping, filled
+from tests.waiting import pass_time
 
 MEMBERS_MIN = 3
 NEAR_SECONDS = 4.5
 """Two clocks that are so far off, in opposite directions, are within ``max_clock_drift``."""
 FAR_SECONDS = (12.0, 25.0)
 """Beyond ``max_clock_drift``, and within ``tombstone_grace``."""
+BEHIND_SECONDS = (2.0, 5.0)
+"""How long a member misses writes before another one is damaged."""
+IN_TOUCH_SECONDS = 4.0
+"""After a copy of a directory, so that the peers know a later state of its member."""
+START_SECONDS = 3.0
+"""For a process to start. It is not waited for, because it may need the member that is away."""
+LEASES_SECONDS = 3.0
+"""For a member that is back to hold read leases again."""
+STOP_SECONDS = 0.2
+"""For SIGSTOP to reach all threads."""
 
 
 def _victims(ring, machines):
@@ -49,14 +64,31 @@ def restart(ring, machines):
 
 
 @contextmanager
-def pause(ring, machines):
-    processes = [ring.running[machine] for machine in _victims(ring, machines)]
+def _paused(ring, victims):
+    processes = [ring.running[machine] for machine in victims]
     ring.note(f"pause {_names(processes)}")
     for process in processes:
         process.signal(signal.SIGSTOP)
     yield
     for process in processes:
         process.signal(signal.SIGCONT)
+
+
+def pause(ring, machines):
+    return _paused(ring, _victims(ring, machines))
+
+
+@contextmanager
+def lone_worker(ring, machines):
+    """The two processes that share a member are killed or paused in turn. One of them runs the
+    member at that time, and the other one goes on reading its table."""
+    away = ring.random.choice((partial(_down, end=ring.kill), _paused, _paused))
+    with away(ring, [ring.host]):
+        pass_time(ring.random.uniform(*BEHIND_SECONDS))
+    ring.wait_for_stage("working", [ring.host])
+    pass_time(LEASES_SECONDS)
+    with away(ring, [ring.worker]):
+        yield
 
 
 def _sides(ring):
@@ -70,14 +102,17 @@ def _sides(ring):
 
 
 @contextmanager
-def cut(ring, machines):
-    left, right = _sides(ring)
+def _cut(ring, left, right):
     ring.note(f"cut {_names(left)} from {_names(right)}")
     with ExitStack() as stack:
         for receivers, senders in ((left, right), (right, left)):
             for receiver in receivers:
                 stack.enter_context(dropping(receiver, senders))
         yield
+
+
+def cut(ring, machines):
+    return _cut(ring, *_sides(ring))
 
 
 @contextmanager
@@ -101,30 +136,38 @@ def full_disk(ring, machines):
         yield
 
 
+def _set_clock(ring, machine, offset):
+    """A member and its worker have one clock."""
+    processes = ring.sharing(ring.host if machine == ring.worker else machine)
+    for process in processes:
+        ring.stop(process)
+    for process in processes:
+        ring.start(process, offset)
+
+
 @contextmanager
 def near_clocks(ring, machines):
     """Processes restart with clocks that are a few seconds off, and keep them."""
     for machine in ring.random.sample(machines, 2):
-        ring.stop(machine)
-        ring.start(machine, ring.random.choice((-1, 1)) * ring.random.uniform(2, NEAR_SECONDS))
+        _set_clock(
+            ring, machine, ring.random.choice((-1, 1)) * ring.random.uniform(2, NEAR_SECONDS)
+        )
     yield
 
 
 @contextmanager
 def far_clock(ring, machines):
-    """One process has a clock that is far off, for the time of the fault."""
+    """One machine has a clock that is far off, for the time of the fault."""
     machine = ring.random.choice(machines)
-    ring.stop(machine)
-    ring.start(machine, ring.random.choice((-1, 1)) * ring.random.uniform(*FAR_SECONDS))
+    _set_clock(ring, machine, ring.random.choice((-1, 1)) * ring.random.uniform(*FAR_SECONDS))
     yield
-    ring.stop(machine)
-    ring.start(machine)
+    _set_clock(ring, machine, 0.0)
 
 
 @contextmanager
 def lost_disk(ring, machines):
     machine = ring.random.choice(ring.members)
-    victims = (machine, ring.worker) if machine == ring.host else (machine,)
+    victims = ring.sharing(machine)
     for victim in victims:
         ring.kill(victim)
     ring.note(f"empty the disk of {machine.name}")
@@ -132,6 +175,67 @@ def lost_disk(ring, machines):
     for victim in victims:
         ring.start(victim)
     yield
+
+
+def _ended(ring, member):
+    return _down(ring, ring.sharing(member), ring.random.choice((ring.stop, ring.kill)))
+
+
+def _away(ring, member):
+    if ring.random.random() < 0.5:
+        return _ended(ring, member)
+    return _cut(ring, [member], [one for one in (*ring.members, ring.client) if one != member])
+
+
+@contextmanager
+def _damaged(ring, victim, harm):
+    """The victim loses writes that a second member has missed. These two are then a majority for
+    a while, because the third one, which has the writes, is away."""
+    behind, sound = ring.random.sample([one for one in ring.members if one != victim], 2)
+    ring.wait_until_ready()
+    with ExitStack() as late:
+        with ExitStack() as early:
+            early.enter_context(_away(ring, behind))
+            pass_time(ring.random.uniform(*BEHIND_SECONDS))
+            early.enter_context(_ended(ring, victim))
+            late.enter_context(_away(ring, sound))
+            ring.note(f"{victim.name}: {harm(victim.data_dir, ring.random)}")
+        ring.note(f"{victim.name} and {behind.name} are back")
+        pass_time(START_SECONDS)
+        yield
+    ring.wait_until_ready()
+
+
+def damaged_log(ring, machines):
+    return _damaged(ring, ring.random.choice(ring.members), damage.flip_log_bits)
+
+
+def shortened_log(ring, machines):
+    return _damaged(ring, ring.random.choice(ring.members), damage.shorten_log)
+
+
+def lost_log(ring, machines):
+    return _damaged(ring, ring.random.choice(ring.members), damage.delete_log)
+
+
+def damaged_table(ring, machines):
+    victim = ring.random.choice(ring.members)
+    if not damage.files(victim.data_dir, Kind.TABLE):
+        with _down(ring, ring.sharing(victim), ring.stop):
+            ring.note(f"{victim.name} restarts, which writes its first table")
+    return _damaged(ring, victim, damage.flip_table_bit)
+
+
+def older_copy(ring, machines):
+    victim = ring.random.choice(ring.members)
+    copy = victim.disk / "copy"
+    with ring.random.choice((_ended(ring, victim), _paused(ring, ring.sharing(victim)))):
+        pass_time(STOP_SECONDS)
+        ring.note(f"copy the directory of {victim.name}")
+        damage.copy_files(victim.data_dir, copy)
+    ring.wait_until_ready()
+    pass_time(IN_TOUCH_SECONDS)
+    return _damaged(ring, victim, partial(damage.put_back, copy))
 
 
 @contextmanager
@@ -164,4 +268,5 @@ def is_possible(fault, ring):
 WITHOUT_NAMESPACES = (restart, kill, pause)
 OVERLAPPING = (*WITHOUT_NAMESPACES, cut, one_way_cut, full_disk)
 """The faults that may happen during another one."""
-ALL = (*OVERLAPPING, near_clocks, far_clock, lost_disk, join, leave)
+DAMAGING = (damaged_log, shortened_log, lost_log, damaged_table, older_copy)
+ALL = (*OVERLAPPING, lone_worker, near_clocks, far_clock, lost_disk, join, leave, *DAMAGING)

@@ -2,7 +2,7 @@
 
 Each process appends to a file of its own, without a buffer: one line before a call, and one after
 it. So a process that is killed leaves the calls that were under way, with an unknown outcome. Times
-are those of ``CLOCK_MONOTONIC``, which all processes of a machine share.
+are those of ``perf_counter``, which all processes of a machine share.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class Recorder:
         self._origin = origin
 
     def now(self):
-        return time.monotonic() - self._origin
+        return time.perf_counter() - self._origin
 
     def begin(self, workload, key, action, argument):
         """Returns the number of the call, for ``end``."""
@@ -83,11 +83,45 @@ class Recorder:
     def end(self, number, outcome, result):
         self._write("end", number, self.now(), outcome, result)
 
+    def add(self, call):
+        """Record a call that has ended."""
+        number = next(self._numbers)
+        self._write(
+            "begin", number, call.workload, call.key, call.action, call.argument, call.begin
+        )
+        self._write("end", number, call.end, call.outcome, call.result)
+
     def close(self):
         self._file.close()
 
     def _write(self, *fields):
         self._file.write(json.dumps(fields).encode() + b"\n")
+
+
+class Repeats:
+    """A recorder for one read that is repeated. Of equal answers in a row, it keeps the first and
+    the last: those between them are right if these two are."""
+
+    def __init__(self, recorder):
+        self._recorder = recorder
+        self._answer = self._last = None
+
+    def begin(self, workload, key, action, argument):
+        return Call("", workload, key, action, argument, self._recorder.now())
+
+    def end(self, call, outcome, result):
+        call.end, call.outcome, call.result = self._recorder.now(), outcome, result
+        if (outcome, result) == self._answer:
+            self._last = call
+        else:
+            self.close()
+            self._answer = outcome, result
+            self._recorder.add(call)
+
+    def close(self):
+        if self._last is not None:
+            self._recorder.add(self._last)
+            self._last = None
 
 
 def load(folder: Path) -> list[Call]:

@@ -70,14 +70,14 @@ def obstacle():
     return None
 
 
-def in_namespaces(names):
+def in_namespaces(names, network="10.77.0"):
     """Machines on one bridge. The caller was started by ``UNSHARE``."""
     if os.getpid() != 1 or _run("ip", "-oneline", "address", "show"):
         raise RuntimeError("this process has no namespaces of its own: nothing was changed")
     # ``ip netns`` keeps its names in /run.
     _run("mount", "-t", "tmpfs", "nemesis", "/run")
     _run("ip", "link", "add", "name", "bridge0", "up", "type", "bridge")
-    return [_machine(name, f"10.77.0.{number}") for number, name in enumerate(names, start=1)]
+    return [_machine(name, f"{network}.{number}") for number, name in enumerate(names, start=1)]
 
 
 def _machine(name, host):

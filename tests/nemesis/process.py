@@ -11,6 +11,7 @@ import asyncio
 import json
 import logging
 import sys
+from collections import Counter
 from pathlib import Path
 from random import Random
 
@@ -110,9 +111,21 @@ class Application:
             await asyncio.to_thread(pass_time, self._random.uniform(0, 9 * BLOCK_SECONDS))
 
     async def _report(self):
+        reads, before = Counter(), None
         while isinstance(self._kv, dynamokv.AsyncNode):
-            status = self._kv.status()
-            say(id=self._kv.node_id, members=sorted(status["members"]), changes=status["changes"])
+            status, counters = self._kv.status(), self._kv.metrics()["counters"]
+            now = Counter(local=counters["local_reads"], other=counters["local_read_misses"])
+            # A shared member may be older than this process, or begin to count again.
+            reads, before = reads + (now - (now if before is None else before)), now
+            say(
+                id=self._kv.node_id,
+                members=sorted(status["members"]),
+                changes=status["changes"],
+                ready=status["ready"],
+                in_touch=all(it["state"] == "up" for it in status["members"].values()),
+                reads=reads,
+                why_no_leases=status["read_leases"]["why_not"],
+            )
             await asyncio.to_thread(pass_time, REPORT_SECONDS)
 
     async def _leave(self):

@@ -12,6 +12,7 @@ import subprocess
 import sys
 import threading
 import time
+from collections import Counter
 from pathlib import Path
 
 from tests.documents import clean_environment
@@ -28,6 +29,9 @@ THREAD_SHARE = 0.4
 
 SCRIPT_WORKLOADS = ("named counters", "quorum keys", "local copies")
 """Those with few calls at once."""
+
+PHASES = (0, 1 / 2, 1 / 4, 3 / 4, 1 / 8, 5 / 8)
+"""Of the machines' clocks. While that of the first runs fast, that of the second runs slow."""
 
 CLIENT_OPTIONS = {"request_timeout": 2.0}
 MEMBER_OPTIONS = {
@@ -48,11 +52,12 @@ class Stuck(Exception):
 class Process:
     """One life of an application on a machine. ``said`` has the latest of all that it reported."""
 
-    def __init__(self, machine, clock_offset, settings):
+    def __init__(self, machine, clock_offset, clock_phase, settings):
         self.name = settings["name"]
         self.clock_offset = clock_offset
         self.said = {}
-        command = [*machine.enter, sys.executable, "-m", "tests.nemesis.clock", str(clock_offset)]
+        clocks = map(str, (clock_offset, clock_phase))
+        command = [*machine.enter, sys.executable, "-m", "tests.nemesis.clock", *clocks]
         with Path(settings["folder"], f"{self.name}.log").open("wb") as log:
             self._child = subprocess.Popen(
                 command,
@@ -126,15 +131,30 @@ class Ring:
         self.random = random
         self._folder = folder
         self._workloads = workloads
-        self._origin = time.monotonic()
+        self._phases = {one.address: PHASES[at] for at, one in enumerate(machines)}
+        self._origin = time.perf_counter()
         self._lives = itertools.count(1)
 
     @property
     def machines(self):
         return [*self.members, self.worker, self.script, self.client]
 
+    def sharing(self, member):
+        """All that run on the machine of this member, and may have its directory open."""
+        return (member, self.worker) if member == self.host else (member,)
+
+    def reads(self):
+        """The ``local`` and the ``other`` reads that the members have counted while their present
+        processes ran. They include those of the worker and the clients."""
+        counts = (Counter(self.running[one].said.get("reads")) for one in self.members)
+        return sum(counts, Counter())
+
+    def why_no_leases(self):
+        """The reasons of those members that lack read leases."""
+        return filter(None, (self.running[one].said.get("why_no_leases") for one in self.members))
+
     def now(self):
-        return time.monotonic() - self._origin
+        return time.perf_counter() - self._origin
 
     def note(self, text):
         with (self._folder / "faults.log").open("a", encoding="utf-8") as log:
@@ -170,7 +190,9 @@ class Ring:
             "options": options,
         }
         self.note(f"start {settings['name']}, clock {clock_offset:+.1f} s")
-        self.running[machine] = Process(machine, clock_offset, settings)
+        self.running[machine] = Process(
+            machine, clock_offset, self._phases[machine.address], settings
+        )
 
     def kill(self, machine):
         self._check_processes()
@@ -214,6 +236,16 @@ class Ring:
             return all(said.get("members") == ids and not said["changes"] for said in reports)
 
         self.wait(settled, "the change of members is done")
+
+    def wait_until_ready(self):
+        """Each member is ready, and in touch with all others."""
+        reports = [self.running[machine].said for machine in self.members]
+        for said in reports:
+            said.pop("ready", None)  # Only a new report counts.
+        self.wait(
+            lambda: all(said.get("ready") and said["in_touch"] for said in reports),
+            "all members are ready",
+        )
 
     def _check_processes(self):
         for process in self.running.values():

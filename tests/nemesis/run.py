@@ -39,22 +39,21 @@ class Plan:
 
 def run(plan, machines, folder):
     """The last of the machines runs the client. History and logs are written to the folder."""
-    injected, stuck = Counter(), []
+    verdict = Verdict(Counter(), [])
     ring = Ring(machines, plan.members, folder, Random(plan.seed), plan.workloads)
     with closing(ring):
         try:
             ring.found()
-            _disturb(ring, plan, injected)
+            _disturb(ring, plan, verdict)
             _finish(ring, folder)
         except Stuck as error:
-            stuck.append(f"at {ring.now():.1f} s: {error}")
-    verdict = Verdict(injected, stuck)
+            verdict.problems.append(f"at {ring.now():.1f} s: {error}")
     workloads = [WORKLOADS[name] for name in plan.workloads]
     verdict.judge(history.load(folder), workloads, plan.seconds)
     return verdict
 
 
-def _disturb(ring, plan, injected):
+def _disturb(ring, plan, verdict):
     """Faults are drawn like cards, so that each kind comes once before any comes again."""
     deck, rounds, end = [], 0, ring.now() + plan.seconds
     pass_time(plan.calm_seconds[0])
@@ -64,7 +63,8 @@ def _disturb(ring, plan, injected):
         deck = deck or ring.random.sample(plan.faults, len(plan.faults))
         fault = deck.pop()
         if faults.is_possible(fault, ring):
-            _round(ring, plan, fault, injected)
+            _round(ring, plan, fault, verdict.injected)
+            _calm(ring, plan, verdict)
             rounds += 1
 
 
@@ -82,14 +82,23 @@ def _round(ring, plan, fault, injected):
         # The second fault leaves alone the processes that the first one has ended or started.
         machines = [one for one in ring.machines if ring.running.get(one, 0) is before.get(one)]
         # A paused process could not be stopped in good order.
-        others = [one for one in others if (fault, one) != (faults.pause, faults.restart)]
+        if fault in (faults.pause, faults.lone_worker):
+            others = [one for one in others if one is not faults.restart]
         if ring.random.random() < OVERLAP_SHARE and others and len(machines) > 1:
             inject(ring.random.choice(others), machines)
         ring.note("repair")
     ring.wait_for_stage("working", ring.machines)
     ring.wait_until_settled()
+
+
+def _calm(ring, plan, verdict):
     ring.note("calm")
+    before = ring.reads()
     pass_time(ring.random.uniform(*plan.calm_seconds))
+    reads = ring.reads() - before
+    ring.note(f"{reads['local']} of {reads.total()} reads were local")
+    verdict.reads += reads
+    verdict.why_no_leases.update(ring.why_no_leases())
 
 
 def _finish(ring, folder):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from dataclasses import replace
+from functools import partial
 from random import Random
 
 import pytest
@@ -12,10 +13,13 @@ import pytest
 import dynamokv
 from tests.nemesis import history
 from tests.nemesis.caller import outcome_of
-from tests.nemesis.history import Call, Outcome, Recorder
+from tests.nemesis.clock import gain
+from tests.nemesis.history import Call, Outcome, Recorder, Repeats
 from tests.nemesis.verdict import Verdict
 from tests.nemesis.workloads import WORKLOADS
+from tests.nemesis.workloads.locks import TTL_SECONDS
 from tests.nemesis.workloads.watches import QUIET_LOOKS
+from tests.simulation import linearizability
 
 REFUSED, UNKNOWN = Outcome.REFUSED, Outcome.UNKNOWN
 
@@ -107,6 +111,35 @@ REGISTERS = {
 @pytest.mark.parametrize(("calls", "expected"), REGISTERS.values(), ids=REGISTERS)
 def test_register_history_is_judged(calls, expected):
     assert_found("registers", calls, expected)
+
+
+@pytest.mark.parametrize("name", ["stale read", "read goes back"])
+def test_old_value_is_found_among_too_many_orders_to_try(name, monkeypatch):
+    monkeypatch.setattr(linearizability, "STATES_MAX", 0)
+    assert_found("hot registers", REGISTERS[name][0], "older value")
+    assert_found("hot registers", [A, read(2, 3, None)], "older value")
+
+
+def test_register_that_applies_each_call_at_some_moment_passes():
+    for seed in range(50):
+        random, calls, value = Random(seed), [], None
+        for moment in range(30):
+            begin, end = moment - random.uniform(0, 2), moment + random.uniform(0, 2)
+            kind = random.choice(("read", "read", "read", "put", "unknown", "swap", "delete"))
+            if kind == "read":
+                calls.append(read(begin, end, value))
+            elif kind == "delete":
+                calls.append(call(begin, end, "delete", None, value is not None))
+                value = None
+            else:
+                old, value, result = value, str(moment), UNKNOWN if kind == "unknown" else True
+                write = (
+                    partial(swap, old=old, new=value)
+                    if kind == "swap"
+                    else partial(put, value=value)
+                )
+                calls.append(write(begin, end, result=result))
+        assert not found("hot registers", calls), seed
 
 
 def write(begin, end, value, result=None):
@@ -385,3 +418,22 @@ def test_call_of_a_killed_process_has_an_unknown_outcome(tmp_path):
     first, second = history.load(tmp_path)
     assert (first.process, first.outcome, first.result) == ("m1.1", Outcome.OK, 1)
     assert (second.outcome, second.end) == (UNKNOWN, math.inf)
+
+
+def test_first_and_last_of_equal_answers_are_recorded(tmp_path):
+    recorder = Recorder(tmp_path, "m1.1", origin=0.0)
+    repeats = Repeats(recorder)
+    for number, value in enumerate("aaaabccc"):
+        repeats.end(repeats.begin("hot keys", "key", "read", number), Outcome.OK, value)
+    repeats.close()
+    recorder.close()
+    kept = [(one.argument, one.result) for one in history.load(tmp_path)]
+    assert kept == [(0, "a"), (3, "a"), (4, "b"), (5, "c"), (7, "c")]
+
+
+def test_clock_rates_differ_for_a_lease_and_agree_for_a_lock():
+    def measured(seconds, phase):
+        return seconds + gain(100.2 + seconds, phase) - gain(100.2, phase)
+
+    assert measured(0.6, phase=0) / measured(0.6, phase=0.5) == pytest.approx(1.1)
+    assert measured(TTL_SECONDS, phase=0) == pytest.approx(measured(TTL_SECONDS, phase=0.5))

@@ -51,9 +51,9 @@ def test_cuts_and_full_disks_take_effect_and_are_repaired():
 def test_clock_offset_reaches_the_store(tmp_path):
     code = """
 import time
-from tests.nemesis.clock import set_offset
+from tests.nemesis.clock import set_clocks
 before = time.time()
-set_offset(86_400)
+set_clocks(86_400, phase=0)
 from dynamokv.runtime import clocks
 print(round((clocks.time_ns() / 1e9 - before) / 86_400))
 """

@@ -34,11 +34,20 @@ class BadKey(NamedTuple):
 
 
 class Verdict:
-    """``injected`` counts the faults; ``problems`` are the findings that belong to no key."""
+    """The outcome of one run.
+
+    Attributes:
+        injected: counts the faults.
+        problems: the findings that belong to no key.
+        reads: counts the ``local`` and the ``other`` reads between faults.
+        why_no_leases: counts the reasons of members that lacked read leases when a fault began.
+    """
 
     def __init__(self, injected, problems):
         self.injected = injected
         self.problems = problems
+        self.reads = Counter()
+        self.why_no_leases = Counter()
         self.counts = {}
         self.bad_keys = []
 
@@ -65,6 +74,12 @@ class Verdict:
     def summary(self):
         lines = [f"faults: {_listed(self.injected)}"]
         lines += (f"{name}: {_listed(counts)}" for name, counts in self.counts.items())
+        if total := self.reads.total():
+            local = self.reads["local"]
+            lines.append(
+                f"between faults, {local:,} of {total:,} reads were local: {local / total:.0%}"
+            )
+            lines += (f"  {n:,} times: {why}" for why, n in self.why_no_leases.most_common())
         lines += self.problems
         for name, bad_keys in grouped(self.bad_keys, lambda bad: bad.workload).items():
             first = bad_keys[0].moment

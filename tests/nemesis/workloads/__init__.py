@@ -3,6 +3,7 @@
 from tests.nemesis.workloads.channels import Channels
 from tests.nemesis.workloads.copies import LocalCopies
 from tests.nemesis.workloads.counters import Counters, NamedCounters
+from tests.nemesis.workloads.hot_keys import HotKeys, HotRegisters, HotSets
 from tests.nemesis.workloads.locks import Elections, Locks
 from tests.nemesis.workloads.quorum_keys import QuorumKeys, QuorumSets
 from tests.nemesis.workloads.registers import Registers
@@ -24,5 +25,8 @@ WORKLOADS = {
         LocalCopies(),
         Channels(),
         Sets(),
+        HotKeys(),
+        HotRegisters(),
+        HotSets(),
     )
 }

@@ -8,6 +8,7 @@ import asyncio
 from typing import ClassVar
 
 from tests.nemesis.caller import FAILED
+from tests.nemesis.clock import RATE_RATIO
 from tests.nemesis.history import grouped
 from tests.nemesis.workloads.states import Writes, change
 from tests.nemesis.workloads.workload import Finding, Workload
@@ -15,6 +16,8 @@ from tests.nemesis.workloads.workload import Finding, Workload
 KEYS = 6
 MAX_STALE_SECONDS = 0.5
 """Shorter than every fault."""
+STALE_SECONDS = MAX_STALE_SECONDS * RATE_RATIO
+"""The same in true time, because ``max_stale`` is measured by clocks whose rates are wrong."""
 WRITE_SHARE = 0.1
 
 
@@ -51,7 +54,7 @@ class LocalCopies(Workload):
                 yield from findings
                 continue
             for write, text in (
-                (writes.last_before(get.begin - MAX_STALE_SECONDS), "is older than max_stale"),
+                (writes.last_before(get.begin - STALE_SECONDS), "is older than max_stale"),
                 (own_writes[get.process].last_before(get.begin), "misses a write of its process"),
             ):
                 if writes.is_before(state, get, write):

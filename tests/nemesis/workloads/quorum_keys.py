@@ -13,7 +13,6 @@ from tests.nemesis.caller import FAILED
 from tests.nemesis.history import with_earlier
 from tests.nemesis.workloads.workload import Finding, Workload
 
-KEYS = 24
 BURST_MAX = 4
 
 
@@ -21,12 +20,13 @@ class QuorumKeys(Workload):
     """Plain puts: each replaces all that was acknowledged before it."""
 
     name = "quorum keys"
+    keys = 24
     tasks = 1
     rest_seconds = 0.15
     needed: ClassVar = {"writes": 60, "reads": 60}
 
     async def turn(self, caller):
-        key, size = caller.key(among=KEYS), caller.random.randint(1, BURST_MAX)
+        key, size = caller.key(among=self.keys), caller.random.randint(1, BURST_MAX)
         actions = caller.random.choices((self.read, self._write), k=size)
         await asyncio.gather(*(action(caller, key) for action in actions))
 

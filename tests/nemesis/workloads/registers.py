@@ -1,13 +1,15 @@
 """Registers: one order of the calls of an atomic key explains all of their answers.
 
-Each write has a value of its own, so a value names the version that was read with it. Two common
+Each write has a value of its own, so a value names the version that was read with it. Three common
 faults are looked for directly, because a history may have too many orders to try them all.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from functools import partial
+from itertools import combinations
 from typing import ClassVar
 
 from dynamokv.testing.simulation.schedule import SECOND
@@ -16,17 +18,17 @@ from tests.nemesis.history import grouped
 from tests.nemesis.workloads.workload import Finding, Workload
 from tests.simulation import linearizability
 
-KEYS = 32
 BURST_MAX = 6
 
 
 class Registers(Workload):
     name = "registers"
+    keys = 32
     rest_seconds = 0.3
     needed: ClassVar = {"keys in order": 10, "swaps won": 20, "swaps lost": 20}
 
     async def turn(self, caller):
-        key, size = caller.key(among=KEYS), caller.random.randint(1, BURST_MAX)
+        key, size = caller.key(among=self.keys), caller.random.randint(1, BURST_MAX)
         if caller.random.random() < 0.5:
             await self._race(caller, key, size)
         else:
@@ -68,7 +70,9 @@ class Registers(Workload):
         won = [call for call in swaps if call.result]
         counts["swaps won"] += len(won)
         counts["swaps lost"] += len(swaps) - len(won)
-        if findings := [*_won_twice(won), *_never_written(calls)]:
+        counts["writes"] += len(won) + sum(call.action == "put" and call.ok for call in calls)
+        counts["reads"] += sum(call.action == "read" and call.ok for call in calls)
+        if findings := [*_won_twice(won), *_never_written(calls), *_gone_back(calls)]:
             yield from findings
             return
         try:
@@ -100,6 +104,30 @@ def _never_written(calls):
                 yield Finding("a value was read that no call wrote", (call,))
             elif write.refused or write.result is False:
                 yield Finding("a write that was said not to be applied was read", (write, call))
+
+
+def _gone_back(calls):
+    """In any order, the write of a value and its reads stand together. So of two values, it cannot
+    be that each has a call that ended before a call of the other one began (Gibbons and Korach,
+    1997). Deletes all write the same, so their reads are left out."""
+    answered = [call for call in calls if call.ok and call.result is not False]
+    deleted = min((call.begin for call in calls if call.action == "delete"), default=math.inf)
+    by_value = grouped(
+        (call for call in answered if call.action != "delete"),
+        lambda call: call.result[0] if call.action == "read" else _written(call),
+    )
+    missing = [read for read in by_value.pop(None, ()) if read.end < deleted]
+    spans = [
+        (min(own, key=lambda call: call.end), max(own, key=lambda call: call.begin))
+        for own in by_value.values()
+    ]
+    text = "no order explains that an older value was read after a newer one"
+    for (first, last), (other_first, other_last) in combinations(spans, 2):
+        if first.end < other_last.begin and other_first.end < last.begin:
+            yield Finding(text, (first, other_first, other_last, last))
+    for first, _ in spans:
+        if missing and first.end < missing[-1].begin:
+            yield Finding(text, (first, missing[-1]))
 
 
 def _has_an_order(calls):

@@ -11,19 +11,19 @@ from tests.nemesis.caller import FAILED
 from tests.nemesis.history import grouped
 from tests.nemesis.workloads.workload import Finding, Workload
 
-KEYS = 8
 BURST_MAX = 3
 
 
 class Sets(Workload):
     name = "sets"
+    keys = 8
     tasks = 1
     rest_seconds = 0.3
     needed: ClassVar = {"adds": 30, "discards": 10, "reads": 30}
 
     async def turn(self, caller):
         """Add new items, and discard or add again some that a read has shown."""
-        key = caller.key(among=KEYS)
+        key = caller.key(among=self.keys)
         if (items := await self.read(caller, key)) is FAILED:
             items = []
         changes = []
