@@ -13,10 +13,11 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-from benchmarks.harness import report
+from benchmarks.harness import against, report, stores
 from benchmarks.harness.figures import Results, Row
 from benchmarks.harness.machine import OtherProcesses
 from benchmarks.workloads import DEFAULT, WORKLOADS
+from dynamokv import ConfigError
 
 LATEST: Final = Path(__file__).parent / "results" / "latest.json"
 
@@ -43,8 +44,14 @@ def main(given: Sequence[str]) -> int:
     rows: list[Row] = []
     notes: list[str] = []
     for workload in workloads:
+        counts = _counts(workload, options)
+        if options.against:
+            ratios, remarks = against.compare(workload, counts, options.against)
+            rows += ratios
+            notes += remarks
+            continue
         results = Results(workload.FIGURES, workload.TARGETS)
-        asyncio.run(workload.measure(_counts(workload, options), results))
+        asyncio.run(workload.measure(counts, results))
         rows += results.rows()
         notes += results.notes
         document |= results.details
@@ -81,6 +88,8 @@ def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namesp
     add("what", nargs="?", choices=("all", *WORKLOADS), metavar="WORKLOAD")
     add("--check", action="store_true", help="exit with status 1 if a target is missed")
     add("--output", type=Path, default=LATEST, metavar="PATH", help="where the JSON is written")
+    compare = "run alternately with and without this setting of the members, and print the ratios"
+    add("--against", action="append", type=_setting, metavar="NAME=VALUE", help=compare)
     size: dict[str, Any] = {"dest": "size", "action": "store_const"}
     add_exclusive("--quick", const="QUICK", help="only check that it works, in seconds", **size)
     if hasattr(workload, "SHORT"):
@@ -99,7 +108,22 @@ def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namesp
             elif isinstance(value, tuple) and {type(item) for item in value} == {str}:
                 some = f"only some of: {', '.join(value)}"
                 counts.add_argument(option, nargs="+", choices=value, metavar="NAME", help=some)
-    return parser.parse_args(given)
+    options = parser.parse_args(given)
+    if options.against and options.write_docs:
+        parser.error("--against measures ratios, which --write-docs has no place for")
+    return options
+
+
+def _setting(text: str) -> str:
+    """Refuse a wrong setting before the first run."""
+    name, _, value = text.partition("=")
+    if not value or text.split() != [text]:
+        raise argparse.ArgumentTypeError(f"write NAME=VALUE without blanks, not {text!r}")
+    try:
+        stores.node_config({name: value})
+    except (ConfigError, TypeError) as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+    return text
 
 
 def _counts(workload: ModuleType, options: argparse.Namespace) -> Any:

@@ -92,10 +92,12 @@ def merged(parts: Iterable[Outcomes]) -> Outcomes:
 
 
 class Load:
-    """Makes each kind of call in turn, with a random key out of ``among``."""
+    """Makes each kind of call in turn, or those of ``mix``, with a random key out of ``among``."""
 
-    def __init__(self, calls: Mapping[str, Call], among: int = len(KEYS)) -> None:
-        self._turns = itertools.cycle(calls.items())
+    def __init__(
+        self, calls: Mapping[str, Call], among: int = len(KEYS), mix: Iterable[str] = ()
+    ) -> None:
+        self._turns = itertools.cycle([(kind, calls[kind]) for kind in mix or calls])
         self._among = among
         self._outcomes = Outcomes()
         self._phase_began = perf_counter()

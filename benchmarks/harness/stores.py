@@ -21,6 +21,9 @@ from dynamokv.limits import PARTITIONS_DEFAULT
 PARTITIONS_VARIABLE: Final = "BENCHMARK_PARTITIONS"
 """Environment variable with the partitions of all rings. Tests set few, to start rings faster."""
 
+SETTINGS_VARIABLE: Final = "BENCHMARK_SETTINGS"
+"""Environment variable with settings of all members, as in ``a=1 b=2``. ``--against`` sets it."""
+
 
 @dataclass(frozen=True, slots=True)
 class Store:
@@ -37,10 +40,15 @@ class Store:
     handle: Any = None
 
 
+def common_settings() -> dict[str, Any]:
+    """The settings that the environment gives to the members of all workloads."""
+    given = dict(word.split("=", 1) for word in os.environ.get(SETTINGS_VARIABLE, "").split())
+    return {"partitions": int(os.environ.get(PARTITIONS_VARIABLE, PARTITIONS_DEFAULT)), **given}
+
+
 def node_config(settings: Mapping[str, Any]) -> NodeConfig:
     """A complete configuration, so that ``DYNAMOKV_*`` variables do not change a benchmark."""
-    partitions = int(os.environ.get(PARTITIONS_VARIABLE, PARTITIONS_DEFAULT))
-    defaults = {"address": "127.0.0.1:0", "durability": "os", "partitions": partitions}
+    defaults = {"address": "127.0.0.1:0", "durability": "os", **common_settings()}
     return NodeConfig(**{**defaults, **settings})
 
 
@@ -81,6 +89,7 @@ def store_of(handle: AsyncNode | DistributedKVStore) -> Store:
         "put.batch": put_batch,
         "put.large": lambda _: handle.put(LARGE_KEY, LARGE),
         "get.large": lambda _: handle.get(LARGE_KEY),
+        "atomic.get": atomic.get,
         "atomic.put": lambda key: atomic.put(key, VALUE),
     }
     return Store(named, handle=handle)

@@ -10,7 +10,7 @@ from benchmarks.harness.calls import VALUE
 from dynamokv.causality.hlc import HybridClock, time_at
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
-from dynamokv.ports import Clock, Reader
+from dynamokv.ports import Clock, CopyTable, Reader, Staged
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.node import Node
 from dynamokv.protocol.node_state import NodeState
@@ -120,6 +120,7 @@ class Rows:
         return ()
 
     can_stream = False
+    on_stage: Callable[[Staged], None] | None = None
 
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
         return None
@@ -129,19 +130,26 @@ class Rows:
 
 
 def node(
-    number: int, store: Reader | None = None, clock: Clock | None = None
+    number: int,
+    store: Reader | None = None,
+    clock: Clock | None = None,
+    *,
+    table: CopyTable | None = None,
+    read_lease: float = 0.0,
 ) -> tuple[Node, bytes]:
     """A ready, connected member of a ring of three, and the row key of ``NAME``. Without a
     ``store``, that row holds ``PLAIN``."""
     ring, clock, rows = topology(NODES), clock or SystemClock(), Rows()
+    address = ring.members[number].address
     state = NodeState(
         node_id=NODES[number],
         actor=ACTORS[number],
-        settings=Settings(address=ring.members[number].address),
+        settings=Settings(address=address, has_witnesses=False, read_lease=read_lease),
         reader=rows if store is None else store,
         clock=clock,
         rng=SystemRng(),
         hybrid=HybridClock(last=EARLIER, drift_max_ms=CLOCK_DRIFT_MAX_MS),
+        table=table,
     )
     core = Node(state, ring)
     core.start()

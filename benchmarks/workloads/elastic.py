@@ -107,6 +107,8 @@ async def _change_members(
 
     async def end_phase(name: str, after: float = 0.0) -> None:
         phases[name] = await client.run(Load.end_phase, after)
+        while not phases[name].calls:  # A change may take less time than lies between two calls.
+            phases[name] = merged((phases[name], await client.run(Load.end_phase, 1 / rate)))
         progress(f"{name.replace('_', ' ')}: {phases[name].seconds:.1f} s")
 
     await client.run(Load.start_open_loop, rate)

@@ -40,6 +40,9 @@ from dynamokv.wire import keys as row_keys
 MEMORY_SECONDS: Final = 0.5
 """Interval between two readings of the memory. Each takes some milliseconds of a core."""
 
+RATE_MIN: Final = 20.0
+"""Calls per second. Every phase has some, however low the peak was."""
+
 POLL_SECONDS: Final = 0.01
 REDIS_BATCH: Final = 1000
 LOWEST_PRIORITY: Final = 19
@@ -129,7 +132,7 @@ async def _join_loaded(ring: Cluster, counts: Counts, idle: float, results: Resu
     progress("calling four members")
     client = await ring.spawn(_client, ring.seeds, counts.keys)
     await background.wait_until_done(ring)
-    offered = counts.share * await client.run(Load.saturate, counts.finding)
+    offered = max(RATE_MIN, counts.share * await client.run(Load.saturate, counts.finding))
     steady = await client.run(Load.offer, offered, counts.steady)
     neighbour = await ring.spawn(contextlib.nullcontext, LOWEST_PRIORITY)
     crowded, _ = await asyncio.gather(

@@ -7,6 +7,9 @@ highest rate down, until each has held the limits without a failed call.
 
 From 2,000 calls per second on, each turn of the ring is long enough for a flush. Redis waits until
 the ring's background work has ended. Without Redis, the report has only the ring's figures.
+
+With --mostly-reads, 95 % of the calls are gets, and each member has read every key before. The rate
+rises in small steps, with short turns, until each store has missed the limits twice in a row.
 """
 
 from __future__ import annotations
@@ -18,10 +21,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from benchmarks.harness import background, page, stores
+from benchmarks.harness import background, calls, page, stores
 from benchmarks.harness.calls import CALLERS, Call
 from benchmarks.harness.child import Child
-from benchmarks.harness.cluster import cluster
+from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress
 from benchmarks.harness.load import Load, Outcomes, merged
 from benchmarks.harness.report import shown
@@ -34,6 +37,9 @@ RATES: Final = (8000, 4000, 2000, 1000, 500)
 FLUSHING_RATE_MIN: Final = 2000
 """Below this rate, a turn would need over a minute to see a flush."""
 
+RISING_RATES: Final = tuple(round(1000 * 2 ** (step / 2)) for step in range(15))
+MOSTLY_READS: Final = ("put", *["get"] * 19)
+
 P99_MS_MAX: Final = {"get": 10.0, "put": 50.0}
 SIDES: Final = {"ours": "dynamokv", "theirs": "Redis"}
 PARTS: Final = {
@@ -43,6 +49,7 @@ PARTS: Final = {
     "failed": ("failed", "calls"),
 }
 HELD: Final = "highest rate with p99 under 10 ms for gets and 50 ms for puts (0: none)"
+READS: Final = f"95 % gets: {HELD}"
 
 FIGURES: Final = {
     f"latency.{rate}.{name}": Figure(f"{rate:,} calls per second", label, unit)
@@ -56,7 +63,14 @@ FIGURES: Final = {
         *((name, f"{label} of each member", "times") for name, label in background.JOBS.items()),
     )
 } | {f"latency.held.{side}": Figure(HELD, store, "ops/s") for side, store in SIDES.items()}
-TARGETS: Final = {"latency.held.ours": Target("a mostly idle ring has no queues", at_least=1000)}
+FIGURES.update(
+    {f"latency.reads.{side}": Figure(READS, store, "ops/s") for side, store in SIDES.items()}
+    | {"latency.reads.ratio": Figure(READS, "dynamokv / Redis", "x")}
+)
+TARGETS: Final = {
+    "latency.held.ours": Target("a mostly idle ring has no queues", at_least=1000),
+    "latency.reads.ratio": Target("most reads send no message", at_least=1.0),
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +80,7 @@ class Counts:
     calls: in a turn of the ring. Half of them are puts, and a memtable takes 26,000 rows.
     seconds: a turn of the ring below 2,000 calls per second.
     redis_seconds: a turn of Redis.
+    step_seconds, steps: with --mostly-reads, a turn of either store, and the most rates to try.
     """
 
     keys: int = 100_000
@@ -76,6 +91,9 @@ class Counts:
     redis_seconds: float = 3.0
     memtable_bytes: int = 32 * MiB
     members: int = 3
+    mostly_reads: bool = False
+    step_seconds: float = 1.5
+    steps: int = len(RISING_RATES)
 
 
 FULL: Final = Counts()
@@ -90,6 +108,8 @@ QUICK: Final = Counts(
     redis_seconds=0.2,
     memtable_bytes=64 * KiB,
     members=1,
+    step_seconds=0.1,
+    steps=2,
 )
 
 
@@ -101,26 +121,62 @@ async def measure(counts: Counts, results: Results) -> None:
         redis = await peers.redis_callers(ring, results, counts.keys, processes=len(members))
         for caller in redis:
             await caller.run(stores.throughput, "get", 4 * CALLERS)  # opens its connections
-        held = dict.fromkeys(SIDES if redis else ["ours"], 0)
-        for rate in (rate for rate in RATES if counts.lowest <= rate <= counts.highest):
-            progress(f"{rate:,} calls per second")
-            turns = {}
-            await background.wait_until_done(ring)
-            if redis:
-                turns["theirs"] = await _offer(redis, rate, counts.redis_seconds, counts.keys)
-            seconds = counts.calls / rate if rate >= FLUSHING_RATE_MIN else counts.seconds
-            async with background.counted(ring) as done:
-                turns["ours"] = await _offer(members, rate, seconds, counts.keys)
-            for name, count in done.items():
-                results.add(f"latency.{rate}.{name}", count)
-            for side, outcomes in turns.items():
-                _report(f"latency.{rate}.{side}", outcomes, results)
-                if holds(outcomes):
-                    held[side] = max(held[side], rate)
-            if all(held.values()):
-                break
+        search = _rise if counts.mostly_reads else _descend
+        await search(ring, redis, counts, results)
+
+
+async def _descend(ring: Cluster, redis: list[Child], counts: Counts, results: Results) -> None:
+    members = list(ring.members.values())
+    held = dict.fromkeys(SIDES if redis else ["ours"], 0)
+    for rate in (rate for rate in RATES if counts.lowest <= rate <= counts.highest):
+        progress(f"{rate:,} calls per second")
+        turns = {}
+        await background.wait_until_done(ring)
+        if redis:
+            turns["theirs"] = await _offer(redis, rate, counts.redis_seconds, counts.keys)
+        seconds = counts.calls / rate if rate >= FLUSHING_RATE_MIN else counts.seconds
+        async with background.counted(ring) as done:
+            turns["ours"] = await _offer(members, rate, seconds, counts.keys)
+        for name, count in done.items():
+            results.add(f"latency.{rate}.{name}", count)
+        for side, outcomes in turns.items():
+            _report(f"latency.{rate}.{side}", outcomes, results)
+            if holds(outcomes):
+                held[side] = max(held[side], rate)
+        if all(held.values()):
+            break
     for side, rate in held.items():
         results.add(f"latency.held.{side}", rate)
+
+
+async def _rise(ring: Cluster, redis: list[Child], counts: Counts, results: Results) -> None:
+    sides = {"ours": list(ring.members.values())} | ({"theirs": redis} if redis else {})
+    progress("reading every key")
+    await asyncio.gather(*(member.run(_read_all, counts.keys) for member in sides["ours"]))
+    held, misses = dict.fromkeys(sides, 0), dict.fromkeys(sides, 0)
+    for rate in RISING_RATES[: counts.steps]:
+        for side in [side for side in sides if misses[side] < 2]:
+            await background.wait_until_done(ring)
+            outcomes = await _offer(
+                sides[side], rate, counts.step_seconds, counts.keys, MOSTLY_READS
+            )
+            p99 = (
+                f"{call} p99 {shown(outcomes.percentile_ms(0.99, call))} ms" for call in P99_MS_MAX
+            )
+            progress(f"{rate:,} calls per second: {SIDES[side]}: {', '.join(p99)}")
+            results.notes += [f"latency.{rate}.{side}: {line}" for line in outcomes.error_lines()]
+            if holds(outcomes):
+                held[side], misses[side] = rate, 0
+            else:
+                misses[side] += 1
+    for side, rate in held.items():
+        results.add(f"latency.reads.{side}", rate)
+    if held.get("theirs"):
+        results.add("latency.reads.ratio", held["ours"] / held["theirs"])
+
+
+async def _read_all(store: stores.Store, keys: int) -> None:
+    await calls.throughput(store.calls["get"], calls.names(keys))
 
 
 def holds(outcomes: Outcomes) -> bool:
@@ -138,12 +194,16 @@ def _report(prefix: str, outcomes: Outcomes, results: Results) -> None:
     results.notes += [f"{prefix}: {line}" for line in outcomes.error_lines()]
 
 
-async def _offer(callers: Sequence[Child], rate: int, seconds: float, among: int) -> Outcomes:
-    jobs = (one.run(_open_loop, rate / len(callers), seconds, among) for one in callers)
+async def _offer(
+    callers: Sequence[Child], rate: int, seconds: float, among: int, mix: Sequence[str] = ()
+) -> Outcomes:
+    jobs = (one.run(_open_loop, rate / len(callers), seconds, among, mix) for one in callers)
     return merged(await asyncio.gather(*jobs))
 
 
-async def _open_loop(store: stores.Store, rate: float, seconds: float, among: int) -> Outcomes:
+async def _open_loop(
+    store: stores.Store, rate: float, seconds: float, among: int, mix: Sequence[str]
+) -> Outcomes:
     """Calls beyond ``CALLERS`` wait, and the wait counts. Otherwise redis.asyncio would open a
     connection for each of them after a short pause, and never catch up."""
     places = asyncio.Semaphore(CALLERS)
@@ -152,7 +212,7 @@ async def _open_loop(store: stores.Store, rate: float, seconds: float, among: in
         async with places:
             await call(key)
 
-    load = Load({call: partial(limited, store.calls[call]) for call in P99_MS_MAX}, among)
+    load = Load({call: partial(limited, store.calls[call]) for call in P99_MS_MAX}, among, mix)
     return await load.offer(rate, seconds)
 
 

@@ -1,8 +1,9 @@
 """A joining member is killed repeatedly while it copies its share, and must resume each time.
 
-The newcomer is restarted on the same data directory until its copy is complete. If a start began
-the copy again, all starts together would copy more rows than the ring has. The exit status is 1
-if that happens, or if the newcomer does not end up with every row.
+The newcomer is killed whenever it has copied a fixed amount, and restarted on the same data
+directory until its copy is complete. If a start began the copy again, all starts together would
+copy more rows than the ring has. The exit status is 1 if that happens, or if the newcomer does not
+end up with every row.
 """
 
 from __future__ import annotations
@@ -18,16 +19,16 @@ from unittest import mock
 from benchmarks.harness import calls, stores
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
-from dynamokv import AsyncNode, Consistency, JoinTimeout
+from dynamokv import AsyncNode, Consistency
 from dynamokv.limits import KiB, MiB
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.startup import member as opening
 from dynamokv.runtime.startup.readiness import arrived
 
 VALUE: Final = (calls.VALUE * 66)[: 64 * KiB]
-POLL_SECONDS: Final = 0.1
-FRUITLESS_MAX: Final = 5
-"""The run ends after this many consecutive starts that copy nothing."""
+POLL_SECONDS: Final = 0.05
+COPIES_MAX: Final = 2
+"""The run ends once all starts together have copied the ring's rows this many times."""
 
 GROUP: Final = "a newcomer is killed and restarted until it has copied a member's rows of 64 KiB"
 FIGURES: Final = {
@@ -48,14 +49,21 @@ TARGETS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
-    """The ring holds `mebibytes` of values. Each start is killed after `timeout` seconds."""
+    """
+    mebibytes: the values in the ring.
+    step: a start is killed once it has copied this many MiB.
+    rate: the most MiB that it copies in a second, so that the kill comes before the copy's end.
+    timeout: the run fails if a start takes more seconds than this.
+    """
 
     mebibytes: int = 1024
-    timeout: float = 5.0
+    step: int = 200
+    rate: int = 200
+    timeout: float = 60.0
 
 
 FULL: Final = Counts()
-QUICK: Final = Counts(mebibytes=24, timeout=1.0)
+QUICK: Final = Counts(mebibytes=24, step=13, rate=16)
 
 
 async def measure(counts: Counts, results: Results) -> None:
@@ -65,8 +73,8 @@ async def measure(counts: Counts, results: Results) -> None:
     async with cluster(1) as ring:
         progress(f"writing {len(names):,} values")
         await calls.put_all(await ring.client_here(), ((name, VALUE) for name in names), 16)
-        while missing is None and copied[-FRUITLESS_MAX:] != [0] * FRUITLESS_MAX:
-            fetched, missing = await _one_start(ring, counts.timeout, names, results)
+        while missing is None and sum(copied) < COPIES_MAX * len(names):
+            fetched, missing = await _one_start(ring, counts, names, results)
             counters = await ring.members["a"].run(stores.counters)
             before, pushed = pushed, counters["repaired_by_exchange_pushed"]
             copied.append(fetched + pushed - before)
@@ -79,15 +87,17 @@ async def measure(counts: Counts, results: Results) -> None:
 
 
 async def _one_start(
-    ring: Cluster, timeout: float, names: list[str], results: Results
+    ring: Cluster, counts: Counts, names: list[str], results: Results
 ) -> tuple[int, int | None]:
-    """Return the rows that the start fetched, and the rows still missing if its copy completed."""
-    child = await ring.spawn(_joining, ring.settings("newcomer"), timeout)
-    deadline, complete = time.perf_counter() + timeout, False
-    while not complete and time.perf_counter() < deadline:
-        await asyncio.sleep(POLL_SECONDS)
-        fetched, joined, complete = await child.run(Newcomer.state)
-    missing = await child.run(Newcomer.missing, names) if complete else None
+    """Return the rows that the start fetched, and the rows still missing if it is the last."""
+    settings = ring.settings("newcomer") | {"background_bytes_per_second": counts.rate * MiB}
+    child = await ring.spawn(_joining, settings, counts.timeout)
+    step, fetched, complete = counts.step * MiB // len(VALUE), 0, False
+    async with asyncio.timeout(counts.timeout):
+        while fetched < step and not complete:
+            await asyncio.sleep(POLL_SECONDS)
+            fetched, joined, complete = await child.run(Newcomer.state)
+    missing = await child.run(Newcomer.missing, names) if fetched < step else None
     await child.kill()
     if joined is not None:
         results.add("newcomer.join", joined)
@@ -113,12 +123,11 @@ class Newcomer:
         get, one = self._node.get, Consistency.ONE
         return sum([await get(name, consistency=one) is None for name in names])
 
-    async def _join(self) -> float | None:
+    async def _join(self) -> float:
         began = time.perf_counter()
-        with mock.patch.object(opening, "arrived", self._arrived), contextlib.suppress(JoinTimeout):
+        with mock.patch.object(opening, "arrived", self._arrived):
             await self._node.start()
-            return time.perf_counter() - began
-        return None
+        return time.perf_counter() - began
 
     async def _arrived(self, runtime: Runtime, timeout: float) -> Runtime:
         """Keep the runtime, because ``metrics()`` has no counters before the member is ready."""

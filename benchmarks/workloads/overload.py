@@ -31,8 +31,10 @@ EXCESSIVE: Final = 3.0
 RECOVERED: Final = 0.95
 """The fraction of the earlier goodput at which the ring has recovered."""
 
+RATE_MIN: Final = 10.0
+"""Calls per second of a client. Every phase has some, however low the peak was."""
+
 CALLERS_PER_CLIENT: Final = 32
-TIMEOUT_SECONDS: Final = 1.0
 SAMPLE_SECONDS: Final = 0.5
 
 GROUP: Final = "three members, two clients, half puts of 1 KB and half gets at QUORUM"
@@ -63,6 +65,7 @@ class Counts:
     finding, before, during, after: the seconds of each phase.
     settled: the second of the last phase from which goodput must be back.
     share: scales every load. Below 1, the run says nothing about overload.
+    timeout: the seconds within which a call must succeed.
     """
 
     finding: float = 10.0
@@ -73,18 +76,29 @@ class Counts:
     members: int = 3
     clients: int = 2
     share: float = 1.0
+    timeout: float = 1.0
 
 
 FULL: Final = Counts()
 SHORT: Final = Counts(finding=5.0, before=8, during=10, after=18)
 QUICK: Final = Counts(
-    finding=0.2, before=2, during=2, after=2, settled=1, members=1, clients=1, share=0.05
+    finding=0.2,
+    before=2,
+    during=2,
+    after=2,
+    settled=1,
+    members=1,
+    clients=1,
+    share=0.05,
+    timeout=30,
 )
 
 
 async def measure(counts: Counts, results: Results) -> None:
     async with cluster(counts.members, blocking=True) as ring:
-        clients = [await ring.spawn(_client, ring.seeds) for _ in range(counts.clients)]
+        clients = [
+            await ring.spawn(_client, ring.seeds, counts.timeout) for _ in range(counts.clients)
+        ]
 
         async def saturate(seconds: float) -> float:
             jobs = (client.run(Load.saturate, seconds, CALLERS_PER_CLIENT) for client in clients)
@@ -92,7 +106,7 @@ async def measure(counts: Counts, results: Results) -> None:
 
         async def offer(multiple: float, seconds: int) -> Outcomes:
             progress(f"{multiple} times the peak of {peak:,.0f} calls per second")
-            rate = multiple * counts.share * peak / len(clients)
+            rate = max(RATE_MIN, multiple * counts.share * peak / len(clients))
             jobs = (client.run(Load.offer, rate, seconds) for client in clients)
             return merged(await asyncio.gather(*jobs))
 
@@ -107,7 +121,7 @@ async def measure(counts: Counts, results: Results) -> None:
         (during, after), most = await with_peak_memory(overload(), held, SAMPLE_SECONDS)
 
     # The first second of a phase is left out, because its load is still building up.
-    normal = mean(before.goodput[second] for second in range(1, counts.before))
+    normal = mean(before.goodput[second] for second in range(1, counts.before)) or before.rate
     back = mean(after.goodput[second] for second in range(counts.settled, counts.after))
     recovered = (n + 1 for n in range(counts.after) if after.goodput[n] >= RECOVERED * normal)
     results.add("overload.sustained", peak)
@@ -125,11 +139,11 @@ async def measure(counts: Counts, results: Results) -> None:
 
 
 @contextlib.asynccontextmanager
-async def _client(nodes: Sequence[str]) -> AsyncIterator[Load]:
+async def _client(nodes: Sequence[str], timeout: float) -> AsyncIterator[Load]:
     async with stores.client(nodes) as store:
         yield Load(
             {
-                "put": lambda key: store.handle.put(key, VALUE, timeout=TIMEOUT_SECONDS),
-                "get": lambda key: store.handle.get(key, timeout=TIMEOUT_SECONDS),
+                "put": lambda key: store.handle.put(key, VALUE, timeout=timeout),
+                "get": lambda key: store.handle.get(key, timeout=timeout),
             }
         )

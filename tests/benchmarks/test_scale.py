@@ -19,12 +19,14 @@ def rows():
     return {row.name: row for row in results.rows()}
 
 
+@pytest.mark.slow
 def test_a_simulated_ring_has_every_figure(rows):
     assert [name for name in scale.TABLE if not rows[f"scale.5.{name}"].median > 0] == []
     assert rows["scale.5.imbalance"].median <= 1.10
     assert 0.8 < rows["scale.5.moved"].median <= 1.3
 
 
+@pytest.mark.slow
 def test_the_model_agrees_with_the_simulated_ring(rows):
     """Otherwise the figures of the largest ring could not be compared with the others."""
     modelled = scale.modelled(5, scale.QUICK.partitions)

@@ -84,7 +84,9 @@ def test_ring_prints_and_writes_every_figure_from_the_command_line(tmp_path):
     document, lines = json.loads(output.read_text("utf-8")), done.stdout.splitlines()
     rows = {row["name"]: row for row in document["rows"]}
     assert rows.keys() == expected(ring)
-    assert [name for name, row in rows.items() if not 0 < row["low"] <= row["high"]] == []
+    unmeasured = [name for name, row in rows.items() if not 0 < row["low"] <= row["high"]]
+    # A replica that a few quick gets did not need has used no CPU time.
+    assert [name for name in unmeasured if not re.fullmatch(r"cpu\.\w+\.get\.[bc]", name)] == []
     assert {name for name, row in rows.items() if row["verdict"]} == ring.TARGETS.keys()
     for row in rows.values():
         cells = (row["label"], report.shown(row["median"]), row["unit"])

@@ -95,10 +95,12 @@ TARGETS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
-    """In each round, each store has a turn of `seconds`. Flask has `gunicorns` instances."""
+    """In each round, each store has a turn of `seconds`, after `warm_up` seconds before the first
+    round. Flask has `gunicorns` instances."""
 
     rounds: int = 3
     seconds: float = 2.5
+    warm_up: float = 1.0
     keys: int = 1000
     instances: int = 3
     gunicorns: int = 3
@@ -107,7 +109,8 @@ class Counts:
 
 
 FULL: Final = Counts()
-QUICK: Final = Counts(rounds=1, seconds=0.1, keys=10, instances=2, gunicorns=1)
+SHORT: Final = Counts(rounds=2, seconds=0.8, stores=("redis", *OURS))
+QUICK: Final = Counts(rounds=1, seconds=0.1, warm_up=0.02, keys=10, instances=2, gunicorns=1)
 
 
 def missing() -> dict[str, str]:
@@ -174,7 +177,7 @@ async def _start(processes: Processes, plan: Plan, shape: Shape, counts: Counts)
             tasks = [group.create_task(processes.spawn(apps.instance, one)) for one in plans]
         children = [task.result() for task in tasks]
         await children[0].run(apps.fill, counts.keys)
-    warm_up = Turn(shape._replace(jobs=0), counts.seconds / 5, counts.keys, seed=-1)
+    warm_up = Turn(shape._replace(jobs=0), counts.warm_up, counts.keys, seed=-1)
     await _take(children, warm_up)
     return children
 

@@ -76,9 +76,10 @@ class Calls(NamedTuple):
 
 
 def compute(seconds: float, clock: Callable[[], float] = time.thread_time) -> int:
-    """Run Python code that never releases the GIL by itself, and return the steps done."""
+    """Run Python code that never releases the GIL by itself, and return the steps done: at least
+    one, also if the thread's turn comes late."""
     end, steps = clock() + seconds, 0
-    while clock() < end:
+    while not steps or clock() < end:
         steps += 1
         sum(number % 7 for number in range(500))
     return steps

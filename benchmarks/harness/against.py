@@ -1,0 +1,71 @@
+"""``--against``: a workload with the members' own settings, against the same with others.
+
+The two variants run alternately, in the order A B B A, so that a drift of the machine's speed
+affects both alike. Each run has new processes, and one round.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import os
+from collections import defaultdict
+from collections.abc import Sequence
+from types import ModuleType
+from typing import Any, Final
+
+from benchmarks.harness.figures import Results, Row, Target, progress
+from benchmarks.harness.stores import SETTINGS_VARIABLE
+
+REASON: Final = "it may be at most 10 % worse"
+HIGHER: Final = Target(REASON, at_least=0.9)
+LOWER: Final = Target(REASON, at_most=1.1)
+BY_UNIT: Final = {"ops/s": HIGHER, "s": LOWER, "ms": LOWER, "µs": LOWER}
+
+
+def compare(
+    workload: ModuleType, counts: Any, settings: Sequence[str]
+) -> tuple[list[Row], list[str]]:
+    """The ratio of each figure, with one value for each pair of runs, and the notes of the runs."""
+    pairs, other = getattr(counts, "rounds", 1), " ".join(settings)
+    if hasattr(counts, "rounds"):
+        counts = dataclasses.replace(counts, rounds=1)
+    ratios, rows, notes = defaultdict[str, list[float]](list), dict[str, Row](), list[str]()
+    for number in range(pairs):
+        measured = {}
+        for variant in (other, "") if number % 2 else ("", other):
+            progress(f"pair {number + 1} of {pairs}, with {variant or 'the usual settings'}")
+            results = _run(workload, counts, variant)
+            measured[variant] = {row.name: row for row in results.rows()}
+            notes += results.notes
+        for name, row in measured[""].items():
+            if (base := measured[other].get(name)) and base.median:
+                rows[name] = row
+                ratios[name].append(row.median / base.median)
+    compared = [
+        Row(
+            f"{name}.against",
+            row.figure._replace(group=f"{row.figure.group}, relative to {other}", unit="x"),
+            tuple(ratios[name]),
+            _target(row),
+        )
+        for name, row in rows.items()
+    ]
+    return compared, list(dict.fromkeys(notes))
+
+
+def _run(workload: ModuleType, counts: Any, settings: str) -> Results:
+    results, before = Results(workload.FIGURES, workload.TARGETS), os.getenv(SETTINGS_VARIABLE, "")
+    os.environ[SETTINGS_VARIABLE] = f"{before} {settings}"
+    try:
+        asyncio.run(workload.measure(counts, results))
+    finally:
+        os.environ[SETTINGS_VARIABLE] = before
+    return results
+
+
+def _target(row: Row) -> Target | None:
+    """A figure's unit tells which direction is worse. For a ratio, only its own target does."""
+    if row.figure.unit == "x" and row.target:
+        return HIGHER if row.target.at_most is None else LOWER
+    return BY_UNIT.get(row.figure.unit)
