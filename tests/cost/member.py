@@ -29,12 +29,13 @@ class Still:
 
     def __init__(self) -> None:
         self.now_ms = SystemClock().wall_ms()
+        self.seconds = 1000.0
 
     def wall_ms(self) -> int:
         return self.now_ms
 
     def monotonic(self) -> float:
-        return 1000.0
+        return self.seconds
 
 
 class Loop(asyncio.SelectorEventLoop):

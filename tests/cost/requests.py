@@ -1,10 +1,11 @@
-"""The usual requests: in the core alone, and in a whole member."""
+"""The usual requests: in the core alone, in a whole member, and in a whole ring."""
 
 from __future__ import annotations
 
 import asyncio
 import tempfile
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -14,7 +15,9 @@ from benchmarks.micro import samples
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.anti_entropy.trees import MerkleTrees, PartitionTree
+from dynamokv.protocol.atomic.operation import own_term
 from dynamokv.protocol.client import ClientNode
+from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.effects import Write
 from dynamokv.protocol.node import Node
 from dynamokv.protocol.process_state import ProcessState, Settings
@@ -22,10 +25,14 @@ from dynamokv.ring.record_codec import encode
 from dynamokv.runtime.clocks import SystemRng
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.types import Durability
+from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import row_key
+from dynamokv.wire import record as records
+from dynamokv.wire.atomic import Action
+from dynamokv.wire.keys import atomic_name, partition_of, row_key
 from tests.cost.counting import Cost, cost_of
 from tests.cost.member import Loop, Member, Still, Writes
+from tests.cost.ring import Ring
 
 HERE, FIRST, SECOND = samples.NODES
 CLIENT: Final = bytes(5)
@@ -99,6 +106,62 @@ def _in_core(number: int, make: Callable[[Node, bytes], Callable[[], Any]]) -> C
     return _of(make(*_core(number)))
 
 
+def _atomic(action: Action, owner: bytes, step: Callable[[Any, Any], Any]) -> Cost:
+    """Of a step for a key that this owner has written under its present term."""
+    core: Any = _core(0)[0]
+    state, names = core.state, (atomic_name(b"", b"%d" % number) for number in range(100))
+    name = next(name for name in names if first_owner(state, name) == owner)
+    key = state.locate(name)[0]
+    term = own_term(state, key)
+    state.terms.promised[partition_of(key)] = state.terms.stored[partition_of(key)] = term
+    value = atomic.Register(term, samples.EARLIER, 0, 0, b"", atomic.integer(1)).encode()
+    actor = samples.ACTORS[samples.NODES.index(owner)]
+    write = partial(records.encode_over, None, actor, value=value, tombstone=False, expires_ms=0)
+    state.reader.rows[key] = write(samples.EARLIER)
+    content = {Action.WRITE: VALUE, Action.INCREMENT: atomic.increment(1, 0)}.get(action, b"")
+    token = atomic.dated_token(state.clock.wall_ms(), bytes(atomic.UNIQUE_BYTES))
+    options = (action, content, atomic.ANY_VERSION, 0, False, token, False)
+    message: Any = m.AtomicRequest(0, 0, samples.BUDGET_MS, [name], *options)
+    if step is _accept:
+        message = atomic.Propose(1, 1, samples.BUDGET_MS, term, [key], [write(samples.EARLIER + 1)])
+    return _of(partial(step, core, message))
+
+
+def _coordinate(core: Any, request: Any) -> Any:
+    write = core.request(1, request)[0]
+    core.step(write.then)
+    done = core.receive(FIRST, m.Replicated(write.then.id))
+    core.receive(SECOND, m.Replicated(write.then.id))
+    return done[0].message.applied
+
+
+def _read(core: Any, request: Any) -> Any:
+    [ask] = core.request(1, request)
+    return core.receive(ask.peer, m.Same(ask.message.id))[0].message.applied
+
+
+def _forward(core: Any, request: Any) -> Any:
+    [ask] = core.request(1, request)
+    done = core.receive(ask.peer, m.AtomicDone(ask.message.id, True, 1, VALUE, 0))
+    return done[0].message.applied
+
+
+def _accept(core: Any, proposal: Any) -> Any:
+    return type(core.receive(FIRST, proposal)[0]) is Write
+
+
+def _in_ring(method: str, *arguments: Any, owner: int = 0, leases: bool = False) -> Cost:
+    """From a worker to its reply, in all three members. ``owner`` coordinates the key."""
+    with tempfile.TemporaryDirectory() as folder, closing(Ring(folder, leases=leases)) as ring:
+        key = ring.key_of(owner)
+        ring.bucket.put(key, 1)
+        work = partial(getattr(ring.bucket, method), key, *arguments)
+        # So many that the register is full of remembered requests.
+        for _ in range(OPERATIONS):
+            work()
+        return cost_of(work)
+
+
 def _in_member(*, puts: bool, at_once: bool) -> Cost:
     loop = Loop()
     member = Member(loop)
@@ -153,6 +216,11 @@ REQUESTS: Final[dict[str, Callable[[], Cost]]] = {
     "core: put for a client": partial(
         _in_core, 0, lambda core, _: partial(_for_client, core, samples.put_request())
     ),
+    "core: atomic write": partial(_atomic, Action.WRITE, HERE, _coordinate),
+    "core: increment": partial(_atomic, Action.INCREMENT, HERE, _coordinate),
+    "core: atomic read": partial(_atomic, Action.READ, FIRST, _read),
+    "core: forward an atomic write": partial(_atomic, Action.WRITE, FIRST, _forward),
+    "core: accept a proposal": partial(_atomic, Action.WRITE, FIRST, _accept),
     "client: get": lambda: _of(partial(_through_client, _client(), samples.get_request())),
     "client: put": lambda: _of(partial(_through_client, _client(), samples.put_request())),
     "store: write": partial(_in_store, at_once=False),
@@ -161,4 +229,13 @@ REQUESTS: Final[dict[str, Callable[[], Cost]]] = {
     "member: put": partial(_in_member, puts=True, at_once=False),
     "member: get in company": partial(_in_member, puts=False, at_once=True),
     "member: put in company": partial(_in_member, puts=True, at_once=True),
+    "ring: atomic write": partial(_in_ring, "put", VALUE),
+    "ring: atomic write, forwarded": partial(_in_ring, "put", VALUE, owner=1),
+    "ring: increment, forwarded": partial(_in_ring, "incr", owner=1),
+    "ring: atomic read": partial(_in_ring, "get", owner=1),
+    "ring with leases: atomic write": partial(_in_ring, "put", VALUE, leases=True),
+    "ring with leases: atomic write, forwarded": partial(
+        _in_ring, "put", VALUE, owner=1, leases=True
+    ),
+    "ring with leases: atomic read": partial(_in_ring, "get", owner=1, leases=True),
 }

@@ -1,0 +1,125 @@
+"""A worker and a whole ring on one thread. Frames and fsyncs end in the order of their start."""
+
+from __future__ import annotations
+
+import socket
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from benchmarks.micro import samples
+from dynamokv.api.atomic.blocking import AtomicBucket
+from dynamokv.api.calls import Scope
+from dynamokv.api.sessions.session import Session
+from dynamokv.protocol.coordinator.batch import first_owner
+from dynamokv.runtime.commit_queue import CommitQueue
+from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.shared.direct_server import DirectServer
+from dynamokv.runtime.shared.server import Answer
+from dynamokv.runtime.shared.stream import Stream
+from dynamokv.storage.memory import MemoryEngine
+from dynamokv.testing.simulation.table import DictTable
+from dynamokv.types import Durability
+from dynamokv.wire import messages as m
+from tests.cost.member import Loop, Peers, Still
+
+TERM = 0.5
+
+
+class Wires(Peers):
+    """The transport of one member."""
+
+    def __init__(self, ring, node_id):
+        super().__init__(ring.loop)
+        self.ring, self.node_id = ring, node_id
+
+    def send(self, peer, frame):
+        other = self.ring.members[samples.NODES.index(peer)].transport
+        self.ring.soon(other._answer, self.node_id, frame)
+        return True
+
+
+class Disk(CommitQueue):
+    def __init__(self, ring):
+        super().__init__(MemoryEngine(), Durability.FSYNC)
+        self.ring = ring
+
+    def _start(self, job):
+        self.ring.soon(self._finish, *job)
+
+    def _finish(self, work, on_result):
+        on_result(work())
+        self.on_job_done()
+
+
+class Ring:
+    """Three members. ``bucket`` is that of a worker of the first, without the member's table."""
+
+    def __init__(self, folder, *, leases):
+        self.loop, self.clock = Loop(), Still()
+        self._steps = []
+        self.members = [self._member(number, leases) for number in range(3)]
+        path, greeting = Path(folder, "socket"), m.Identified(0, samples.NODES[0], 1)
+        self._server = DirectServer(self.loop, path, greeting, self._serve)
+        connection = socket.socket(socket.AF_UNIX)
+        connection.connect(str(path))
+        self._worker = Stream(connection)
+        self._server._accept()
+        assert self._worker.receive() == greeting
+        scope = Scope(clock=self.clock).atomic("bucket", None, None)
+        self.bucket = AtomicBucket(self._run, scope, Session(None, ""))
+        for _ in range(3 * leases):
+            self._ask_for_leases()
+        assert all(len(it.state.grants.leases) == 2 * leases for it in self.members)
+
+    def _member(self, number, leases):
+        disk, options = Disk(self), {"table": DictTable(self.clock), "read_lease": TERM * leases}
+        core, _ = samples.node(number, disk, self.clock, **options)
+        core.state.returned.clear()
+        core.state.slow.clear()
+        core.state.trees.unknown.clear()
+        member = Runtime(self.loop, core, Wires(self, core.state.node_id), disk, lambda _: b"")
+        member.executor.perform([])  # by which it learns the tag of its ring
+        return member
+
+    def _ask_for_leases(self):
+        self.clock.seconds += TERM / 4
+        for member in self.members:
+            member.core.read_leases.holder.on_miss(100)
+            member.executor.perform(member.core.read_leases.tick(self.clock.seconds))
+            member.flush()
+        self._settle()
+        self.clock.seconds += 0.001
+
+    def key_of(self, number):
+        """A key that this member coordinates."""
+        owner = partial(first_owner, self.members[0].state)
+        keys = (f"key-{at}" for at in range(100))
+        return next(
+            it for it in keys if owner(self.bucket._scope.name(it)) == samples.NODES[number]
+        )
+
+    def soon(self, *step):
+        self._steps.append(partial(*step))
+
+    def _settle(self):
+        while self._steps:
+            self._steps.pop(0)()
+
+    def _serve(self, request: Any, send):
+        self.members[0].calls.submit(request, Answer(send, request.id))
+
+    def _run(self, call):
+        try:
+            request = next(call)
+            while True:
+                assert self._worker.send(request)
+                self._server._read(*self._server._streams)
+                self._settle()
+                request = call.send(self._worker.receive())
+        except StopIteration as done:
+            return done.value
+
+    def close(self):
+        self._server.close()
+        self.loop.close()
