@@ -12,6 +12,7 @@ PY := $(VENV)/bin/python
 READY := $(VENV)/.ready
 READY_DEV := $(VENV)/.ready-dev
 READY_BENCH := $(VENV)/.ready-bench
+READY_SERVERS := $(VENV)/.ready-servers
 # They hold the path of the checkout: an environment that was moved or copied here, or whose
 # interpreter is gone, is made again.
 $(shell if [ -f $(READY) ] && ! { [ -x $(PY) ] && [ "$$(cat $(READY))" = "$$(pwd -P)" ]; }; \
@@ -26,6 +27,19 @@ $(shell [ -x $(SECOND)/bin/python ] || rm -f $(READY_SECOND))
 COVERED := $(wildcard $(addprefix tests/,causality merkle protocol ring wire))
 PARALLEL = -q --benchmark-disable --dist=worksteal -n
 CORES = $(shell $(PY) -c 'import os; print(os.cpu_count() or 1)')
+NO_PROGRAMS := not chaos and not program and not site
+REPORT = $(PY) -m coverage combine -q && $(PY) -m coverage report
+# Runs the tests that a marker expression selects, those of the pure packages under coverage. These
+# only compute. They take the time in which the others wait for their processes, so each of them may
+# last long. If they pass, one line says so: the failures of the others stay at the end of the output.
+define measured
+@test -n '$(COVERED)' || { echo 'make: no tests of the pure packages found' >&2; exit 1; }
+nice -n 15 $(PY) -m coverage run -m pytest $(PARALLEL) $(CORES) -m '$(1)' --timeout=900 $(COVERED) \
+    > $(VENV)/covered.log 2>&1 & covered=$$!; trap 'kill $$covered' INT TERM; \
+$(PY) -m pytest $(PARALLEL) $$(($(CORES) + 1)) -m '$(1)' tests $(addprefix --ignore=,$(COVERED)); \
+status=$$?; wait $$covered && tail -n 1 $(VENV)/covered.log \
+    || { cat $(VENV)/covered.log; exit 1; }; exit $$status
+endef
 # The source. Tests need no annotations.
 TYPED := dynamokv examples benchmarks
 
@@ -35,6 +49,13 @@ VERSIONS_SLICE = .venv-$@/bin/python -m pytest -q --benchmark-disable \
     tests/storage/test_conformance.py tests/api/test_values.py tests/api/test_serializers.py \
     tests/api/three/test_keys.py tests/api/sessions/test_interrupts.py tests/test_surface.py \
     tests/contrib/test_flask_side_by_side.py
+
+# The quick tests of the adapters, on the oldest releases of their libraries. An old Starlette uses
+# a name that AnyIO has deprecated.
+ADAPTERS_SLICE = .venv-$@/bin/python -m pytest $(PARALLEL) $(CORES) -m 'not slow and $(NO_PROGRAMS)' \
+    -W 'ignore:The anyio.abc:DeprecationWarning' \
+    $(patsubst %,tests/contrib/test_%.py,cachelib celery celery_chords channel_layer django fastapi \
+        key_value limits socketio)
 
 # What threads share without a lock, and what meets the compiled packages.
 NOGIL := tests/api/test_threads.py tests/runtime/test_thread.py tests/storage/test_conformance.py \
@@ -47,12 +68,12 @@ export PIP_USER := 0
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 
 .DEFAULT_GOAL := help
-.PHONY: help demo docs examples test check lowest newest nogil chaos nemesis sim mutants fuzz bench programs conformance scale format clean
+.PHONY: help demo docs examples test test-all test-slow check lowest newest nogil chaos nemesis sim mutants fuzz bench programs conformance scale format clean
 .NOTPARALLEL:
 
 help: ## this list
 	@echo 'make TARGET, where TARGET is one of:'
-	@sed -n 's/^\([a-z]*\):[^#]*## /  \1|/p' Makefile | awk -F'|' '{ printf "%-14s %s\n", $$1, $$2 }'
+	@sed -n 's/^\([a-z-]*\):[^#]*## /  \1|/p' Makefile | awk -F'|' '{ printf "%-14s %s\n", $$1, $$2 }'
 
 demo: $(READY) ## start a small ring on this machine and show what it does
 	@$(PY) -m dynamokv demo
@@ -62,19 +83,25 @@ examples: $(READY_DEV) ## five small web services whose instances are members, u
 	    printf '\n%s\n' "examples/$$service"; $(PY) examples/$$service/demo.py || exit 1; \
 	done
 
-test: $(READY_DEV) $(READY_SECOND) ## run the tests; the pure packages must be covered to the last branch
-	@test -n '$(COVERED)' || { echo 'make: no tests of the pure packages found' >&2; exit 1; }
+# COVERAGE=1 also measures the pure packages, for a `make test-slow` that follows. A test that is
+# listed at the end for its duration may need the mark `slow`.
+test: $(READY_DEV) ## the quick tests, with one of each slow kind
+ifdef COVERAGE
 	$(PY) -m coverage erase
-	@# The tests of the pure packages only compute. They take the time in which the others wait for
-	@# their processes, so each of them may last long. If they pass, one line says so: the failures
-	@# of the others stay at the end of the output.
-	nice -n 15 $(PY) -m coverage run -m pytest $(PARALLEL) $(CORES) --timeout=900 $(COVERED) \
-	    > $(VENV)/covered.log 2>&1 & covered=$$!; trap 'kill $$covered' INT TERM; \
-	$(PY) -m pytest $(PARALLEL) $$(($(CORES) + 1)) tests $(addprefix --ignore=,$(COVERED)); \
-	status=$$?; wait $$covered && tail -n 1 $(VENV)/covered.log \
-	    || { cat $(VENV)/covered.log; exit 1; }; exit $$status
-	$(PY) -m coverage combine -q
-	$(PY) -m coverage report
+	$(call measured,not slow and $(NO_PROGRAMS))
+else
+	$(PY) -m pytest $(PARALLEL) $$(($(CORES) + 1)) -m 'not slow and $(NO_PROGRAMS)' \
+	    --durations=5 --durations-min=3 tests
+endif
+
+test-all: $(READY_DEV) $(READY_SECOND) ## quick and slow tests; the pure packages must be covered to the last branch
+	$(PY) -m coverage erase
+	$(call measured,$(NO_PROGRAMS))
+	$(REPORT)
+
+test-slow: $(READY_DEV) $(READY_SECOND) ## the rest of test-all, after `make test COVERAGE=1`
+	$(call measured,slow and $(NO_PROGRAMS))
+	$(REPORT)
 
 check: $(READY_DEV) ## lint, format, types, layers, sizes
 	$(PY) -m ruff check .
@@ -90,9 +117,11 @@ docs: $(READY_DEV) ## build the documentation as a site with search, in build/si
 
 lowest: .venv-lowest/.ready ## a slice of the tests, on the oldest Python and packages that are supported
 	$(VERSIONS_SLICE)
+	$(ADAPTERS_SLICE)
 
 newest: .venv-newest/.ready ## the same slice, on the newest of both
 	$(VERSIONS_SLICE)
+	.venv-$@/bin/python -m pytest -q -m 'not slow and $(NO_PROGRAMS)' tests/contrib/test_django.py
 
 nogil: $(READY_DEV) ## a slice of the tests, on free-threaded Python 3.14, if it is installed
 	@[ -x .venv-nogil/bin/python ] && [ .venv-nogil/.ready -nt pyproject.toml ] \
@@ -127,9 +156,9 @@ fuzz: $(READY_DEV) ## look for input that breaks a parser, for hours: SECONDS=60
 bench: $(READY_BENCH) ## measure, also beside other stores where they are installed
 	@$(PY) -m benchmarks
 
-programs: $(READY_DEV) ## the tests that run whole programs: benchmarks, examples, an upgrade, a short nemesis
+programs: $(READY_SERVERS) ## the tests that run whole programs: benchmarks, examples, servers, an upgrade, a short nemesis
 	$(PY) -m pytest $(PARALLEL) $(CORES) -m program \
-	    $(addprefix tests/,benchmarks chaos cli contrib examples nemesis upgrade)
+	    $(addprefix tests/,benchmarks chaos cli contrib examples nemesis servers upgrade)
 
 # SUITES names some of tests/conformance/suites/; QUICK=1 is what continuous integration runs.
 conformance: $(READY_DEV) ## other libraries' own tests, against our adapters on a real ring
@@ -162,6 +191,13 @@ $(READY_DEV): pyproject.toml $(PY)
 $(READY_BENCH): $(READY_DEV)
 	@echo 'Installing clients of other stores into $(VENV) ...'
 	@$(PY) -m pip install -q -e '.[bench]'
+	@pwd -P > $@
+
+# uWSGI has no wheels, and needs a C compiler. The tests of a server that is missing are skipped.
+$(READY_SERVERS): $(READY_DEV)
+	@echo 'Installing granian and uWSGI into $(VENV) ...'
+	@$(PY) -m pip install -q --only-binary=granian 'granian>=2' || echo 'SKIPPED: granian'
+	@$(PY) -m pip install -q 'uwsgi>=2.0.28' || echo 'SKIPPED: uWSGI'
 	@pwd -P > $@
 
 # Nothing fails where it cannot be made: the stamp is missing then, and the test is skipped.

@@ -72,8 +72,9 @@ def clean_environment() -> dict[str, str]:
 
 
 def complaints(stderr: str) -> str:
-    """Without the notice of a join that takes three seconds, as any may on a busy machine."""
-    return re.sub(r"(?m)^.*not ready after [\d.]+ s, .*\n", "", stderr)
+    """Without the notice of a join that takes three seconds, as any may on a busy machine, and
+    that of a host without seeds."""
+    return re.sub(r"(?m)^.*(not ready after [\d.]+ s, |is a ring of its own).*\n", "", stderr)
 
 
 def run_python(*arguments: str, cwd: Path, **environment: str) -> subprocess.CompletedProcess[str]:

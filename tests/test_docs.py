@@ -88,6 +88,7 @@ RUNNABLE: Final = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", RUNNABLE)
 def test_code_in_the_pages_runs(name: str, tmp_path: Path) -> None:
     blocks = list(python_blocks((ROOT / name).read_text("utf-8")))

@@ -31,10 +31,12 @@ def block_with(text: str) -> Block:
 
 
 def test_the_code_runs_and_prints_what_it_says(tmp_path: Path) -> None:
-    """That of the README; ``tests/test_docs.py`` runs the other pages."""
-    assert len(README) >= 2
-    assert not [block.mark for block in README if block.mark]
-    check_program(program(README), "README", tmp_path)
+    """That of the README; ``tests/test_docs.py`` runs the other pages, and ``tests/recipe`` the
+    settings for web frameworks."""
+    blocks = [block for block in README if not block.mark.startswith("recipe: ")]
+    assert len(blocks) >= 2
+    assert not [block.mark for block in blocks if block.mark]
+    check_program(program(blocks), "README", tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -89,6 +91,7 @@ def application(begin: Callable[[int], subprocess.Popen[str]]) -> list[subproces
     return [begin(number) for number in range(3)]
 
 
+@pytest.mark.slow
 def test_the_application_runs_in_three_processes(
     application: list[subprocess.Popen[str]],
 ) -> None:
@@ -109,6 +112,7 @@ def test_the_application_runs_in_three_processes(
         assert process.returncode == 0
 
 
+@pytest.mark.slow
 def test_the_application_waits_when_it_is_started_again_alone(
     application: list[subprocess.Popen[str]], begin: Callable[[int], subprocess.Popen[str]]
 ) -> None:

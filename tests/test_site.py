@@ -30,7 +30,12 @@ SITE: Final = ROOT / "build" / "site"
 INTERNAL: Final = frozenset(
     f"dynamokv.contrib.{name}"
     for name in (
+        "boot",
         "broadcast",
+        "celery_chords",
+        "celery_waits",
+        "extras",
+        "local_channels",
         "flask_store",
         "prometheus.exposition",
         "prometheus.families",

@@ -13,6 +13,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import Final
 
+import pytest
+
 import dynamokv
 from dynamokv import errors
 
@@ -129,6 +131,7 @@ def test_the_import_is_light() -> None:
     assert not loaded & heavy
 
 
+@pytest.mark.slow
 def test_a_member_needs_nothing_more_of_python_after_the_import() -> None:
     """A service that has given up its rights may not be able to read it any more."""
     script = "import sys, dynamokv; before = {*sys.modules}; dynamokv.join; "
@@ -168,6 +171,7 @@ print(*{*sys.modules} - before, "end")
         assert printed(script, kv.address) <= {"end", "ipaddress", "encodings.idna"}
 
 
+@pytest.mark.slow
 def test_members_come_with_their_names() -> None:
     script = "import sys; from dynamokv import join; print(*sys.modules)"
     assert {"dynamokv.protocol.node", "dynamokv.storage.lsm.engine"} <= printed(script)

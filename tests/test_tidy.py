@@ -99,6 +99,7 @@ def _definitions(node: ast.AST, prefix: str) -> Iterator[tuple[str, _Definition]
             yield from _definitions(child, prefix)
 
 
+@pytest.mark.slow
 def test_nothing_outgrows_its_limit() -> None:
     found = dict(
         finding

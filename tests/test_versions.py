@@ -6,6 +6,7 @@ import tomllib
 
 import pytest
 
+from dynamokv.contrib.extras import OLDEST
 from tests.simulation.second_python import ROOT
 from tests.versions import main, requirements
 
@@ -13,8 +14,8 @@ from tests.versions import main, requirements
 def test_every_package_has_a_lowest_version() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     lowest, newest = requirements(project, "lowest"), requirements(project, "newest")
-    assert len(lowest) == len(newest) > 5
-    assert "flask==3" in lowest
+    assert len(lowest) > len(newest) > 5
+    assert {"flask==3", *(f"{name}=={oldest}" for name, oldest in OLDEST.values())} <= set(lowest)
     assert not [text for text in lowest if ">" in text.partition(";")[0]]
     assert not [text for text in newest if "==" in text.partition(";")[0]]
 

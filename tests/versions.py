@@ -9,7 +9,7 @@ is not installed, no environment is made.
 Rules:
     - Wheels only, from wherever pip looks on this machine. Only for ``nogil``, a package without
       a wheel is compiled.
-    - The library itself is not installed: tests find the checkout.
+    - Tests find the library in the checkout. ``lowest`` installs it for Celery's entry point.
 """
 
 from __future__ import annotations
@@ -28,6 +28,23 @@ End = Literal["lowest", "newest"]
 
 FREE_THREADED: Final = "python3.14t"
 
+ADAPTERS: Final = [
+    "cachelib",
+    "celery",
+    "channels",
+    "django",
+    "fastapi",
+    "flask",
+    "flask-caching",
+    "key-value",
+    "limits",
+    "socketio",
+]
+"""The extras whose libraries ``lowest`` takes at their oldest, even if other tests need more."""
+
+FOR_ADAPTERS: Final = ("httpx", "httpx2", "redis", "uvicorn")
+"""What the tests of the adapters import besides, in any version."""
+
 _LOWEST: Final = re.compile(r">=\s*([\w.]+)(\s*,\s*<\s*[\w.]+)?")
 
 
@@ -37,9 +54,9 @@ def requirements(project: dict[str, Any], end: End) -> list[str]:
     needed = [*project["dependencies"], *extras["test"]]
     if end == "newest":
         return needed
-    # Users may have an older Flask than the other tests need, and its sessions behave differently.
-    needed = [text for text in needed if not text.startswith("flask>")] + extras.get("flask", [])
-    exact = [_LOWEST.sub(r"==\1", text, count=1) for text in needed]
+    needed += [text for name in ADAPTERS for text in extras.get(name, []) if "dynamokv" not in text]
+    by_name = {text.partition(">")[0]: text for text in needed}
+    exact = [_LOWEST.sub(r"==\1", text, count=1) for text in by_name.values()]
     unbound = [text for text in exact if "==" not in text]
     if unbound:
         raise ValueError(f"without a lowest version: {', '.join(unbound)}")
@@ -96,7 +113,10 @@ def main(arguments: list[str]) -> int:
     shutil.rmtree(folder, ignore_errors=True)
     if arguments[0] != "nogil":
         end: End = "lowest" if arguments[0] == "lowest" else "newest"
-        make(folder, interpreter(project, end), "--only-binary=:all:", *requirements(project, end))
+        packages = requirements(project, end)
+        if end == "lowest":
+            packages += [*FOR_ADAPTERS, "--editable", str(ROOT)]
+        make(folder, interpreter(project, end), "--only-binary=:all:", "--no-compile", *packages)
     elif python := free_threaded():
         # An older pip installs wheels that were built for Python with a GIL.
         make(folder, python, "--prefer-binary", *free_threaded_requirements(project), own_pip=True)

@@ -13,6 +13,7 @@ from tests.chaos.ring import Ring
 SERVING_SECONDS = 10.0
 
 
+@pytest.mark.slow
 def test_all_killed_and_back(tmp_path: Path) -> None:
     kill_all(tmp_path, "fsync", cycles=3, seed=11)
 

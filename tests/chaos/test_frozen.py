@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
+
 import dynamokv
 from tests import waiting
 from tests.chaos.member import Load
@@ -23,6 +25,7 @@ def wait_until_noticed(by: Member, frozen: Member) -> None:
     waiting.until(lambda: not by.is_up(frozen), "the silence is noticed", NOTICED_SECONDS_MAX)
 
 
+@pytest.mark.slow
 def test_the_others_read_and_write_on_and_the_frozen_comes_back(tmp_path: Path) -> None:
     with Ring(tmp_path) as ring:
         for frozen in ring.members[:2]:
@@ -48,6 +51,7 @@ def test_the_others_read_and_write_on_and_the_frozen_comes_back(tmp_path: Path) 
             ring.assert_nothing_lost()
 
 
+@pytest.mark.slow
 def test_its_own_calls_end_after_it_was_frozen(tmp_path: Path) -> None:
     """In-process calls that span the freeze end within their timeout of the thaw."""
     with Ring(tmp_path) as ring:
@@ -91,6 +95,7 @@ def test_a_client_reads_past_a_frozen_member(tmp_path: Path) -> None:
         assert found["longest"] < READ_SECONDS_MAX, found
 
 
+@pytest.mark.slow
 def test_close_does_not_wait_for_a_frozen_peer(tmp_path: Path) -> None:
     """Neither before the silence is noticed, with calls under way, nor after it, with two."""
     with Ring(tmp_path) as ring:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+import pytest
+
 import dynamokv
 from tests import waiting
 from tests.chaos.member import Load
@@ -23,6 +25,7 @@ def ring_of(member: Member) -> tuple[int, int]:
     return member.ask("status")["epoch"], member.ask("metrics")["counters"].get("filled_rows", 0)
 
 
+@pytest.mark.slow
 def test_it_is_routed_around_and_soon_as_good_as_before(tmp_path: Path) -> None:
     """Row 49 of the failure catalogue: a held GIL is no death. No data moves, no request waits."""
     with Ring(tmp_path) as ring:
@@ -40,7 +43,8 @@ def test_it_is_routed_around_and_soon_as_good_as_before(tmp_path: Path) -> None:
         for member in others:
             found = member.ask("status")["members"][held.node_id]
             assert found["state"] == "slow", "its link stands"
-            assert found["why"] == "does not answer in time" or "got no answer" in found["why"]
+            reasons = ("does not answer in time", "got no answer", "did not answer a probe")
+            assert any(reason in found["why"] for reason in reasons), "whoever noticed first"
         ring.wait_acks(100)
         assert holding[0].empty(), "it was held all the time"
         held.answer(holding)
@@ -57,6 +61,7 @@ def test_it_is_routed_around_and_soon_as_good_as_before(tmp_path: Path) -> None:
         ring.assert_nothing_lost()
 
 
+@pytest.mark.slow
 def test_a_client_finds_its_way_round_it(tmp_path: Path) -> None:
     """It knows no verdicts: what it asked and got no answer to is what it goes by."""
     acked: dict[str, str] = {}

@@ -55,6 +55,7 @@ def test_two_go_on_while_the_third_is_killed(tmp_path: Path, victim: int) -> Non
         ring.assert_nothing_lost()
 
 
+@pytest.mark.slow
 def test_a_client_sees_only_writes_in_flight_end_unknown(tmp_path: Path) -> None:
     acked: dict[str, str] = {}
     with Ring(tmp_path) as ring, dynamokv.connect(ring.seeds) as client:
@@ -75,6 +76,7 @@ def test_a_client_sees_only_writes_in_flight_end_unknown(tmp_path: Path) -> None
             assert int(value) >= int(acked[str(key)])
 
 
+@pytest.mark.slow
 def test_an_async_client_as_well(tmp_path: Path) -> None:
     with Ring(tmp_path) as ring:
         asyncio.run(asyncio.wait_for(_async_client(ring), 30))
@@ -116,6 +118,7 @@ async def _async_client(ring: Ring) -> None:
     assert all(found[key] >= value for key, value in acked.items())
 
 
+@pytest.mark.slow
 def test_quorum_reads_elsewhere_bring_the_returned_up_to_date(tmp_path: Path) -> None:
     keys = [f"key-{number}" for number in range(50)]
     with Ring(tmp_path) as ring:
@@ -136,6 +139,7 @@ def test_quorum_reads_elsewhere_bring_the_returned_up_to_date(tmp_path: Path) ->
         waiting.until(lambda: not behind(), "all keys were repaired", 5.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("durability", ["os", "fsync"])
 def test_nothing_acknowledged_is_lost(tmp_path: Path, durability: str) -> None:
     lose_nothing(tmp_path, durability, rounds=3, seed=7)

@@ -49,6 +49,7 @@ def test_one_comes_back_at_another_port(tmp_path: Path, moved: int, killed: bool
         assert member.ask("get", "meanwhile") == "yes"
 
 
+@pytest.mark.slow
 def test_one_after_another_moves(tmp_path: Path) -> None:
     with Ring(tmp_path) as ring:
         for member in ring.members:
@@ -57,6 +58,7 @@ def test_one_after_another_moves(tmp_path: Path) -> None:
             assert_ring_knows(ring)
 
 
+@pytest.mark.slow
 def test_all_come_back_at_other_ports_at_once(tmp_path: Path) -> None:
     with Ring(tmp_path) as ring:
         ids = [member.node_id for member in ring.members]
@@ -91,6 +93,7 @@ def served(client: dynamokv.Client) -> bool:
         return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("original", [0, 1], ids=["founder", "other"])
 @pytest.mark.parametrize("port", ["other port", "any port"])
 def test_a_copy_of_a_living_member_is_refused(tmp_path: Path, original: int, port: str) -> None:
@@ -132,6 +135,7 @@ def test_who_names_another_cluster_is_refused(tmp_path: Path) -> None:
         assert_ring_knows(ring)
 
 
+@pytest.mark.slow
 def test_a_member_of_another_ring_of_that_name_is_refused(tmp_path: Path) -> None:
     """Its data directory says where it belongs; to take it over would mix two rings."""
     (tmp_path / "a").mkdir()

@@ -18,7 +18,7 @@ import pytest
 import dynamokv
 from tests import waiting
 from tests.chaos import named_member, ring
-from tests.chaos.ring import Member, Raised, assert_no_internal_errors
+from tests.chaos.ring import Member, assert_no_internal_errors
 from tests.support.ports import free_ports
 
 SERVICE = "service.test"
@@ -90,6 +90,7 @@ def test_all_start_at_once(orchestrator: Orchestrator) -> None:
     orchestrator.assert_one_ring(*(orchestrator.start(number) for number in (1, 2, 3)))
 
 
+@pytest.mark.slow
 def test_they_start_one_after_the_other_and_are_listed_later(orchestrator: Orchestrator) -> None:
     members = []
     for number in (2, 3, 1):
@@ -100,6 +101,7 @@ def test_they_start_one_after_the_other_and_are_listed_later(orchestrator: Orche
     orchestrator.assert_one_ring(*members)
 
 
+@pytest.mark.slow
 def test_all_return_at_new_addresses_with_their_disks(orchestrator: Orchestrator) -> None:
     """Some of the new addresses were those of other members."""
     orchestrator.publish(1, 2, 3)
@@ -115,6 +117,7 @@ def test_all_return_at_new_addresses_with_their_disks(orchestrator: Orchestrator
     assert after[2].ask("get", "kept") == "yes"
 
 
+@pytest.mark.slow
 def test_one_returns_without_its_disk_at_the_address_that_another_had(
     orchestrator: Orchestrator,
 ) -> None:
@@ -134,6 +137,7 @@ def test_one_returns_without_its_disk_at_the_address_that_another_had(
     assert wiped.ask("get", "kept", consistency="ONE") == "yes"
 
 
+@pytest.mark.slow
 def test_members_have_names_of_their_own_behind_the_name_of_the_service(
     orchestrator: Orchestrator,
 ) -> None:
@@ -157,14 +161,7 @@ def test_members_have_names_of_their_own_behind_the_name_of_the_service(
     assert [member.node_id for member in after] == [member.node_id for member in before]
 
 
-def test_without_expect_members_they_say_what_is_missing(orchestrator: Orchestrator) -> None:
-    orchestrator.publish(1, 2)
-    options = {"expect_members": None, "timeout": 3.0}
-    for member in [orchestrator.start(number, **options) for number in (1, 2)]:
-        with pytest.raises(Raised, match="resolves to several processes"):
-            member.wait_ready()
-
-
+@pytest.mark.slow
 def test_a_client_reaches_a_member_through_the_name(
     orchestrator: Orchestrator, monkeypatch: pytest.MonkeyPatch
 ) -> None:

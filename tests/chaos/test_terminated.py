@@ -28,6 +28,7 @@ def terminate(count: int, seconds: float, folder: Path) -> None:
     assert figures["ended"] == count
 
 
+@pytest.mark.slow
 def test_some_end(tmp_path: Path) -> None:
     terminate(len(terminated.KINDS), 55.0, tmp_path)
 

@@ -16,6 +16,7 @@ REPLACE_SECONDS = "2"
 """The ten seconds of the product are for hosts that are slow to start a member again."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [0, 2], ids=["founder", "other"])
 def test_a_wiped_disk_is_refilled_and_nothing_is_lost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: int
@@ -71,6 +72,7 @@ def refusal(member: Member) -> Raised:
     return caught.value
 
 
+@pytest.mark.slow
 def test_members_in_memory_come_back_one_after_the_other(tmp_path: Path) -> None:
     with Ring(tmp_path) as ring:
         ring.kill_all()

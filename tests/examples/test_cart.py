@@ -69,6 +69,7 @@ def test_no_item_is_lost_when_an_instance_is_killed(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(CHROMIUM is None, reason="there is no Chromium here")
 def test_its_page_shows_the_cart(tmp_path: Path) -> None:
     web, ring = free_addresses(2)

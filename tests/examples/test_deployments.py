@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
 import re
-import subprocess
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,6 +11,7 @@ import pytest
 
 import dynamokv
 from dynamokv.contrib.prometheus import exposition
+from tests.recipe.sites import RECIPE
 
 yaml = pytest.importorskip("yaml")
 kubernetes_validate = pytest.importorskip("kubernetes_validate")
@@ -37,32 +36,27 @@ def objects() -> dict[str, Any]:
 def test_pods_do_not_wait_for_each_other() -> None:
     found = objects()
     assert found["StatefulSet"]["spec"]["podManagementPolicy"] == "Parallel"
-    text = (FOLDER / "kubernetes" / "members.yaml").read_text("utf-8")
-    assert "publishNotReadyAddresses: true" in text
+    for path in MANIFESTS:
+        assert "publishNotReadyAddresses: true" in path.read_text("utf-8")
 
 
-def run_as_hook(command: list[str], folder: Path) -> list[str]:
-    """The words that reach Python from a hook, which the kubelet runs without expanding it."""
-    python = folder / "python"
-    python.write_text('#!/bin/sh\necho python "$@"\n')
-    python.chmod(0o755)
-    variables = {"PATH": f"{folder}:{os.defpath}", "DYNAMOKV_ADDRESS": "10.0.0.1:7401"}
-    return subprocess.check_output(command, env=variables, text=True).split()
-
-
-def test_the_command_of_a_pod_is_one_that_there_is(tmp_path: Path) -> None:
+def test_the_command_of_a_pod_is_one_that_there_is() -> None:
     from dynamokv.cli.commands import _parser
 
-    for kind, member in (("StatefulSet", "member"), ("Deployment", "leave")):
-        [container] = objects()[kind]["spec"]["template"]["spec"]["containers"]
-        words = [*container["command"], *container.get("args", ())]
-        assert container["startupProbe"]["httpGet"] == container["livenessProbe"]["httpGet"]
-        arguments = [word.replace("$(POD)", "kv-0") for word in words]
-        if kind == "Deployment":
-            arguments = run_as_hook(container["lifecycle"]["preStop"]["exec"]["command"], tmp_path)
-            assert "10.0.0.1:7401" in arguments
-        assert arguments[:4] == ["python", "-m", "dynamokv", member]
-        _parser().parse_args(arguments[3:])
+    [container] = objects()["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+    words = [word.replace("$(POD)", "kv-0") for word in container["command"] + container["args"]]
+    assert container["startupProbe"]["httpGet"] == container["livenessProbe"]["httpGet"]
+    assert words[:4] == ["python", "-m", "dynamokv", "member"]
+    _parser().parse_args(words[3:])
+
+
+@pytest.mark.parametrize("name", ["kubernetes/web.yaml", "compose/compose.yaml"])
+def test_a_site_has_the_url_of_the_readme_but_for_its_seeds_and_its_secret(name: str) -> None:
+    def url_in(text: str) -> str:
+        [url] = re.findall(r"dynamokv:///[^\s']+", text)
+        return re.sub(r"(seeds|secret_file)=[^&]+", r"\1", url)
+
+    assert url_in((FOLDER / name).read_text("utf-8")) == url_in(RECIPE["hosts"])
 
 
 def known_metrics() -> set[str]:

@@ -21,6 +21,7 @@ def test_there_are_examples() -> None:
     assert {"test_cart_conflicts.py"} <= {path.name for path in TESTS}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: path.stem)
 def test_it_prints_what_it_says_and_leaves_nothing_behind(path: Path, tmp_path: Path) -> None:
     promised = expected_output(path.read_text("utf-8"))
@@ -31,6 +32,7 @@ def test_it_prints_what_it_says_and_leaves_nothing_behind(path: Path, tmp_path: 
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: path.stem)
 def test_it_fails_when_something_is_off(path: Path, tmp_path: Path) -> None:
     """Here: a second member that shall replace one that never was there."""
@@ -39,6 +41,7 @@ def test_it_fails_when_something_is_off(path: Path, tmp_path: Path) -> None:
     assert "JoinRefused" in run.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", TESTS, ids=lambda path: path.stem)
 def test_its_tests_pass_under_any_seed(path: Path, tmp_path: Path) -> None:
     ini = str(tmp_path / "pytest.ini")  # and none that is near the example

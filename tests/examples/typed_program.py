@@ -162,6 +162,8 @@ async def cached(kv: BlockingStore) -> None:
 
     assert_type(plain(1, unit="m"), str)
     assert_type(plain.invalidate(1), None)
+    assert_type(plain.invalidate_all(), None)
+    assert_type(await coroutine.invalidate_all(), None)
     assert_type(await coroutine("ann"), User | None)
     assert_type(await coroutine.invalidate("ann"), None)
     assert_type(Shop().price("tea"), float)

@@ -145,6 +145,7 @@ class Process:
         return other in self.links and self.links[other][1] in other.keyring.roles
 
 
+@pytest.mark.slow
 def test_a_process_without_a_valid_secret_is_never_heard() -> None:
     heard = 0
     for seed in range(HISTORIES):
@@ -171,6 +172,7 @@ def test_a_process_without_a_valid_secret_is_never_heard() -> None:
     assert heard > HISTORIES
 
 
+@pytest.mark.slow
 def test_the_steps_of_the_manual_never_part_the_ring() -> None:
     """Whatever the order in which the members notice each step."""
     for seed in range(HISTORIES // 5):

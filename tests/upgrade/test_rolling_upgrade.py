@@ -2,6 +2,7 @@
 
 from collections import Counter
 from contextlib import ExitStack
+from functools import partial
 from itertools import count
 
 import pytest
@@ -9,12 +10,15 @@ import pytest
 import dynamokv
 from dynamokv.protocol.atomic.survey import Surveys
 from tests.support.ports import free_addresses
+from tests.upgrade.conftest import COMMIT
 from tests.waiting import SECONDS, until
 
 pytestmark = pytest.mark.program
 
 FIRST_WRITES = 10
 """Of each stage of the upgrade, that take one round trip."""
+HOT_READS = 3
+"""Of each handle, after each write of a hot key."""
 
 
 class Workload:
@@ -41,6 +45,14 @@ class Workload:
     def increment(self, handle, key):
         self.counts[key] += 1
         assert handle.atomic("counts").incr(key, timeout=SECONDS) == self.counts[key]
+
+    def read_hot_keys(self, handles):
+        """Some handle writes an ordinary and an atomic key, and all read them again and again."""
+        number = next(self._numbers)
+        for buckets in (handles, [handle.atomic("hot") for handle in handles]):
+            buckets[number % len(buckets)].put("hot", number, timeout=SECONDS)
+            for bucket in buckets * HOT_READS:
+                assert bucket.get("hot", timeout=SECONDS) == number
 
     def check(self, handles):
         """All that was ever written is there."""
@@ -72,6 +84,11 @@ def wait_until_all_are_up(members):
     until(lambda: all(map(sees_all, members)), "all members see each other")
 
 
+def local_reads(member):
+    return member.metrics()["counters"]["local_reads"]
+
+
+@pytest.mark.parametrize("old_source", [COMMIT, "f58fdc5"], indirect=True)
 def test_a_rolling_upgrade_keeps_all_values_and_counts(old_release, without_claim, tmp_path):
     addresses, workload = free_addresses(3), Workload()
 
@@ -83,6 +100,16 @@ def test_a_rolling_upgrade_keeps_all_values_and_counts(old_release, without_clai
         workload.create(members + clients)
         return len(without_claim) >= FIRST_WRITES
 
+    def do_without_leases(upgraded):
+        workload.read_hot_keys(members + clients)
+        assert not any(map(local_reads, upgraded))
+        reasons = [member.status()["read_leases"]["why_not"] for member in upgraded]
+        return all("runs an earlier release" in reason for reason in reasons)
+
+    def have_read_locally():
+        workload.read_hot_keys(members + clients)
+        return all(local_reads(member) > 10 * HOT_READS for member in members)
+
     with ExitStack() as stack:
         members = [start(old_release, number) for number in range(3)]
         clients = [old_release.connect(addresses), stack.enter_context(dynamokv.connect(addresses))]
@@ -92,10 +119,16 @@ def test_a_rolling_upgrade_keeps_all_values_and_counts(old_release, without_clai
             members.pop(number).close()
             # The member misses these keys, and must not take them for new ones.
             workload.create(members + clients)
+            workload.read_hot_keys(members + clients)
+            assert not any(map(local_reads, members[:number]))
             members.insert(number, stack.enter_context(start(dynamokv, number)))
             wait_until_all_are_up(members)
             without_claim.clear()
             until(has_enough_first_writes, "first writes take one round trip")
+            if number < 2:
+                until(partial(do_without_leases, members[: number + 1]), "leases would pay")
+            else:
+                until(have_read_locally, "all members read from memory", 2 * SECONDS)
             workload.check(members + clients)
             for member in members:
                 counters = member.metrics()["counters"]

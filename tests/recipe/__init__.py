@@ -1,0 +1,1 @@
+"""The README's section "In place of Redis", word for word."""
