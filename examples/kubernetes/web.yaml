@@ -1,51 +1,60 @@
-# Instances of a web service that are members in memory, beside those with disks. They take part in
-# serving keys, and give their copies back before they end.
+# A web service whose pods are the ring, by the recipe of the README. Any pod can be thrown away.
+apiVersion: v1
+kind: Service
+metadata:
+  name: ring
+spec:
+  # A name for all pods, ready or not: they find each other by it before any of them is ready.
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app: web}
+  ports:
+    - {name: ring, port: 7401}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: web
 spec:
-  replicas: 2
+  replicas: 3
   strategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  minReadySeconds: 30  # the old pod that hands over its share has ended by then
   selector:
     matchLabels: {app: web}
   template:
     metadata:
       labels: {app: web}
     spec:
-      terminationGracePeriodSeconds: 120
+      securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: web}
       containers:
         - name: web
           image: registry.example/app-with-dynamokv:1
-          command: [uvicorn, "app:app", --host, 0.0.0.0, --port, "8000"]
+          command: [gunicorn, --workers, "2", --bind, "0.0.0.0:8000", mysite.wsgi]
           env:
-            - {name: IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
-            - {name: DYNAMOKV_ADDRESS, value: "$(IP):7401"}
-            - {name: DYNAMOKV_SEEDS, value: "kv:7401"}
-            - {name: DYNAMOKV_SECRET, valueFrom: {secretKeyRef: {name: ring, key: secret}}}
+            - name: CACHE_URL
+              value: dynamokv:///var/lib/app/ring?seeds=ring&secret_file=/etc/ring/secret&remove_after=1min&leave_on_exit=true
           ports:
             - {name: http, containerPort: 8000}
-          # The application mounts dynamokv.contrib.asgi.Monitor at /ring.
-          startupProbe:  # until the server has opened its port; the join may go on after that
-            httpGet: {path: /ring/livez, port: http}
-            failureThreshold: 60
-            periodSeconds: 5
+            - {name: ring, containerPort: 7401}
+          readinessProbe:  # a view that reads any key of the cache
+            httpGet: {path: /ready, port: http}
             timeoutSeconds: 5
-          livenessProbe:
-            httpGet: {path: /ring/livez, port: http}
-            timeoutSeconds: 5
-          readinessProbe:
-            httpGet: {path: /ring/readyz, port: http}
-            timeoutSeconds: 5
-          lifecycle:
-            preStop:
-              exec:
-                # The kubelet does not expand variables in hooks, so a shell does.
-                command: [sh, -c, 'exec python -m dynamokv leave "$DYNAMOKV_ADDRESS" --timeout 90']
           resources:
             requests: {cpu: 250m, memory: 256Mi}
-            limits: {memory: 512Mi}
+            limits: {memory: 1Gi}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/app}
+            - {name: secret, mountPath: /etc/ring, readOnly: true}
+      volumes:
+        - {name: data, emptyDir: {}}
+        - {name: secret, secret: {secretName: ring}}
 ---
 apiVersion: v1
 kind: Service
@@ -55,3 +64,12 @@ spec:
   selector: {app: web}
   ports:
     - {name: http, port: 80, targetPort: http}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: web
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: web}

@@ -52,3 +52,10 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} cannot bring {{ $value }} missed writes to members that are up"
+      - alert: DynamokvLeaseHolderIsSlow
+        expr: increase(dynamokv_events_total{event="lease_pauses"}[5m]) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Writes of {{ $labels.instance }} wait for the holder of a read lease again and again"
+          description: "The status of this member names it under read_leases, paused."

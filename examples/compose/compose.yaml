@@ -1,0 +1,20 @@
+# A web service whose containers are the ring, by the recipe of the README.
+services:
+  web:
+    image: registry.example/app-with-dynamokv:1
+    command: [gunicorn, --workers, "2", --bind, "0.0.0.0:8000", mysite.wsgi]
+    deploy: {replicas: 3}
+    environment:
+      # The name of the service resolves to all of its containers.
+      CACHE_URL: dynamokv:///var/lib/app/ring?seeds=web&secret_file=/run/secrets/ring&remove_after=1min&leave_on_exit=true
+    secrets: [ring]
+    volumes: [/var/lib/app]  # one for each container
+    ports: ["8000"]
+    stop_grace_period: 30s  # to hand over its share
+    healthcheck:
+      test: [CMD-SHELL, 'python -m dynamokv status --check "$$CACHE_URL"']
+      start_period: 30s
+
+secrets:
+  ring:
+    file: ring.secret
