@@ -141,12 +141,11 @@ def test_unsuitable_arguments_are_refused(ring):
         Sessions(ring[0], login_keys="user")
 
 
-def test_a_handle_from_a_url_is_opened_by_the_first_session(tmp_path):
+def test_a_handle_from_a_url_needs_no_start(tmp_path):
     kv = dynamokv.from_url(f"dynamokv://{tmp_path}/ring?durability=os")
     with closing(kv):
         browser = Browser([application(Sessions(kv))])
         assert browser.entries() == {}
-        assert not (tmp_path / "ring").exists()
         browser.set(user="ada")
         assert browser.entries() == {"user": "ada"}
 
