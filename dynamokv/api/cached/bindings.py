@@ -6,22 +6,24 @@ same name as ours, and cannot be compared with ours. So a key holds the values t
 Rules:
     - A class or function that a module defines under its own name has no bindings. What it holds is
       as global as the module's variables.
+    - Nor are the fields of a class bindings, if its body uses no variable of its factory.
     - Bindings are read once, so that a counter among them does not change the key.
     - Reading them evaluates no lazy object.
 """
 
 from __future__ import annotations
 
-import dataclasses
 import inspect
 import sys
 from collections.abc import Callable, Iterator
 from enum import Enum
 from functools import WRAPPER_ASSIGNMENTS, cached_property, lru_cache
-from types import FunctionType, ModuleType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
 from dynamokv.api.cached.definitions import (
+    FIELD_TABLES,
+    INCIDENTAL,
     constant_form,
     declared,
     defaults_of,
@@ -44,7 +46,16 @@ from dynamokv.interrupts import ignoring
 _LIBRARIES: Final = sys.stdlib_module_names | {"pydantic", "typing_extensions"}
 """Their bases and special methods do not tell the products of one factory apart."""
 
-_OF_PYDANTIC: Final = ("__pydantic", "model_config", "model_post", "model_fields", "model_computed")
+_GENERATED: Final = (
+    *("__pydantic", "model_post", "model_fields", "model_computed", "__class_vars__"),
+    *("__private_attributes__", "__signature__", "__dataclass", "__match_args__", "__hash__"),
+    *("__abstractmethods__", "__annotations", "__orig_bases__", "__parameters__", "__slot"),
+    *("__static_attributes__", "__type_params__"),
+)
+"""Prefixes of the attributes that Python, dataclasses and pydantic derive from the others."""
+
+_OF_ENUMS: Final = frozenset({"_name_", "_value_", "_sort_order_", "_inverted_", "__objclass__"})
+"""The attributes that ``enum`` gives a member."""
 
 
 class Bindings(NamedTuple):
@@ -62,8 +73,8 @@ class Bindings(NamedTuple):
 
 
 @lru_cache(maxsize=1024)
-def of_class(kind: type, *, with_fields: bool) -> Bindings:
-    """The bindings of a class. Its fields can be left out if an instance shows them."""
+def of_class(kind: type) -> Bindings:
+    """The bindings of a class."""
     if _is_global(kind):
         return Bindings()
     forms: list[object] = []
@@ -76,8 +87,6 @@ def of_class(kind: type, *, with_fields: bool) -> Bindings:
         if not reader.is_complete:
             missing.add(name)
         used |= reader.names
-    if with_fields or "<locals>" not in kind.__qualname__:  # else it is never an argument itself
-        forms += [it for it in fields_of(kind) if it != "None"]
     return Bindings(ascii(forms) if forms else "", frozenset(missing), frozenset(used))
 
 
@@ -92,8 +101,12 @@ def of_decorators(function: Callable[..., object], inner: FunctionType) -> str:
 
 def _named_like(named: Any) -> Any:
     """What its module has under its name. For pydantic's ``Page[int]``, that is ``Page``."""
-    found: Any = sys.modules.get(named.__module__)
-    for name in named.__qualname__.partition("[")[0].split("."):
+    return _find(named.__module__, named.__qualname__.partition("[")[0])
+
+
+def _find(module: str, path: str) -> Any:
+    found: Any = sys.modules.get(module)
+    for name in path.split("."):
         found = getattr(found, "__dict__", {}).get(name)
     return found
 
@@ -104,23 +117,73 @@ def _is_global(kind: type) -> bool:
 
 
 def _members(kind: type) -> Iterator[tuple[str, object]]:
-    """All that a class from a factory declares or inherits, except for the defaults of fields."""
-    fields = dataclasses.fields(kind) if dataclasses.is_dataclass(kind) else ()
+    """All that a class from a factory declares or inherits."""
     for base in kind.__mro__:
         if not _is_global(base):
-            members = declared(base)
+            fields = _fields(base)
+            members = _options(base) | declared(base)
             if issubclass(base, Enum):
-                members |= {name: it.value for name, it in base.__members__.items()}
-            for name in sorted(members.keys() - {it.name for it in fields}):
-                if not _is_generated(name, members[name]):
-                    yield name, members[name]
+                members |= {name: _held_by(it) for name, it in base.__members__.items()}
+            for name, member in sorted(members.items()):
+                is_default = name in fields and member is fields[name].default
+                if not is_default and not _is_generated(name, member):
+                    yield name, member
+            if fields and _may_use_variables(base):
+                yield "__fields__", fields_of(base)
+                yield from ((name, _defaults(field)) for name, field in fields.items())
         elif package(base) not in _LIBRARIES:
             yield "__bases__", base
 
 
+def _options(kind: type) -> dict[str, object]:
+    """The data that a class has under special names, such as ``__table_args__``."""
+    return {
+        name: it
+        for name, it in vars(kind).items()
+        if name.endswith("__" if issubclass(kind, Enum) else "_")
+        and name not in INCIDENTAL
+        and not inspect.isroutine(it)
+    }
+
+
+def _held_by(member: Enum) -> list[object]:
+    """Its value, and attributes such as a label."""
+    return [member.value, *(it for name, it in vars(member).items() if name not in _OF_ENUMS)]
+
+
+def _fields(kind: type) -> dict[str, Any]:
+    tables = (vars(kind).get(name, {}) for name in (*FIELD_TABLES, "__private_attributes__"))
+    return {name: field for table in tables for name, field in table.items()}
+
+
+def _defaults(field: Any) -> list[object]:
+    """The default and its factory, without the markers that stand for none."""
+    found = field.default, field.default_factory
+    return [it for it in found if package(type(it)) not in ("dataclasses", "pydantic_core")]
+
+
+def _may_use_variables(kind: type) -> bool:
+    """False if the body of a class is found in its factory, and uses none of its variables."""
+    name, is_local, _ = kind.__qualname__.partition(".<locals>")
+    factory = inspect.unwrap(_find(kind.__module__, name)) if is_local else None
+    if not isinstance(factory, FunctionType):
+        return True
+    bodies = [it for it in _nested(factory.__code__) if it.co_qualname == kind.__qualname__]
+    return not bodies or any({*it.co_freevars} - {kind.__name__} for it in bodies)
+
+
+def _nested(code: CodeType) -> Iterator[CodeType]:
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield constant
+            yield from _nested(constant)
+
+
 def _is_generated(name: str, member: Any) -> bool:
+    if name == "model_config":
+        return not member
     is_special_method = name.endswith("__") and type(member) is FunctionType
-    return name.startswith(_OF_PYDANTIC) or (is_special_method and package(member) in _LIBRARIES)
+    return name.startswith(_GENERATED) or (is_special_method and package(member) in _LIBRARIES)
 
 
 class _Reader:

@@ -45,9 +45,9 @@ _PARTS_BY_TYPE: Final[dict[type, tuple[str, ...]]] = {
     Enum: ("name", "value"),
 }
 
-_FIELD_TABLES: Final = ("__dataclass_fields__", "__pydantic_fields__")
+FIELD_TABLES: Final = ("__dataclass_fields__", "__pydantic_fields__")
 
-_INCIDENTAL: Final = frozenset(
+INCIDENTAL: Final = frozenset(
     {"_abc_impl", "__annotate__", "__annotate_func__", "__doc__", "__firstlineno__", "__module__"}
 )
 """Attributes that may differ between two runs of one class statement."""
@@ -357,7 +357,7 @@ def declared(kind: type) -> dict[str, Any]:
 def _is_declared(name: str, member: object) -> bool:
     """Whether a class has this attribute from its author, and not from Python or a metaclass.
     Of the special names, that is text such as ``__tablename__``, and methods with a source."""
-    if name in _INCIDENTAL:
+    if name in INCIDENTAL:
         return False
     if not (name.startswith("_") and name.endswith("_")) or type(member) is str:
         return True
@@ -373,4 +373,4 @@ def _is_declared(name: str, member: object) -> bool:
 def fields_of(kind: type) -> list[str]:
     """The fields of a dataclass or a model, with their types and options. They are compared as
     text, because each run of a class statement creates new types and validators."""
-    return [_ADDRESS.sub("", repr(vars(kind).get(name))) for name in _FIELD_TABLES]
+    return [_ADDRESS.sub("", repr(vars(kind).get(name))) for name in FIELD_TABLES]

@@ -185,7 +185,7 @@ class Keys:
     def _bindings(self, classes: list[type]) -> list[tuple[type, bindings.Bindings]]:
         """Those of the function's own class, and of these classes."""
         owners = self._definition.owners() if self._definition else []
-        return [(it, bindings.of_class(it, with_fields=it in owners)) for it in owners + classes]
+        return [(it, bindings.of_class(it)) for it in owners + classes]
 
     def _forms(self, values: dict[str, Any], classes: list[type], *, whole: bool) -> list[str]:
         forms = []

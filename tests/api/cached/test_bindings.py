@@ -6,9 +6,10 @@ import functools
 import math
 import threading
 from collections import namedtuple
-from dataclasses import dataclass, make_dataclass
+from dataclasses import dataclass, field, make_dataclass
 from typing import ClassVar
 
+import pydantic
 import pytest
 
 from dynamokv import UsageError
@@ -140,6 +141,73 @@ def with_dropped_argument(value):
     return functools.wraps(read)(lambda *args: read(*args[1:])), "user", 1
 
 
+def with_options(value):
+    @dataclass
+    class Row:
+        __table_args__: ClassVar = {"schema": value}
+
+    return load, Row()
+
+
+def with_later_options(value):
+    @dataclass
+    class Row:
+        pass
+
+    Row.__table_args__ = ({"schema": value},)
+    return load, Row()
+
+
+def with_overridden_default(value):
+    @dataclass(slots=True)
+    class Row:
+        tenant: object = value
+
+    def read(row):
+        return type(row).tenant
+
+    return read, Row("own")
+
+
+def with_later_default(value):
+    @dataclass
+    class Row:
+        tenant: str = ""
+
+    Row.tenant = value
+    return load, Row("own")
+
+
+def with_default_factory(value):
+    @dataclass
+    class Row:
+        tenant: str = field(default_factory=lambda: value)
+
+    return load, Row("own")
+
+
+def with_alias(value):
+    class Row(pydantic.BaseModel):
+        number: int = pydantic.Field(1, serialization_alias=value)
+
+    return load, Row()
+
+
+def with_configuration(value):
+    class Row(pydantic.BaseModel, title=value):
+        pass
+
+    return load, Row()
+
+
+def with_label(value):
+    class Status(enum.Enum):
+        OPEN = 1
+
+    Status.OPEN.label = value
+    return load, Status.OPEN
+
+
 TEXTS = "north", "south"
 
 FACTORIES = {
@@ -167,6 +235,14 @@ FACTORIES = {
     "enum": (lambda it: (load, enum.Enum("Tenant", {"OWN": it}).OWN), *TEXTS),
     "type()": (lambda it: (load, type("Repository", (), {"tenant": it})), *TEXTS),
     "fields": (lambda it: (load, make_dataclass("Columns", [it])), *TEXTS),
+    "special name": (with_options, *TEXTS),
+    "special name, assigned later": (with_later_options, *TEXTS),
+    "overridden default": (with_overridden_default, *TEXTS),
+    "default, assigned later": (with_later_default, *TEXTS),
+    "default factory": (with_default_factory, *TEXTS),
+    "alias": (with_alias, *TEXTS),
+    "configuration": (with_configuration, *TEXTS),
+    "label": (with_label, *TEXTS),
 }
 
 
@@ -177,7 +253,9 @@ def test_what_a_factory_binds_is_part_of_the_key(what):
     assert first == again != second
 
 
-@pytest.mark.parametrize("make", [with_static_method, with_helper, with_injection])
+@pytest.mark.parametrize(
+    "make", [with_static_method, with_helper, with_injection, with_overridden_default]
+)
 def test_a_binding_without_a_form_needs_a_name(make, caplog):
     with pytest.raises(NoKey):
         key_in_a_new_process(*make(threading.Lock()))
@@ -193,8 +271,6 @@ def test_a_static_method_of_a_second_class_of_one_name_is_refused():
 
 
 def test_a_class_in_which_nothing_is_bound_adds_nothing_to_the_key():
-    pydantic = pytest.importorskip("pydantic")
-
     @dataclass(slots=True)
     class Page:
         number: int = 1
@@ -203,7 +279,7 @@ def test_a_class_in_which_nothing_is_bound_adds_nothing_to_the_key():
         def following(self):
             return __class__(self.number + 1)
 
-    class Query(pydantic.BaseModel, frozen=True):
+    class Query(pydantic.BaseModel):
         text: str = ""
         _seen: int = 0
 
