@@ -33,7 +33,7 @@ from dynamokv.api.sessions.requests import (
 from dynamokv.api.sessions.scheduler import LoopScheduler, Scheduler
 from dynamokv.errors import ClosedError, DynamoKVError, ForkedError, ReadFailed, UsageError
 from dynamokv.interrupts import raise_interrupt
-from dynamokv.runtime import switch_interval
+from dynamokv.runtime import switch_interval, worker_exit
 from dynamokv.runtime.greenlets import is_patched
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.thread import CLOSED, LoopThread
@@ -271,6 +271,8 @@ class Session(BlockingAccess):
             self._runtime = runtime  # after the scheduler, because other threads read it
             if self._again is not None:
                 runtime.when_place_is_lost(self._on_place_lost)
+            if runtime.before_close is not None:
+                worker_exit.register(_end_started)
         finally:
             self._opener_task = None
 
