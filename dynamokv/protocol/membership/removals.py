@@ -43,7 +43,7 @@ class Removals:
 
     def __init__(self, state: NodeState) -> None:
         self.state = state
-        self._ticked_at = state.clock.monotonic()
+        self._ticked_at = self._cut_off_since = state.clock.monotonic()
         self._away_since: dict[NodeId, float] = {}
         self._returned_at: dict[NodeId, float] = {}
         self._logged: dict[NodeId, str] = {}
@@ -69,10 +69,13 @@ class Removals:
         counts = self._reaches_most(record) and not self._was_paused(now)
         since = self._away_since if counts else {}
         self._away_since = {peer: since.get(peer, now) for peer in self._away(record)}
+        if counts or self._was_paused(now):
+            self._cut_off_since = now
         self._ticked_at = now
+        is_cut_off = now - self._cut_off_since >= state.settings.remove_after
         before, self._logged = self._logged, {}
         for peer in self._away_since:
-            if not counts or self._seconds_left(peer, now) <= 0:
+            if is_cut_off or self._seconds_left(peer, now) <= 0:
                 self._logged[peer] = why = self._obstacle(record, peer, now)
                 if why and why != before.get(peer) and state.detector is not None:
                     texts.append(f"member {state.address_of(peer)} is away, and stays: {why}")

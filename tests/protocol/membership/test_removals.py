@@ -197,6 +197,21 @@ def test_a_minority_with_most_voters_removes_nobody():
     assert "does not reach most of the ring" in why(others[0], hidden[0])
 
 
+def test_a_member_that_reaches_nobody_logs_that_only_when_the_time_is_over():
+    """At each start, before its links were up, it warned that every other member was away."""
+    ring, *_, alone = ring_of(3, remove_after=2 * AFTER)
+
+    def warnings():
+        return sum("may be cut off itself" in text for text in alone.reports)
+
+    ring.cluster.run(2 * AFTER)
+    cut_off(ring, alone)
+    ring.cluster.run(2 * AFTER - 1.0)
+    assert warnings() == 0
+    ring.cluster.run(2 * AFTER)
+    assert warnings() == 2
+
+
 def test_without_most_voters_it_says_so():
     ring, first, second, _, away = ring_of(4)
     overdue(ring, first, away)
