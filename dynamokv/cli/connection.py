@@ -101,6 +101,11 @@ def addresses_in(ring: Sequence[str]) -> tuple[str, ...]:
         return ()
 
 
+def names_member(ring: Sequence[str]) -> bool:
+    """Whether these words are the URL or the directory of a shared member."""
+    return (url := _url_of(ring)) is not None and parse(url)[0]
+
+
 def _are_addresses(words: Sequence[str]) -> bool:
     """A plain word without a port is more likely a key or a directory than a host."""
     return parsing.have_ports(words) or all(re.match(r"\d+\.\d|\[", word) for word in words)

@@ -67,7 +67,7 @@ def show_status(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, arguments.addresses, timeout=arguments.timeout) as client:
         status = status_of(client, arguments.addresses, arguments.timeout)
         if arguments.check:
-            unsettled = _unsettled(status, getattr(client.config, "seeds", ()))
+            unsettled = _unsettled(status, _seeds(client.config, arguments.addresses))
             show(arguments, "; ".join(_verdict(status) + unsettled), {"status": status})
             return 0 if health(status) == "well" and not unsettled else 1
         metrics = metrics_of_members(client, status)
@@ -94,6 +94,15 @@ def _essential(status: dict[str, Any]) -> list[str]:
     rows = [("member", "address", "state")]
     rows += [_known(node_id, member) for node_id, member in status["members"].items()]
     return [*_verdict(status), "", *table(rows)]
+
+
+def _seeds(
+    config: dynamokv.ClientConfig | dynamokv.NodeConfig, ring: Sequence[str]
+) -> Sequence[str]:
+    """The seeds in the members' URL. Where no member runs, they are the nodes of a client."""
+    if isinstance(config, dynamokv.NodeConfig):
+        return config.seeds
+    return config.nodes if connection.names_member(ring) else ()
 
 
 def _unsettled(status: dict[str, Any], seeds: Sequence[str]) -> list[str]:

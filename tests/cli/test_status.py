@@ -204,10 +204,13 @@ def test_check_fails_while_data_moves(monkeypatch, capsys) -> None:
 
 
 @pytest.mark.slow
-def test_check_fails_until_the_seeds_have_joined(tmp_path, capsys) -> None:
+@pytest.mark.parametrize("host", ["first", "other"])
+def test_check_fails_until_the_seeds_have_joined(host, tmp_path, capsys) -> None:
+    """It passed on a host whose member does not run, for example because the ring refuses it."""
     seeds = sorted(free_addresses(2))
-    url = f"dynamokv://{tmp_path}?address={seeds[0]}&seeds={','.join(seeds)}&expect_members=1"
-    with dynamokv.from_url(url) as kv:
+    query = f"address={seeds[0]}&seeds={','.join(seeds)}&expect_members=1"
+    with dynamokv.from_url(f"dynamokv://{tmp_path}/first?{query}") as kv:
         kv.start()
-        assert main(["status", "--check", url]) == 1
+        url = f"dynamokv://{tmp_path}/{host}?{query}"
+        assert main(["status", "--check", url, "--timeout", "60"]) == 1
     assert "not all seeds" in capsys.readouterr().out
