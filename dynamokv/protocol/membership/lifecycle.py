@@ -457,7 +457,7 @@ class Lifecycle:
             return self.seeker.on_identified(self.state, peer, message)
         if self.seed_check.asks(peer):
             return self.seed_check.on_answer(peer, message) + self._become_ready()
-        self.seed_check.on_greeted(peer, is_stranger=message.node_id != peer)
+        self._on_greeted(peer, is_stranger=message.node_id != peer)
         self.join_server.on_identified(peer, message)
         checked = self.join_server.checks.on_identified(peer, message)
         return checked + self.move.on_identified(peer, NodeId(message.node_id))
@@ -466,8 +466,12 @@ class Lifecycle:
         """A process of another ring answers at the address of a member or a seed."""
         if self.seed_check.asks(peer):
             return self.seed_check.on_other_ring(peer)
-        self.seed_check.on_greeted(peer, is_stranger=True)
+        self._on_greeted(peer, is_stranger=True)
         return report_other_ring(self.state, peer, message)
+
+    def _on_greeted(self, peer: bytes, *, is_stranger: bool) -> None:
+        self.seed_check.on_greeted(peer, is_stranger=is_stranger)
+        self.changes.removals.on_greeted(NodeId(peer), is_stranger=is_stranger)
 
 
 def _is_lost(state: NodeState, key: bytes) -> bool:

@@ -63,7 +63,8 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
     assert topology is not None
     if undecided := why_undecidable(state):
         return undecided
-    if incomplete := without_quorum(topology, lost_members(topology)):
+    lost = lost_members(topology)
+    if incomplete := without_quorum(topology, lost):
         return (
             f"{len(incomplete)} partitions have too few owners left to copy from: call recover() "
             "with accept_loss=True to continue with the remaining copies"
@@ -76,6 +77,8 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
         if move is not None and (node_id in (owners if leaves else move.next_owners)):
             new = set(move.next_owners) - set(owners)
             needed.update(new)
+            if len(state.up.intersection(owners) - lost) < copies_needed(owners):
+                needed.update(set(owners) - lost)
             full.update(new & state.full)
             if len(set(owners) - state.full) < copies_needed(owners):
                 full.update(state.full.intersection(owners))

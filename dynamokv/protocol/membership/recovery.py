@@ -188,6 +188,7 @@ class Recovery:
         state, topology = self.state, self.state.topology
         assert topology is not None
         found = lost_members(topology)
+        taken_over = {member.address for member in topology.members if member.node_id in found}
         for name in request.members:
             member = named(topology, name, lost=True)
             if member is None:
@@ -195,6 +196,8 @@ class Recovery:
                     origin, f"no member has the address or id {name!r}: status() lists the members"
                 )
             if member.node_id in state.up:
+                if member.address in taken_over:
+                    continue  # the lost member is meant, and not its successor at that address
                 return refused(
                     origin,
                     f"member {name!r} is up, and needs no recovery: call leave() on it to take it "

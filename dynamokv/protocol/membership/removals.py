@@ -6,6 +6,7 @@ Every member counts the time, so that another leader can go on; the leader's set
 Rules:
     - The time counts while this node runs and reaches most members, and restarts otherwise. A node
       that was paused or cut off cannot tell who was away. It also restarts when the member returns.
+    - A link to its address is no return if another process has answered there last.
     - The failure detector has declared the member down. So no other member reaches it either.
     - ``n`` members that can be reached stay in the ring.
     - An acknowledged write is on a write quorum of members, some of which may hold it as a hint. So
@@ -18,6 +19,7 @@ Rules:
 from __future__ import annotations
 
 import math
+from collections.abc import Collection
 from typing import Final
 
 from dynamokv.protocol.effects import Effect, Report
@@ -47,10 +49,20 @@ class Removals:
         self._away_since: dict[NodeId, float] = {}
         self._returned_at: dict[NodeId, float] = {}
         self._logged: dict[NodeId, str] = {}
+        self._displaced: set[NodeId] = set()
+
+    def on_greeted(self, peer: NodeId, *, is_stranger: bool) -> None:
+        """A process has answered at the address of a member."""
+        if is_stranger:
+            self._displaced.add(peer)
+        elif peer in self._displaced:
+            self._displaced.remove(peer)
+            self.on_return(peer)
 
     def on_return(self, peer: NodeId) -> list[Effect]:
         """A member is up again, perhaps only between two ticks."""
-        self._away_since.pop(peer, None)
+        if peer not in self._displaced:
+            self._away_since.pop(peer, None)
         self._returned_at[peer] = self.state.clock.monotonic()
         return []
 
@@ -60,6 +72,7 @@ class Removals:
         self._returned_at = {
             peer: at for peer, at in self._returned_at.items() if now - at < RETURN_SECONDS
         }
+        self._displaced.intersection_update(state.member_ids)
         if record is None or not state.settings.remove_after:
             return []
         gone = sorted(self._away_since.keys() - state.member_ids)
@@ -68,7 +81,8 @@ class Removals:
         ]
         counts = self._reaches_most(record) and not self._was_paused(now)
         since = self._away_since if counts else {}
-        self._away_since = {peer: since.get(peer, now) for peer in self._away(record)}
+        away = self._away(record, also=self._displaced)
+        self._away_since = {peer: since.get(peer, now) for peer in away}
         if counts or self._was_paused(now):
             self._cut_off_since = now
         self._ticked_at = now
@@ -126,13 +140,13 @@ class Removals:
             return f"it waits for the leader, {state.address_of(leader)}, whose remove_after counts"
         return ""
 
-    def _away(self, record: RingRecord) -> list[NodeId]:
+    def _away(self, record: RingRecord, also: Collection[NodeId] = ()) -> list[NodeId]:
         return [
             member.node_id
             for member in record.members
             if member.durable
             and member.state is not MemberState.LOST
-            and member.node_id not in self.state.up
+            and (member.node_id not in self.state.up or member.node_id in also)
         ]
 
     def _seconds_left(self, peer: NodeId, now: float) -> float:

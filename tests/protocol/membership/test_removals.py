@@ -8,6 +8,7 @@ import pytest
 
 from dynamokv.limits import REPLACE_SECONDS
 from dynamokv.protocol.doubt.partitions import Cause
+from dynamokv.protocol.membership.progress import changes
 from dynamokv.protocol.membership.removals import RETURN_SECONDS, Removals
 from dynamokv.ring.record import MemberState
 from dynamokv.wire.messages import Management
@@ -378,3 +379,49 @@ def test_a_member_that_restarts_before_it_has_left_stays():
     assert record_of(leader).member(again.state.node_id).state is MemberState.UP
     assert ring.settled()
     ring.check()
+
+
+# --- other processes at their addresses -----------------------------------------------------------
+
+
+def stranger_at(ring, away):
+    """An empty process that asks for no place, because none of its seeds runs."""
+    away.machine.wipe()
+    return ring.back(away, seeds=("a:1", "b:1"))
+
+
+def test_a_stranger_at_its_address_does_not_keep_a_member_in_the_ring():
+    """Each new link to that address counted as a return, so the time never ran out."""
+    ring, *_, away = ring_of(4)
+    ring.kill(away)
+    stranger = stranger_at(ring, away)
+    ring.cluster.run_until(lambda: is_gone(ring, away), 30.0, every=0.1)
+    assert not stranger.ready
+    ring.check()
+
+
+def test_a_member_that_answers_in_place_of_a_stranger_gets_the_whole_time_again():
+    ring, leader, *_, away = ring_of(4)
+    record, now = overdue(ring, leader, away)
+    peer = away.state.node_id
+    removals(leader).on_greeted(peer, is_stranger=True)
+    removals(leader).on_return(peer)
+    assert removals(leader).due(record, now) == peer
+    removals(leader).on_greeted(peer, is_stranger=False)
+    assert removals(leader).due(record, now) is None
+
+
+def test_two_hosts_that_are_replaced_at_once_wait_for_a_recovery_by_their_addresses():
+    """The status promised an end in some seconds, and recover() took the address for that of the
+    successor, which is up."""
+    ring, leader, *others = ring_of(5)
+    ring.kill(*(lost := others[-2:]))
+    lost[0].machine.wipe()
+    successor = ring.back(lost[0])
+    ring.cluster.run(REPLACE_SECONDS + 10.0)
+    change = changes(core_of(leader).life)[successor.state.node_id.hex()]
+    assert change["blocked_by"] == f"waits for {lost[1].address}, which cannot be reached"
+    addresses = [one.address for one in lost]
+    ticket = ring.call(leader, Management.RECOVER, *addresses, accept_loss=True)
+    assert ring.result(leader, ticket) == {}
+    ring.cluster.run_until(lambda: successor.ready and is_gone(ring, lost[1]), 30.0, every=0.1)
