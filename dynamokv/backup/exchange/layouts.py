@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import json
 import re
+from abc import ABC, abstractmethod
 from contextlib import suppress
 from hashlib import sha256
 from typing import Any, ClassVar, Final
@@ -38,7 +39,7 @@ class LeftOut(Exception):
     """A key of the adapter that cannot be copied. The text is the reason."""
 
 
-class Layout:
+class Layout(ABC):
     """The keys of one adapter, with one key prefix.
 
     Args:
@@ -53,22 +54,22 @@ class Layout:
         self.bucket = bucket or self.default_bucket()
         self.is_bucket_given = bool(bucket)
 
+    @abstractmethod
     def default_bucket(self) -> bytes:
         """The bucket that the adapter uses with this prefix."""
-        raise NotImplementedError
 
     @classmethod
+    @abstractmethod
     def resembles(cls, key: bytes, data: bytes) -> bool:
         """Whether this string of Redis looks like one of the library's, with any prefix."""
-        raise NotImplementedError
 
+    @abstractmethod
     def to_ring(self, key: bytes, data: bytes) -> tuple[bytes, Any] | None:
         """The key and the value in the bucket, or None for a key of someone else."""
-        raise NotImplementedError
 
+    @abstractmethod
     def to_redis(self, key: bytes, value: Any) -> tuple[bytes, bytes]:
         """The reverse of ``to_ring``, for a key of the bucket."""
-        raise NotImplementedError
 
     def needs_json(self, value: Any) -> bool:
         """Whether the adapter reads this value of the bucket only with a serializer for JSON."""
