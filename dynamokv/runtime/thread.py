@@ -19,7 +19,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from functools import partial
@@ -41,6 +43,10 @@ CLOSED = "this handle was closed: open a new one"
 
 TIDY_SECONDS = 0.1
 """Time for a thread to exit once its work is done."""
+
+SIGNAL_SECONDS = 0.5
+"""A wait for a lock misses a signal that arrives just before it, or at another thread. Python runs
+the handler only when the wait ends, so a long wait is made of waits of this length."""
 
 
 class ThreadFuture:
@@ -71,9 +77,13 @@ class ThreadFuture:
     def wait(self, seconds: float | None = None) -> Any:
         """Block until the result is set, on the waiting thread. Raises ``TimeoutError`` after
         ``seconds``."""
-        limit = -1 if seconds is None else min(seconds, threading.TIMEOUT_MAX)
-        if not self._lock.acquire(timeout=limit):
-            raise TimeoutError
+        left = math.inf if seconds is None else seconds
+        deadline = time.monotonic() + left
+        while not self._lock.acquire(timeout=SIGNAL_SECONDS if left > SIGNAL_SECONDS else left):
+            # The clock alone would never end the wait where a test has frozen it.
+            left = min(left - SIGNAL_SECONDS, deadline - time.monotonic())
+            if left <= 0:
+                raise TimeoutError
         self._lock.release()
         if self._error is not None:
             raise self._error

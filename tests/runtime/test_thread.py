@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import sys
 import threading
 import time
@@ -34,6 +35,27 @@ def test_a_result_is_handed_over() -> None:
     assert future.wait(20.0) == Replicated(1)
     assert future.done()
     assert future.wait(0.0) == Replicated(1), "and stays"
+
+
+def test_a_wait_runs_the_handler_of_a_signal_that_has_not_woken_it() -> None:
+    """Ctrl-C took effect only at the timeout of a join."""
+    future, waiter = ThreadFuture(), threading.get_ident()
+
+    def is_waiting() -> bool:
+        return sys._current_frames()[waiter].f_code is ThreadFuture.wait.__code__
+
+    def take_signal() -> None:
+        until(is_waiting, "the main thread waits")
+        signal.pthread_kill(threading.get_ident(), signal.SIGUSR1)
+
+    other = threading.Thread(target=take_signal)
+    previous = signal.signal(signal.SIGUSR1, lambda *_: future.set_result("handled"))
+    try:
+        other.start()
+        assert future.wait(20.0) == "handled"
+    finally:
+        other.join()
+        signal.signal(signal.SIGUSR1, previous)
 
 
 def test_an_error_is_handed_over() -> None:
