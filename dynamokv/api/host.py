@@ -6,6 +6,8 @@ Rules:
     - A *guest*, such as a command, attaches to the member. If that does not run, or stops, the
       guest is a client of the seeds. So it never joins a ring, which would miss it afterwards.
     - A guest runs the member itself where the ring has no other host, as on a laptop.
+    - A client has no ``address``, ``node_id`` or status of its own. So a guest that is asked about
+      its member becomes a server. Django's guests may not, and are handed out as a ``Client``.
 """
 
 from __future__ import annotations
@@ -14,11 +16,12 @@ import math
 import time
 from collections.abc import Callable, Coroutine, Hashable
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from threading import Timer
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from dynamokv.addresses import is_auto, is_loopback, split_address
+from dynamokv.api.client import Client
 from dynamokv.api.node import THREAD_NAME, Node
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.opener import Opener
@@ -30,6 +33,7 @@ from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shared.host import WorkerRuntime, open_shared
 from dynamokv.runtime.startup.client import open_client
+from dynamokv.types import RateLimit
 
 JOIN_SECONDS: Final = 3600.0
 """Timeout of one attempt to start the member. The timeout is long, because the other hosts may be
@@ -42,7 +46,7 @@ milliseconds if it runs."""
 
 def member_of_host(config: NodeConfig, timeout: float, *, last_resort: bool = False) -> Node:
     """A handle that is a guest until its session is told to ``keep_open``."""
-    node = Node._lazy(config, timeout, None)
+    node = HostNode._lazy(config, timeout, None)
     node._session = HostSession(config, timeout, last_resort)
     return node
 
@@ -65,6 +69,42 @@ def _is_alone(config: NodeConfig) -> bool:
 def _directory(config: NodeConfig) -> SharedDirectory:
     """For looking only: a process that attaches creates nothing."""
     return SharedDirectory(replace(config, shared="attach"))
+
+
+class HostNode(Node):
+    """A handle whose calls about the member itself first make sure that there is one."""
+
+    _session: HostSession
+
+    def _actual(self) -> Client | Node:
+        """A ``Client`` with the same session while that uses the seeds, or else this handle."""
+        return self._client if self._session.is_client() else self
+
+    @cached_property
+    def _client(self) -> Client:
+        client = Client.__new__(Client)
+        client.config = client_of(self.config)
+        client._scope, client._session = self._scope, self._session
+        return client
+
+    def _running(self) -> Runtime:
+        self._session.need_member()
+        return super()._running()
+
+    def _told(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
+        self._session.need_member()
+        return super()._told(part)
+
+    def _limit(
+        self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
+    ) -> None:
+        self._session.need_member()
+        super()._limit(limit, bucket, each_client)
+
+    def ring(self) -> dict[str, Any]:
+        """Return a dict that says which members store each partition of the key space."""
+        self._session.need_member()
+        return super().ring()
 
 
 class HostSession(LazySession):
@@ -103,6 +143,20 @@ class HostSession(LazySession):
             if not super().open_soon().wait(self._timeout):
                 raise self._not_ready()
         super().open_now()
+
+    def is_client(self) -> bool:
+        """Whether the next call goes to the seeds. Opens its connection."""
+        return not isinstance(self.running(), WorkerRuntime)
+
+    def need_member(self) -> None:
+        """Let the next call go to the member of this host, or raise ``JoinTimeout``."""
+        if self.is_client():
+            self.open_now()
+            if self.is_client():
+                raise JoinTimeout(
+                    "this call is about the member of this host, which does not serve, and a "
+                    "command does not start it: start the application here"
+                )
 
     def end(self) -> None:
         """Release all its connections."""

@@ -14,7 +14,7 @@ import pytest
 from celery import Celery
 
 import dynamokv
-from dynamokv.api.host import HostSession
+from dynamokv.api.host import HostSession, member_of_host
 from dynamokv.contrib import boot
 from dynamokv.contrib.boot import Role
 from dynamokv.contrib.cachelib import DynamoKVCache
@@ -63,6 +63,33 @@ def test_a_command_that_starts_its_store_is_a_member(program, url, stays):
     program("flask shell")
     with closing(DynamoKVCache(f"{url}&seeds={stays.address}").store) as store:
         assert store.start().node_id in stays.start().status()["members"]
+
+
+ABOUT_THE_MEMBER = {
+    "address": lambda kv: kv.address == kv.status()["address"],
+    "limit_rate": lambda kv: kv.limit_rate("1000/s") is None,
+    "metrics": lambda kv: kv.metrics()["node_id"] == kv.node_id,
+    "node_id": lambda kv: kv.node_id in kv.status()["members"],
+    "ring": lambda kv: len(kv.ring()["owned"]) == 2,
+    "status": lambda kv: kv.status()["node_id"] == kv.node_id,
+    "leave": lambda kv: kv.leave(timeout=SECONDS) is None,
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ABOUT_THE_MEMBER)
+def test_a_command_that_asks_about_its_member_has_one(name, program, url, stays):
+    """As a client of the seeds, it had an empty address and id, and the status of a seed."""
+    program("flask shell")
+    with closing(DynamoKVCache(f"{url}&seeds={stays.address}").store) as store:
+        store["k"] = 1
+        assert ABOUT_THE_MEMBER[name](store)
+
+
+def test_a_guest_that_may_not_run_the_member_says_so(stays, tmp_path):
+    config = dynamokv.NodeConfig(shared=True, data_dir=tmp_path, seeds=(stays.address,))
+    with member_of_host(config, SECONDS) as kv, pytest.raises(dynamokv.JoinTimeout, match="about"):
+        _ = kv.address
 
 
 @pytest.mark.parametrize(

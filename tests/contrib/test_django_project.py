@@ -147,7 +147,8 @@ def test_a_missing_entry_is_named_by_the_check_and_by_the_first_error(project):
 
 def test_a_script_is_a_client_of_the_seeds_if_its_host_runs_no_member(project, node):
     project.configure(seeds=[node.address])
-    project.run("-c", SETUP + "cache.set('script', 1)")
+    code = "cache.set('script', 1); print(type(cache.store).__name__, cache.store.config.nodes[0])"
+    assert project.run("-c", SETUP + code).split() == ["Client", node.address]
     assert node.atomic("django")[":1:script"] == 1
     assert len(node.status()["members"]) == 1
 

@@ -37,6 +37,7 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key
+from dynamokv.api.host import HostNode
 from dynamokv.api.values import CBOR
 from dynamokv.config.parsing import flag
 from dynamokv.contrib.django import mistakes, patterns, process, sessions
@@ -91,9 +92,11 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     @property
     def store(self) -> BlockingStore:
         """The member or client that this cache uses, for other calls such as ``lock`` or
-        ``publish``. Read it for each use, because it is another one in tests.
+        ``publish``. Read it for each use, because it is another one in tests, and a client in a
+        command while the member of its host does not run.
         Raises the errors of ``join`` or ``connect`` if the store cannot be opened."""
-        return self._source.store(hurried=lambda: False)
+        store = self._source.store(hurried=lambda: False)
+        return store._actual() if isinstance(store, HostNode) else store
 
     @property
     def _bucket(self) -> AtomicBucket:
