@@ -7,10 +7,14 @@ the same thread would have to answer it. So such a call is refused at once.
 With gevent or eventlet, these threads are greenlets. Unlike threads, greenlets keep running in a
 forked child, where they would use the parent's sockets and write to its store. So the child
 suspends them.
+
+uWSGI's signal handlers finalize Python on whichever thread gets the signal. On one of these threads
+they would wait for the main thread for ever. So under uWSGI, these threads block its signals.
 """
 
 from __future__ import annotations
 
+import signal
 import sys
 import threading
 from collections.abc import Callable
@@ -54,6 +58,8 @@ class OwnThread(threading.Thread):
         current = greenlet and greenlet.getcurrent()
         if current and current.parent is not None:
             _greenlets.add(current)
+        elif "uwsgi" in sys.modules:
+            signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGHUP, signal.SIGINT, signal.SIGTERM))
         try:
             super().run()
         finally:

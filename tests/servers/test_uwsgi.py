@@ -1,10 +1,13 @@
 """Applications that uWSGI loads once, before it forks its workers without Python's hooks."""
 
+import signal
 from pathlib import Path
 
 import pytest
 
+from dynamokv.runtime.uwsgi import _handles
 from tests.servers.server import serving
+from tests.waiting import until
 
 pytestmark = pytest.mark.program
 
@@ -46,6 +49,19 @@ def test_a_call_at_import_leaves_no_thread_in_the_master(options, tmp_path):
     with serving(tmp_path, BUSY_AT_IMPORT, f"uwsgi {options}") as server:
         assert {tuple(words[1:]) for words in server.answers_of(2)} == {("up", "['up']", "None")}
         assert "Threads:\t1\n" in Path(f"/proc/{server.process.pid}/status").read_text()
+
+
+def test_only_the_main_thread_of_a_worker_takes_signals(tmp_path):
+    """When systemd signalled all processes, a worker could exit on our thread, and hang there."""
+
+    def takers(number):
+        threads = Path(f"/proc/{worker}/task").iterdir()
+        return [it.name for it in threads if not _handles(f"{worker}/task/{it.name}", number)]
+
+    with serving(tmp_path, BUSY_AT_IMPORT, "uwsgi --master") as server:
+        worker = server.answers_of(1)[0][0]
+        for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
+            until(lambda number=number: takers(number) == [worker], "no other thread takes it")
 
 
 def test_a_member_that_is_not_shared_refuses_the_calls_of_workers(tmp_path):
