@@ -10,7 +10,7 @@ Rules:
     - So it does if a process without the setting keeps running the shared member.
     - gunicorn replaces a worker that has served its ``max_requests`` only after it has ended, so
       that worker is asked.
-    - uWSGI ends all workers for a reload as for a shutdown, so a member stays there.
+    - uWSGI starts no new worker at a reload until all have ended, so its signals are looked at.
     - A wrong guess loses nothing. A member that has left joins again at its next start, and one
       that has stayed is removed by ``remove_after``.
     - If the time runs out after the leader has agreed, the others copy the rest from each other.
@@ -31,6 +31,7 @@ from typing import TYPE_CHECKING, Final
 from dynamokv import limits
 from dynamokv.errors import ChangeRefused, DynamoKVError, StorageError
 from dynamokv.logs import get_logger
+from dynamokv.runtime import uwsgi
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.management import manage
 from dynamokv.runtime.shared.unshared_warning import SERVERS
@@ -96,7 +97,7 @@ async def _leave(runtime: Runtime) -> None:
 
 
 async def _application_goes_on(directory: SharedDirectory | None) -> bool:
-    if "uwsgi" in sys.modules or _is_recycled():
+    if _is_recycled() or ("uwsgi" in sys.modules and not uwsgi.is_stopping()):
         return True
     parent = _command(PROCESSES / str(os.getppid()))
     is_worker = any(name in sys.modules and name in parent for name in SERVERS)

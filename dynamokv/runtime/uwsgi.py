@@ -11,21 +11,28 @@ Rules:
       ended when the outermost frame returns. A trace function sees that.
     - uWSGI has room for one ``post_fork_hook``, which ``uwsgidecorators`` and applications
       overwrite. So ours is set again after the loading, and calls the one that it has replaced.
+    - uWSGI does not tell a worker why it ends. But its signal handlers do their work before they
+      return, and a signal is blocked while its handler runs. ``is_stopping`` reads that.
 """
 
 from __future__ import annotations
 
+import re
+import signal
 import sys
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
+from pathlib import Path
 from types import FrameType
 from typing import Any, Final
 
 from dynamokv import forks
 from dynamokv.errors import ConfigError, DynamoKVError
 from dynamokv.interrupts import ignoring
+
+STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
 
 _server: Final[Any] = sys.modules.get("uwsgi")
 """The module that uWSGI makes before it loads an application."""
@@ -54,6 +61,38 @@ def is_preloading() -> bool:
         and not (_server.worker_id() or _server.mule_id() or _server.i_am_the_spooler())
         and (_server.masterpid() or _server.numproc > 1)
     )
+
+
+def is_stopping() -> bool:
+    """Whether this process exits because uWSGI shuts down.
+
+    ==============================  =======================  ==================================
+    the master                      sends its workers        and is recognised by
+    ==============================  =======================  ==================================
+    stops                           SIGINT                   the worker's handler, which exits
+    stops gracefully, at a signal   SIGHUP                   its own handler, which waits
+    stops gracefully, otherwise     SIGHUP                   nothing: it looks like a reload
+    reloads, or recycles a worker   SIGHUP, SIGTERM or none
+    rests under ``--idle``          SIGINT                   the worker's status "cheap"
+    ==============================  =======================  ==================================
+
+    Without a master, nothing replaces a worker.
+    """
+    if not _is_embedded or is_preloading():
+        return False
+    if not (master := _server.masterpid()):
+        return True
+    if (_server.worker_id(), b"cheap") in [(it["id"], it["status"]) for it in _server.workers()]:
+        return False
+    return _handles("self", signal.SIGINT) or _handles(master, *STOP_SIGNALS)
+
+
+def _handles(process: int | str, *numbers: int) -> bool:
+    """Whether the main thread of a process blocks one of these signals. False without ``/proc``."""
+    with ignoring(OSError):
+        if blocked := re.search(rb"SigBlk:\s*(\w+)", Path(f"/proc/{process}/status").read_bytes()):
+            return any(int(blocked[1], 16) >> (number - 1) & 1 for number in numbers)
+    return False
 
 
 def when_loaded(action: Callable[[], object]) -> None:

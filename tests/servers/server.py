@@ -1,6 +1,7 @@
 """A real server with two workers, which runs the application ``web:app`` of a folder."""
 
 import os
+import shlex
 import shutil
 import signal
 import subprocess
@@ -55,21 +56,26 @@ class Server:
         return answers
 
 
+def has_ended(pid):
+    try:
+        return "State:\tZ" in Path(f"/proc/{pid}/status").read_text()
+    except OSError:
+        return True
+
+
 @contextmanager
 def serving(folder, application, command):
     """``command`` is the name of a server, and further options. A test that fails shows its log."""
-    name, *options = command.split()
+    name, *options = shlex.split(command)
     program = shutil.which(name, path=Path(sys.executable).parent)
     if program is None:
         pytest.skip(f"{name} is not installed: pip install {name}")
     (folder / "web.py").write_text(application)
     [address] = free_addresses(1)
     host, port = address.split(":")
-    options += [
-        word.format(host=host, port=port, prefix=sys.prefix) for word in OPTIONS[name].split()
-    ]
+    usual = [word.format(host=host, port=port, prefix=sys.prefix) for word in OPTIONS[name].split()]
     with subprocess.Popen(
-        [program, *options],
+        [program, *usual, *options],
         cwd=folder,
         env=small_environment(PYTHONWARNINGS="ignore", DYNAMOKV_DURABILITY="os"),
         stdin=subprocess.DEVNULL,

@@ -2,12 +2,11 @@
 
 import os
 import signal
-from pathlib import Path
 
 import pytest
 
 import dynamokv
-from tests.servers.server import SECONDS, serving
+from tests.servers.server import SECONDS, has_ended, serving
 from tests.waiting import until
 
 pytestmark = pytest.mark.program
@@ -50,13 +49,6 @@ SERVERS = {
     "uwsgi --master": WSGI,
     "uwsgi --master --lazy-apps": WSGI,
 }
-
-
-def has_ended(pid):
-    try:
-        return "State:\tZ" in Path(f"/proc/{pid}/status").read_text()
-    except OSError:
-        return True
 
 
 @pytest.mark.parametrize("command", SERVERS)
