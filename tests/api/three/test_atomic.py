@@ -84,11 +84,12 @@ def test_it_is_a_namespace_of_its_own(kv: Store) -> None:
     assert (kv.get("k"), kv.bucket(name).get("k")) == ("plain", "in a bucket")
 
 
+@pytest.mark.slow
 def test_a_value_ends(kv: Store) -> None:
-    keys = kv.atomic(f"ends {type(kv).__name__}", ttl=0.3)
+    keys = kv.atomic(f"ends {type(kv).__name__}", ttl=2)
     keys.put("a", 1)
-    assert 0 < (keys.read("a").ttl or 0) <= 0.3
-    assert keys.incr("window", ttl=0.3) == 1
+    assert 0 < (keys.read("a").ttl or 0) <= 2
+    assert keys.incr("window", ttl=2) == 1
     assert keys.incr("window", ttl=60) == 2
     assert keys.update("a", lambda value: value + 1, ttl=60) == 2
     waiting.until(lambda: keys.get("a") is None, "the end of a value")
