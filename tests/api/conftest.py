@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from zlib import crc32
 
 import pytest
 
 import dynamokv
 from dynamokv.api.blocking import BlockingStore
 from tests.support.ports import free_addresses
-
-_numbers = itertools.count()
 
 
 @pytest.fixture(scope="module")
@@ -37,9 +35,9 @@ def kv(request: pytest.FixtureRequest) -> BlockingStore:
 
 
 @pytest.fixture
-def key() -> str:
-    """A key that no other test uses."""
-    return f"key-{next(_numbers)}"
+def key(request: pytest.FixtureRequest) -> str:
+    """A key that no other test uses. It has the same owners in any order of the tests."""
+    return f"key-{crc32(request.node.nodeid.encode()):08x}"
 
 
 @pytest.fixture(scope="module")
