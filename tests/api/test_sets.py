@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 from concurrent.futures import ThreadPoolExecutor
@@ -15,7 +16,7 @@ import pytest
 import dynamokv
 from dynamokv.api.atomic.turns import Turn
 from dynamokv.api.sets import stored
-from dynamokv.api.sets.calls import SET_BYTES_MAX, Change, items_of
+from dynamokv.api.sets.calls import POLL_SECONDS, SET_BYTES_MAX, Change, items_of
 from dynamokv.api.values import CBOR, decode_value
 from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX
 from dynamokv.causality.vector_clock import Dot, Version
@@ -377,6 +378,21 @@ def test_a_refused_repetition_does_not_become_a_second_add(simulated, key):
     with pytest.raises(dynamokv.Indeterminate, match="does not show"):
         call.send(PutDone(0, 1, 2, [], False, [], [b""], [PutError.SIBLINGS]))
     shared.second.close()
+
+
+@pytest.mark.parametrize("is_applied", [True, False])
+def test_a_refused_repetition_waits_for_the_first_answer(simulated, key, is_applied):
+    shared = SharedWrite(simulated[0], key)
+    refusal = PutDone(0, 1, 2, [], False, [], [b""], [PutError.SIBLINGS])
+    call = shared.second
+    next(call)  # it waits for the first caller, which then loses its turn
+    assert call.send(shared.session.call(next(call))).values == shared.put.values
+    assert call.send(refusal) == POLL_SECONDS
+    with contextlib.suppress(StopIteration):
+        shared.first.send(shared.session.call(shared.put) if is_applied else refusal)
+    shared.first.close()
+    simulated[0]._run(call)
+    assert merged(simulated, key) == ({"a", "b"} if is_applied else {"b"})
 
 
 def test_a_caller_whose_change_may_be_written_by_another_gets_indeterminate(simulated, key):

@@ -17,6 +17,8 @@ Rules:
     - If that write fails or its caller is cancelled, the next caller reads the set. It sends the
       same request again only if the set would still list the id of its add, and does not. Any
       caller that gives up then raises ``Indeterminate``.
+    - Two callers may send one write, if the first has lost its turn. One that is refused waits for
+      the answer to the other.
 """
 
 from __future__ import annotations
@@ -50,6 +52,9 @@ sets from the sides of a network partition can still be written by a discard."""
 
 BUDGET_STEPS: Final = 50
 """Only requests with equal timeouts share a message, so those of a change fall in steps."""
+
+POLL_SECONDS: Final = 0.005
+"""Between two checks whether another caller has the answer to a shared write."""
 
 LONG_AGO_MS: Final = 1
 """The expiry time of an empty set, which has passed on every clock."""
@@ -126,6 +131,7 @@ class _Put:
     Attributes:
         recent: the id of its add and those of the adds before it; empty if it adds nothing.
         uncertain: how many times it was sent, and may have been applied.
+        senders: the changes whose callers wait for an answer to it.
         is_done: it was acknowledged.
         is_refused: the key has too many siblings for it.
     """
@@ -134,6 +140,7 @@ class _Put:
         self.request = request
         self.recent = recent
         self.uncertain = 0
+        self.senders: set[Change] = set()
         self.is_done = self.is_refused = False
 
 
@@ -245,6 +252,17 @@ class Change:
             raise errors.Indeterminate(1, 0, (), _IN_DOUBT)
 
     def _send(self, put: _Put) -> Call[None]:
+        try:
+            put.senders.add(self)
+            yield from self._ask(put)
+        finally:
+            put.senders.discard(self)
+        while put.senders and not (put.is_refused or put.is_done):
+            yield min(POLL_SECONDS, self._seconds_left())
+        if not (put.is_refused or put.is_done):
+            raise errors.Indeterminate(1, 0, (), _IN_DOUBT)
+
+    def _ask(self, put: _Put) -> Call[None]:
         request = put.request._replace(budget_ms=self._budget_ms())
         with _sharing:
             if put.is_done or put.is_refused:
@@ -258,8 +276,6 @@ class Change:
         if not is_refused:
             receipt_in(reply, 0.0)  # raises for a failure
             put.is_done = True
-        elif not (put.is_refused or put.is_done):
-            raise errors.Indeterminate(1, 0, (), _IN_DOUBT)
 
     @property
     def _is_written(self) -> bool:
