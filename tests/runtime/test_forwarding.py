@@ -6,6 +6,7 @@ from contextlib import ExitStack
 import pytest
 
 import dynamokv
+from dynamokv.runtime.shared import directory
 from tests.waiting import SECONDS, until
 
 QUICK = {"partitions": 8, "durability": "os", "request_timeout": SECONDS}
@@ -58,6 +59,23 @@ def test_it_follows_a_ring_whose_members_are_all_new(join):
         member.address for member in later
     }
     assert goes.metrics()
+
+
+def test_a_worker_that_starts_does_not_erase_that_the_member_has_left(tmp_path, monkeypatch):
+    config = dynamokv.NodeConfig(shared=True, data_dir=tmp_path)
+    first, started, open_private = directory.SharedDirectory(config), [], directory.open_private
+
+    def open_and_start_another(path, flags):
+        descriptor = open_private(path, flags)
+        monkeypatch.undo()
+        started.append(directory.SharedDirectory(config))
+        return descriptor
+
+    monkeypatch.setattr(directory, "open_private", open_and_start_another)
+    assert first.has_left(knows=True)
+    assert started[0].has_left()
+    for it in (first, *started):
+        it.leave()
 
 
 @pytest.mark.slow

@@ -110,9 +110,7 @@ class SharedDirectory:
         self._is_exiting = False
         if not self.attaches:
             self._create(folder)
-            if not _is_locked(folder / LEFT, fcntl.LOCK_EX):
-                with suppress(OSError):
-                    (folder / LEFT).unlink()
+            _delete_unless_locked(folder / LEFT)
             if config.leave_on_exit:
                 self._use = _locked(folder / USERS, fcntl.LOCK_SH)
             if is_fixed(config.address) and not self.in_memory:
@@ -187,8 +185,11 @@ class SharedDirectory:
         """Whether the member has left the ring. ``knows``: this process has seen that happen."""
         path = self._folder / LEFT
         knows &= not self._is_exiting  # after ``leave_on_exit``, the next start joins again
-        if self._left is None and not self.attaches and (knows or owner_of(path) is not None):
+        while self._left is None and not self.attaches and (knows or owner_of(path) is not None):
             self._left = _locked(path, fcntl.LOCK_SH)
+            if self._left is not None and owner_of(path) is None:
+                self._left.release()  # a process that starts has deleted it before it was locked
+                self._left = None
         return self._left is not None
 
     def was_used(self) -> bool:
@@ -339,6 +340,16 @@ def _locked(path: Path, kind: int) -> _Lock | None:
         return _lock_on(open_private(path, os.O_RDWR), kind)
     except OSError as error:
         raise _cannot_open(path, error) from error
+
+
+def _delete_unless_locked(path: Path) -> None:
+    """No process can lock the file between the check and the deletion."""
+    with suppress(OSError):
+        if lock := _lock_on(os.open(path, os.O_RDWR | os.O_CLOEXEC), fcntl.LOCK_EX | fcntl.LOCK_NB):
+            try:
+                path.unlink()
+            finally:
+                lock.release()
 
 
 def _is_locked(path: Path, kind: int) -> bool:
