@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -11,6 +12,9 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.schema import code_without_answer
 
 _blank: Final = object.__new__
+
+_NO_ROOM: Final = re.compile(r"\b(memory|disk|data)\b[^;]* is full|the disk refused")
+"""The replies of members, also of earlier versions, give this reason only as text."""
 
 
 def error_of(failed: m.Failed) -> errors.DynamoKVError:
@@ -30,6 +34,12 @@ def error_of(failed: m.Failed) -> errors.DynamoKVError:
     else:
         quorum = errors.Unavailable
     return quorum(failed.needed, failed.got, failed.failed, failed.detail)
+
+
+def lacks_room(error: errors.DynamoKVError) -> bool:
+    """Whether a write failed because a member is full. Unlike a queue, that does not pass by
+    itself, so a retry is of no use."""
+    return isinstance(error, errors.DiskFull) or bool(_NO_ROOM.search(str(error)))
 
 
 def error_without_answer(requests: Sequence[Any], detail: str) -> errors.DynamoKVError:

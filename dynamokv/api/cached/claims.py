@@ -8,6 +8,7 @@ Rules:
       that began before it stores nothing.
     - A claim is renewed and given up on the scheduler. So a function that blocks keeps its claim,
       and a caller that is cancelled need not wait.
+    - A result that finds no room is given up at once. Other callers would wait for its claim.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from typing import Final
 
 from dynamokv.api.atomic.calls import ask
 from dynamokv.api.calls import Call, Scope
+from dynamokv.api.replies import lacks_room
 from dynamokv.api.sessions.scheduler import Scheduler, Task
 from dynamokv.errors import ClosedError, DynamoKVError, Overloaded, Unavailable
 from dynamokv.logs import get_logger
@@ -121,7 +123,12 @@ class Claim:
         return self._may_stand and not self._has_ended and not self._scheduler.closed
 
     def _settle(self) -> Call[None]:
-        yield from self._replace(self._result, self._scope.ttl_ms)
+        try:
+            yield from self._replace(self._result, self._scope.ttl_ms)
+        except DynamoKVError as error:
+            if lacks_room(error):
+                self._result = b""
+            raise
         self._may_stand = False
 
     def _replace(self, content: bytes, ttl_ms: int) -> Call[bool]:

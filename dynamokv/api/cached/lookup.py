@@ -10,7 +10,7 @@ Rules:
     - A call is closed twice. An exception from a signal handler may cut one closing short, and the
       claim would then be renewed forever.
     - A ring that sheds load, or has answered this call before, is asked again after a failure. The
-      stampede may be the cause, and every caller that gave up would compute.
+      stampede may be the cause, and every caller that gave up would compute. A full ring is not.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from dynamokv.api.cached.changes import await_change
 from dynamokv.api.cached.claims import Claim, is_claim, log
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.feeds.watch import Store
+from dynamokv.api.replies import lacks_room
 from dynamokv.api.values import decode_value, encode_value
 from dynamokv.api.waiting import Until
 from dynamokv.errors import Overloaded, QuorumError, SerializationError
@@ -159,7 +160,7 @@ class Lookup:
                 patience_ms = max(self._scope.budget_ms, self._claim_ttl_ms)
             else:
                 patience_ms = self._scope.budget_ms if isinstance(failure, Overloaded) else 0
-            if now() >= min(began + patience_ms / 1000, self._deadline):
+            if lacks_room(failure) or now() >= min(began + patience_ms / 1000, self._deadline):
                 raise failure
             self._back_off()
 

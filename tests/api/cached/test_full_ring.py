@@ -1,0 +1,49 @@
+"""A cached function whose result finds no room answers without waiting."""
+
+import pytest
+
+import dynamokv
+from dynamokv.api.cached.claims import Claim
+from dynamokv.api.replies import lacks_room
+from dynamokv.protocol.replica import DISK_REFUSED
+from dynamokv.testing import Ring
+
+FULL = "the memory of member host:7401 is full (memory_bytes_max=1,048,576): delete keys"
+REFUSALS = [
+    dynamokv.Overloaded(FULL),
+    dynamokv.Indeterminate(2, 1, [f"09b521c4 ({FULL})"]),
+    dynamokv.Indeterminate(2, 1, [f"09b521c4 ({DISK_REFUSED})"]),
+]
+
+
+def test_the_refusal_of_a_full_member_is_recognised():
+    def fill(pages):
+        for number in range(1000):
+            pages.put(f"{number}", bytes(100_000))
+
+    with dynamokv.join(memory_bytes_max="1MiB") as kv, pytest.raises(dynamokv.DynamoKVError) as it:
+        fill(kv.atomic("pages"))
+    assert lacks_room(it.value)
+
+
+def test_a_full_queue_is_no_lack_of_room():
+    assert not lacks_room(dynamokv.Overloaded("the queue is full"))
+
+
+@pytest.mark.parametrize("error", REFUSALS)
+@pytest.mark.parametrize("bytes_min", [1, 100], ids=["claim", "result"])
+def test_no_caller_waits_for_room(monkeypatch, error, bytes_min):
+    """A refused claim was tried again for ``lock_ttl``, and a refused result kept its claim."""
+    write = Claim._write
+
+    def refusing(self, content, *options):
+        if len(content) >= bytes_min:
+            raise error
+        return write(self, content, *options)
+
+    monkeypatch.setattr(Claim, "_write", refusing)
+    with Ring(3) as ring:
+        began = ring.seconds
+        for kv in ring:
+            assert kv.cached(name="f")(lambda: "x" * 100)() == "x" * 100
+        assert ring.seconds - began < 1
