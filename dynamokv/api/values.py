@@ -28,6 +28,7 @@ Rules:
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NoReturn
@@ -192,13 +193,13 @@ class TypedSerializer:
         """The plain form. Raises ``InvalidValue`` unless the value is read back the same."""
         # A custom serializer may support no other types than JSON's.
         plain = self.value_type.to_plain(value, prefer_json=self.inner is not CBOR)
-        stored = self._discreetly(encode_value, plain)
+        stored = self._discreetly(_encode_any_size, plain)
         self.value_type.check(value, self._discreetly(decode_value, stored))
         return plain
 
     def dumps(self, value: object, /) -> bytes:
         """The stored form, with its mark."""
-        return encode_value(self.to_plain(value), self.inner)
+        return _encode_any_size(self.to_plain(value), self.inner)
 
     def loads(self, data: bytes, /) -> object:
         """The value of a stored form."""
@@ -214,17 +215,19 @@ class TypedSerializer:
                 raise
             reason = self.value_type.describe(error.__cause__)
         raise SerializationError(
-            f"the custom serializer cannot {'store' if convert is encode_value else 'read'} a "
+            f"the custom serializer cannot {'read' if convert is decode_value else 'store'} a "
             f"value of {self.value_type.name}: {reason}"
         )
 
 
-def encode_value(value: object, serializer: Serializer) -> bytes:
+def encode_value(
+    value: object, serializer: Serializer, bytes_max: float = limits.VALUE_BYTES_MAX
+) -> bytes:
     """The stored form of a value.
 
     Raises:
         SerializationError: the serializer does not support it.
-        ValueTooLarge: over 1 MiB encoded.
+        ValueTooLarge: over ``bytes_max`` encoded.
     """
     try:
         data = serializer.dumps(value)
@@ -246,12 +249,17 @@ def encode_value(value: object, serializer: Serializer) -> bytes:
         raise SerializationError(f"serializer.dumps() must return bytes, not {_type_name(data)}")
     if serializer is not CBOR and len(data) <= _MARKED_BYTES_MAX:
         return data if type(serializer) is TypedSerializer else _OWN + data
-    if len(data) > limits.VALUE_BYTES_MAX:
+    if len(data) > bytes_max:
         raise ValueTooLarge(
-            f"the value has {len(data):,} bytes encoded, the limit is {limits.VALUE_BYTES_MAX:,}: "
+            f"the value has {len(data):,} bytes encoded, the limit is {bytes_max:,}: "
             "keep it in a blob store (files, S3), and store only its location"
         )
     return data
+
+
+def _encode_any_size(value: object, serializer: Serializer) -> bytes:
+    """For ``TypedSerializer``, whose caller has the limit."""
+    return encode_value(value, serializer, math.inf)
 
 
 def decode_value(data: bytes, serializer: Serializer) -> Any:

@@ -7,6 +7,8 @@ Rules:
     - Integers are stored as they are, so that the ring can add to them. The serializer encodes all
       other values. A dict is a session that ``import --for flask-session`` has stored.
     - Errors of the store are raised, as by ``RedisCache``. A hidden error would log a user out.
+    - A value over 1 MiB is a large entry (``api/large``). One over 32 MiB is not cached. A session
+      raises instead, because Flask-Session ignores the result of ``set``.
 """
 
 from __future__ import annotations
@@ -18,12 +20,16 @@ from math import ceil
 from typing import Any, Final
 
 import dynamokv
+from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.contrib.boot import start, store_of
 from dynamokv.contrib.extras import extra
+from dynamokv.logs import get_logger
 
 with extra("cachelib"):
     from cachelib import BaseCache
     from cachelib.serializers import BaseSerializer, RedisSerializer
+
+log = get_logger("dynamokv.large")
 
 BUCKET: Final = "cachelib"
 
@@ -79,14 +85,14 @@ class DynamoKVCache(BaseCache):
             start(store)
         self.store = store
         self.key_prefix = key_prefix or ""
-        self._last: tuple[object, str, dynamokv.AtomicBucket] | None = None
+        self._last: tuple[object, str, LargeBucket] | None = None
 
     @property
-    def _bucket(self) -> dynamokv.AtomicBucket:
+    def _bucket(self) -> LargeBucket:
         prefix = self.key_prefix() if callable(self.key_prefix) else self.key_prefix
         name, last = f"{BUCKET}:{prefix}" if prefix else BUCKET, self._last
         if last is None or last[0] is not self.store or last[1] != name:
-            bucket = self.store.atomic(_fitted(name, _BUCKET_NAME_BYTES_MAX))
+            bucket = LargeBucket(self.store.atomic(_fitted(name, _BUCKET_NAME_BYTES_MAX)))
             last = self._last = self.store, name, bucket
         return last[2]
 
@@ -105,6 +111,16 @@ class DynamoKVCache(BaseCache):
     def _load(self, data: Any) -> Any:
         return data if data is None or type(data) in (int, dict) else self.serializer.loads(data)
 
+    def _refuse_session(self, key: str, error: dynamokv.ValueTooLarge) -> None:
+        """Flask-Session's keys begin with ``session:``, unless the application has changed that."""
+        prefix = self.key_prefix() if callable(self.key_prefix) else self.key_prefix
+        if f"{key}".startswith("session:") or "session" in f"{prefix}".lower():
+            raise error
+
+    def _skip(self, key: str, error: dynamokv.ValueTooLarge) -> None:
+        self._refuse_session(key, error)
+        self._bucket.skip(_key(key), error)
+
     def get(self, key: str) -> Any:
         """Return the value of a key, or None."""
         return self._load(self._bucket.get(_key(key)))
@@ -121,12 +137,17 @@ class DynamoKVCache(BaseCache):
         return _key(key) in self._bucket
 
     def set(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
-        """Store a value, and return True. Raises ``ValueTooLarge`` for more than 1 MiB."""
+        """Store a value, and return True. One over 32 MiB deletes the key, and returns False; as a
+        session, it raises ``ValueTooLarge``."""
         seconds = self._normalize_timeout(timeout)
         if seconds < 0:
             self.delete(key)
-        else:
+            return True
+        try:
             self._bucket.put(_key(key), self._dump(value), ttl=seconds or None)
+        except dynamokv.ValueTooLarge as error:
+            self._skip(key, error)
+            return False
         return True
 
     def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
@@ -134,18 +155,29 @@ class DynamoKVCache(BaseCache):
         seconds = self._normalize_timeout(timeout)
         if seconds < 0:
             return not self.has(key)
-        return self._bucket.add(_key(key), self._dump(value), ttl=seconds or None)
+        try:
+            return self._bucket.add(_key(key), self._dump(value), ttl=seconds or None)
+        except dynamokv.ValueTooLarge as error:
+            self._refuse_session(key, error)
+            log.warning("the entry %.100r is not cached: %s", key, error)
+            return False
 
     def set_many(
         self, mapping: dict[str, Any], timeout: int | timedelta | None = None
     ) -> list[Any]:
-        """Store many values, and return their keys. After an error, some may be stored."""
+        """Store many values, and return the keys of those that were not too large. After an error,
+        some may be stored."""
         seconds = self._normalize_timeout(timeout)
         if seconds < 0:
             return self.delete_many(*mapping)
         items = {_key(key): self._dump(value) for key, value in mapping.items()}
-        self._bucket.batch_put(items, ttl=seconds or None).raise_for_errors()
-        return list(mapping)
+        result = self._bucket.batch_put(items, ttl=seconds or None)
+        for key in mapping if result.errors else ():
+            if isinstance(error := result.errors.get(_key(key)), dynamokv.ValueTooLarge):
+                self._skip(key, error)
+                del result.errors[_key(key)]
+        result.raise_for_errors()
+        return [key for key in mapping if _key(key) in result]
 
     def delete(self, key: str) -> bool:
         """Delete a key, and return whether it existed."""

@@ -8,8 +8,9 @@ Rules:
     - A caller's timeout bounds all reads and retries of its wait (``celery_waits``).
     - An exception of a signal handler, such as the soft time limit, passes as itself. It is neither
       a failure of the serializer nor one of a chord.
-    - A result over the size limit fails its task. A failure over the limit is stored without its
-      details. Otherwise the task would stay pending, and its caller would wait for ever.
+    - A result over 1 MiB is a large entry (``api/large``), and one over 32 MiB fails its task. A
+      failure over that limit is stored without its details. Otherwise the task would stay pending,
+      and its caller would wait for ever.
     - ``result_backend_always_retry`` also covers the calls that Celery makes for chords and groups.
       A part that is not counted would stall its chord.
     - The URL is shown without its parameters, because one of them may be the ring's secret.
@@ -25,6 +26,7 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 import dynamokv
+from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.contrib.boot import is_late, serve, store_of
 from dynamokv.contrib.extras import extra
 from dynamokv.interrupts import raise_interrupt
@@ -96,7 +98,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
             self.failure_expires = self.prepare_expires(seconds, float)
         settings = (app.conf.result_backend_transport_options or {}).get("dynamokv", {})
         self.store = store_of(_with_commas(url or ""), **settings)
-        self._bucket = self.store.atomic(BUCKET)
+        self._bucket = LargeBucket(self.store.atomic(BUCKET), is_lasting=True)
         callers = (frame.f_code.co_name for frame, _ in traceback.walk_stack(None))
         if "send_task" in callers and is_late(self.store):
             log.warning(STARTED_LATE)
@@ -183,7 +185,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
     def delete(self, key: str) -> None:
         """Delete a key."""
-        self._retried(lambda: self._bucket.delete(key))
+        if self._retried(lambda: self._bucket.delete(key)) and not self.expires:
+            self._bucket.sweep(key)  # The parts of a large result would never expire.
 
     def expire(self, key: str, value: float | None) -> bool:
         """Let a key expire in ``value`` seconds, or never for 0. Returns whether the key exists."""

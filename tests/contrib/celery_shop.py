@@ -6,7 +6,8 @@ import celery
 from celery.app.trace import build_tracer
 from celery.exceptions import Ignore
 
-import dynamokv
+from dynamokv import AtomicBucket
+from dynamokv.api.large.bucket import LargeBucket
 
 RETRIES = {"result_backend_always_retry": True, "result_backend_max_sleep_between_retries_ms": 1}
 
@@ -126,7 +127,8 @@ def shops():
 
 def fail_first(monkeypatch, method, times, error, applied=False):
     """Let the first calls of a method of atomic buckets raise, before or after they apply."""
-    real, errors = getattr(dynamokv.AtomicBucket, method), [error] * times
+    owner = LargeBucket if method in vars(LargeBucket) else AtomicBucket
+    real, errors = getattr(owner, method), [error] * times
 
     def call(*arguments, **options):
         result = real(*arguments, **options) if applied or not errors else None
@@ -134,5 +136,5 @@ def fail_first(monkeypatch, method, times, error, applied=False):
             raise errors.pop()
         return result
 
-    monkeypatch.setattr(dynamokv.AtomicBucket, method, call)
+    monkeypatch.setattr(owner, method, call)
     return errors

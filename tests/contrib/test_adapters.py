@@ -25,6 +25,9 @@ SHARED = {"dynamokv.interrupts", "dynamokv.logs", "dynamokv.contrib.boot"}
 SHARED |= {f"dynamokv.contrib.{name}" for name in (*PARTS, "extras")}
 """What adapters may import besides. None of it reads or writes a store."""
 
+SHARED |= {"dynamokv.api.large.bucket"}
+"""The one exception: an atomic bucket with large entries, whose format all adapters share."""
+
 OF_CELERY = {"_cache", "_maybe_set_cache"}
 """How each of Celery's backends fills its result objects."""
 

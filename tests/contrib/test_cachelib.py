@@ -126,10 +126,6 @@ def test_threads_count_exactly_and_one_adds(cache):
 
 def test_refused_values_raise_and_leave_the_old_one(cache):
     cache.set("k", "old")
-    with pytest.raises(dynamokv.ValueTooLarge):
-        cache.set("k", bytes(1 << 21))
-    with pytest.raises(dynamokv.ValueTooLarge):
-        cache.set_many({"k": bytes(1 << 21)})
     with pytest.raises(dynamokv.UsageError, match="integer"):
         cache.inc("k")
     with pytest.raises((pickle.PickleError, AttributeError)):

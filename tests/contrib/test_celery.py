@@ -125,7 +125,7 @@ def test_compression_lets_a_large_result_fit(backend_of):
 
 
 def test_a_failure_that_is_too_large_is_stored_without_its_details(backend_of):
-    backend, text = backend_of(), "x" * (1 << 21)
+    backend, text = backend_of(), "x" * (17 << 20)
     backend.mark_as_failure("large", ValueError(text), traceback=text)
     with pytest.raises(EncodeError, match="FAILURE result of task large cannot be stored"):
         backend.app.AsyncResult("large").get(timeout=waiting.SECONDS)

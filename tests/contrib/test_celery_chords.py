@@ -18,6 +18,7 @@ from celery.app.task import Context
 from celery.exceptions import ChordError, SoftTimeLimitExceeded
 
 import dynamokv
+from dynamokv.api.large.bucket import LargeBucket
 from tests import waiting
 from tests.contrib.celery_shop import RETRIES, fail_first
 from tests.documents import ROOT
@@ -26,7 +27,7 @@ from tests.support.libraries import since
 GOLDEN = json.loads((ROOT / "tests" / "golden" / "celery-chord.json").read_text("utf-8"))
 
 CALLS = (
-    *("get", "read", "put", "compare_and_set", "incr", "touch", "delete"),
+    *("get", "read", "put", "add", "incr", "touch", "delete"),
     *("batch_get", "batch_delete"),
 )
 
@@ -106,7 +107,7 @@ def test_a_nested_group_may_set_too_small_a_size(shop, last, bodies):
 
 
 def test_an_ignored_result_that_is_too_large_fails_the_chord(shop):
-    shop.finish(*shop.chord(shop.quiet.s("x", 1 << 21), shop.echo.s(2))[1])
+    shop.finish(*shop.chord(shop.quiet.s("x", 33 << 20), shop.echo.s(2))[1])
     assert ["cannot be stored" in str(error) for error in shop.errors] == [True]
 
 
@@ -148,7 +149,7 @@ def kill_at(patch, step):
         return call
 
     for name in CALLS:
-        patch.setattr(dynamokv.AtomicBucket, name, guarded(getattr(dynamokv.AtomicBucket, name)))
+        patch.setattr(LargeBucket, name, guarded(getattr(LargeBucket, name)))
 
 
 @pytest.mark.slow

@@ -118,9 +118,12 @@ def test_a_prefork_worker_stores_results(kind, broker, start, tmp_path, request)
         pids = group([pid.s()] * 6, app=app)().get(timeout=SECONDS, interval=0.05)
         assert len(set(pids) - {worker.pid}) > 1
         assert chord([text.s(n) for n in range(6)], total.s(), app=app)().get(SECONDS) == 15
+        assert chord([text.s(1), text.s(1 << 21)], total.s(), app=app)().get(SECONDS) == 1 + (
+            1 << 21
+        )
         with pytest.raises(EncodeError, match=r"SUCCESS result of task .* cannot be stored"):
-            text.delay(1 << 21).get(SECONDS)
-        failing = chord([text.s(1), text.s(1 << 21)], total.s(), app=app)()
+            text.delay(33 << 20).get(SECONDS)
+        failing = chord([text.s(1), text.s(33 << 20)], total.s(), app=app)()
         with pytest.raises(ChordError, match="cannot be stored"):
             failing.get(SECONDS, follow_parents=False)
     worker.terminate()

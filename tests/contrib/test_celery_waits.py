@@ -9,6 +9,7 @@ from celery.exceptions import BackendGetMetaError
 
 import dynamokv
 from benchmarks.harness import servers
+from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.contrib import celery_waits
 from tests import waiting
 from tests.contrib.celery_shop import RETRIES, fail_first
@@ -49,7 +50,7 @@ def test_a_timeout_ends_a_call_that_gets_no_answer(shop_of, url, monkeypatch, ki
     app, over = shop_of(url).app, threading.Event()
     app.backend.store.start()
     monkeypatch.setattr(celery_waits, "ANSWER_SECONDS", 0.05)
-    monkeypatch.setattr(dynamokv.AtomicBucket, method, lambda *_, **__: over.wait() and None)
+    monkeypatch.setattr(LargeBucket, method, lambda *_, **__: over.wait() and None)
     try:
         with pytest.raises(celery.exceptions.TimeoutError):
             WAITS[kind](app)(timeout=0.1)

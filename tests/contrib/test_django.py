@@ -191,11 +191,6 @@ def test_json_instead_of_pickle(opened: Open, name: str) -> None:
         cache.set("key", Pair())
 
 
-def test_a_value_over_the_limit_is_refused(opened: Open) -> None:
-    with pytest.raises(dynamokv.ValueTooLarge, match="keep it in a blob store"):
-        opened().set("key", b"x" * (1 << 20))
-
-
 # --- expiry ---------------------------------------------------------------------------------------
 
 

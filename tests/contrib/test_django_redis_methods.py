@@ -16,7 +16,6 @@ from dynamokv.contrib.django.patterns import Pattern, escaped
 from tests import waiting
 
 IGNORE = {"IGNORE_EXCEPTIONS": True}
-LARGE = b"x" * (1 << 20)
 
 
 @pytest.fixture
@@ -58,23 +57,6 @@ def test_wrong_calls_raise_although_errors_are_ignored(node):
         cache.incr("missing")
     with pytest.raises(dynamokv.UsageError, match="ttl"):
         cache.set("a", 1, True)
-
-
-def test_an_ignored_large_value_leaves_no_stale_one(node):
-    cache = DynamoCache([node.address], {"KEY_PREFIX": "large", "OPTIONS": IGNORE})
-    cache.set_many({"a": 1, "b": 1, "c": 1})
-    cache.set("a", LARGE)
-    assert cache.set_many({"b": LARGE, "c": 2}) == ["b"]
-    assert cache.add("d", LARGE) is None
-    assert cache.get_many("abcd") == {"c": 2}
-
-
-def test_a_refused_large_value_keeps_the_older_one(cache):
-    cache.set("a", 1)
-    for write in (lambda: cache.set("a", LARGE), lambda: cache.set_many({"a": LARGE})):
-        with pytest.raises(dynamokv.ValueTooLarge):
-            write()
-    assert cache.get("a") == 1
 
 
 # --- ttl and patterns -----------------------------------------------------------------------------

@@ -2,6 +2,7 @@
 
 import asyncio
 import pickle
+import random
 import zlib
 from datetime import UTC, datetime
 
@@ -64,12 +65,35 @@ def django_caches(node, server):
 
     def both(**params):
         opened.append(RedisCache(server.url, params))
-        return opened[-1], DynamoCache([node.address], params)
+        options = {"LARGE_ENTRIES": True, **params.get("OPTIONS", {})}
+        return opened[-1], DynamoCache([node.address], params | {"OPTIONS": options})
 
     yield both
     for cache in opened:
         for pool in cache._cache._pools.values():
             pool.disconnect()
+
+
+@pytest.mark.slow
+def test_large_entries_of_django_go_back_whole(node, server, django_caches):
+    theirs, ours = django_caches(KEY_PREFIX="large")
+    values = {"plain": random.randbytes(3 << 19), "packed": "x" * (9 << 20)}
+    ours.set_many(values, timeout=3600)
+    assert back(node, server, "django")[:4] == (2, 0, 0, {})
+    assert theirs.get_many(values) == values
+
+
+@pytest.mark.slow
+def test_a_large_value_of_cachelib_goes_both_ways(node, server):
+    from dynamokv.contrib.cachelib import DynamoKVCache
+
+    data = b"!" + pickle.dumps(value := random.randbytes(3 << 19))
+    server.client.set("page", data, ex=3600)
+    assert backup.import_for(node, server.url, "cachelib")[:4] == (1, 0, 0, {})
+    assert backup.import_for(node, server.url, "cachelib")[:2] == (0, 1)
+    assert DynamoKVCache(node).get("page") == value
+    assert back(node, server, "cachelib")[:4] == (1, 0, 0, {})
+    assert (server.client.get("page") == data, server.client.ttl("page")) == (True, HOUR)
 
 
 @pytest.mark.filterwarnings("ignore:Cache key")

@@ -27,7 +27,12 @@ _GONE: Final = object()
 
 
 def batch_get(
-    session: Access, scope: Scope, keys: Iterable[Key], default: Any, timeout: Duration | None
+    session: Access,
+    scope: Scope,
+    keys: Iterable[Key],
+    default: Any,
+    timeout: Duration | None,
+    decode: Callable[[Scope, bytes], Any] = atomic_calls.decode,
 ) -> Call[BatchResult[Any]]:
     """Read many keys: from the table of copies, and the others from the ring."""
     scope.budget_of(timeout)
@@ -39,12 +44,13 @@ def batch_get(
             missed.append(key)
             continue
         try:
-            result[key] = atomic_calls.decode(scope, content) if content else default
+            result[key] = decode(scope, content) if content else default
         except errors.DynamoKVError as error:
             result.errors[key] = error
 
     def get(key: Key, _: bytes, seconds: float | None) -> Call[Any]:
-        return atomic_calls.get(scope, key, default, seconds)
+        done = yield from atomic_calls.ask(scope, key, seconds, Action.READ)
+        return decode(scope, done.content) if done.applied else default
 
     if missed:
         asked = yield from _batch(scope, missed, get, timeout)

@@ -24,6 +24,7 @@ from dynamokv.api.cached.keys import DIGEST_BYTES, Keys, NoKey
 from dynamokv.api.cached.lookup import Lookup
 from dynamokv.api.calls import Call, milliseconds
 from dynamokv.api.feeds.watch import Store
+from dynamokv.api.large.calls import LargeEntries
 from dynamokv.api.listing import Pages
 from dynamokv.api.values import decode_value, encode_value
 from dynamokv.durations import Duration
@@ -142,7 +143,8 @@ class CacheDecorator:
             return self._read_back(function(*args, **kwargs))
 
         def invalidate(*args: Any, **kwargs: Any) -> None:
-            self._view("blocking")._run(self._delete(*keys.related(args, kwargs)))
+            store = self._view("blocking")
+            store._run(self._delete(store, *keys.related(args, kwargs)))
 
         def invalidate_all() -> None:
             self._view("blocking")._run(self._delete_all(keys.prefix))
@@ -159,7 +161,7 @@ class CacheDecorator:
             return self._read_back(await function(*args, **kwargs))
 
         async def invalidate(*args: Any, **kwargs: Any) -> None:
-            await store._run(self._delete(*keys.related(args, kwargs)))
+            await store._run(self._delete(store, *keys.related(args, kwargs)))
 
         async def invalidate_all() -> None:
             await store._run(self._delete_all(keys.prefix))
@@ -168,14 +170,16 @@ class CacheDecorator:
 
     def _read_back(self, result: object) -> Any:
         """A result as a hit would return it."""
-        return decode_value(encode_value(result, self._scope.serializer), self._scope.serializer)
+        serializer = self._scope.serializer
+        return decode_value(encode_value(result, serializer, math.inf), serializer)
 
-    def _delete(self, stem: str, longer: list[str] | None) -> Call[None]:
+    def _delete(self, store: Store, stem: str, longer: list[str] | None) -> Call[None]:
         yield from atomic_calls.delete(self._scope, stem)
         if longer is None:
             yield from self._delete_all(stem)
         elif longer:
             (yield from batches.batch_delete(self._scope, longer, None)).raise_for_errors()
+        yield from LargeEntries(store._session, self._scope).sweep_seen([stem, *(longer or ())])
 
     def _delete_all(self, start: str) -> Call[None]:
         """Delete the keys in which one or two digests follow ``start``."""
@@ -187,6 +191,7 @@ class CacheDecorator:
             # The name of another function may begin with this prefix.
             ours = [key for key in listed if (len(key) - len(prefix)) / DIGEST_BYTES in (2, 4)]
             (yield from batches.batch_delete(self._scope, ours, None)).raise_for_errors()
+        yield from LargeEntries(self._store._session, self._scope).sweep()
 
     def _view(self, api: str) -> Store:
         """The store in this API. It has a view only for the one that is not its own."""

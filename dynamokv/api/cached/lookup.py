@@ -11,27 +11,32 @@ Rules:
       claim would then be renewed forever.
     - A ring that sheds load, or has answered this call before, is asked again after a failure. The
       stampede may be the cause, and every caller that gave up would compute. A full ring is not.
+    - A result over 1 MiB is a large entry. One that is too large for that is only returned.
 """
 
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
 
+from dynamokv import limits
 from dynamokv.api.atomic.calls import ask, content_here
 from dynamokv.api.cached.breaker import BACKOFF_SECONDS, Breaker
 from dynamokv.api.cached.changes import await_change
 from dynamokv.api.cached.claims import Claim, is_claim, log
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.feeds.watch import Store
+from dynamokv.api.large import heads
+from dynamokv.api.large.calls import LargeEntries
 from dynamokv.api.replies import lacks_room
 from dynamokv.api.values import decode_value, encode_value
 from dynamokv.api.waiting import Until
-from dynamokv.errors import Overloaded, QuorumError, SerializationError
+from dynamokv.errors import Overloaded, QuorumError, SerializationError, ValueTooLarge
 from dynamokv.wire.atomic import VALUE, Action
 
 NESTED_WAIT: Final = 6
@@ -120,7 +125,7 @@ class Lookup:
         """Take the result from the table of copies, if it is there. ``_look`` does all the rest."""
         scope = self._scope
         content = content_here(self._session, scope, scope.name(self._key))
-        if content and not is_claim(content):
+        if content and content[:1] == VALUE:
             try:
                 self._value = decode_value(content[1:], scope.serializer)
             except SerializationError:
@@ -173,6 +178,9 @@ class Lookup:
         found = yield from ask(self._scope, self._key, None, Action.READ)
         self._was_answered = True
         while not is_claim(found.content):
+            if found.content[:1] == heads.KIND:
+                found = yield from LargeEntries(self._session, self._scope).whole(self._key, found)
+                continue
             if found.content and self._accepts(found.content):
                 return None
             self.close()
@@ -197,13 +205,23 @@ class Lookup:
     def _keep(self, result: object) -> Call[None] | None:
         """Take the function's result. Returns the call that stores it, if the caller should wait
         for one."""
-        data = encode_value(result, self._scope.serializer)
+        data = encode_value(result, self._scope.serializer, math.inf)
         self._value = decode_value(data, self._scope.serializer)
         # A claim that was not confirmed may take effect late, after an invalidation.
         if self._claim is None or not self._claim.was_taken:
             return None
-        storing = self._claim.fulfil(VALUE + data)
+        if len(data) > limits.VALUE_BYTES_MAX:
+            storing = self._store_large(self._claim, data)
+        else:
+            storing = self._claim.fulfil(VALUE + data)
         return storing if self._breaker.admits(self._session) else None
+
+    def _store_large(self, claim: Claim, data: bytes) -> Call[None]:
+        large, ttl = LargeEntries(self._session, self._scope), self._scope.ttl_ms / 1000
+        try:
+            yield from large.write(self._key, data, ttl, claim.fulfil, heads.UNDECODABLE)
+        except ValueTooLarge as error:
+            log.warning("the result for %s is not cached: %s", self._key, error)
 
     @contextlib.contextmanager
     def _computing(self) -> Iterator[None]:

@@ -48,6 +48,11 @@ class Layout(ABC):
     """
 
     DEFAULT_PREFIX: ClassVar[bytes] = b""
+    HAS_LARGE_ENTRIES: ClassVar[bool] = False
+    """Whether an import writes large entries. Those of Django need its serializer."""
+
+    IS_LASTING: ClassVar[bool] = False
+    """Whether large entries without an expiry stay even if they are not read."""
 
     def __init__(self, prefix: bytes | None = None, bucket: bytes = b"") -> None:
         self.prefix = self.DEFAULT_PREFIX if prefix is None else prefix
@@ -135,6 +140,8 @@ class Django(Layout):
 class Cachelib(Layout):
     """cachelib's ``RedisCache``. The prefix begins each key in Redis, and names the bucket."""
 
+    HAS_LARGE_ENTRIES = True
+
     def default_bucket(self) -> bytes:
         name = b"cachelib:" + self.prefix if self.prefix else b"cachelib"
         return _fitted(name, limits.BUCKET_NAME_BYTES_MAX)
@@ -174,6 +181,7 @@ class FlaskSession(Layout):
     """
 
     DEFAULT_PREFIX = b"session:"
+    HAS_LARGE_ENTRIES = True
 
     def default_bucket(self) -> bytes:
         return b"cachelib:sessions"
@@ -237,6 +245,7 @@ class Celery(Layout):
     """The results of tasks and saved groups: the same keys and bytes on both sides, with any
     ``global_keyprefix``. Each backend has keys of its own for a chord."""
 
+    HAS_LARGE_ENTRIES = IS_LASTING = True
     _RESULT: Final = re.compile(rb"celery-task(set)?-meta-")
     _CHORD: Final = re.compile(rb"chord-unlock-|celery-taskset-meta-.*\.[cdjst]$")
 

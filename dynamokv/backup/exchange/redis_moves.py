@@ -3,6 +3,7 @@
 Rules:
     - Both directions use the same ``layouts``, keep each key's expiry, and leave their source as it
       is. Neither deletes a key, and neither replaces one unless it is told to.
+    - A value over 1 MiB becomes a large entry if its layout has those. Each goes back whole.
     - A key that is not copied is counted by its reason, and logged.
     - Django's caches often share a database, each with a ``KEY_PREFIX``. If the caller names none,
       a first pass over the source finds them.
@@ -10,13 +11,17 @@ Rules:
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key, Scope
+from dynamokv.api.large import heads
+from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.values import CBOR
 from dynamokv.backup.creation import SHARE, Progress, Report
 from dynamokv.backup.exchange.entries import NO_TTL
@@ -29,7 +34,7 @@ from dynamokv.backup.exchange.layouts import (
     LeftOut,
     adapter_of,
 )
-from dynamokv.backup.exchange.redis_server import INVALID_KEY, TOO_LARGE, Server
+from dynamokv.backup.exchange.redis_server import INVALID_KEY, READ_BYTES, TOO_LARGE, Server
 from dynamokv.backup.pace import Pace
 from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows, single_version, split_name
 from dynamokv.backup.ring_writes import RingWrites
@@ -43,6 +48,9 @@ ADAPTERS: Final = tuple(sorted(LAYOUTS))
 """The names that ``import_for`` and ``export_for`` take."""
 
 NO_ADAPTER: Final = "of no adapter"
+
+_String: TypeAlias = tuple[bytes, bytes, int | None]
+"""A key of Redis, its value, and the milliseconds that it has to live."""
 
 _log = get_logger("dynamokv.backup")
 
@@ -106,12 +114,17 @@ def import_for(
     if adapter == "django" and key_prefix is None and not bucket:
         with Server(url) as server:
             layouts = _caches(Django.prefix_in_redis(*it[:2]) for it in server.strings(match))
-    used, as_json = set[Layout](), 0
+    has_large = LAYOUTS[adapter].HAS_LARGE_ENTRIES
+    bytes_max = heads.BYTES_MAX if has_large else limits.VALUE_BYTES_MAX
+    used, as_json, large = set[Layout](), 0, Counter[bool]()
     with Server(url) as server:
-        for key, data, ttl in server.strings(match, progress):
+        for key, data, ttl in server.strings(match, progress, bytes_max):
             try:
                 layout, name, value = _converted(layouts, key, data)
-                writes.add(*_row(_scope(store, layout), name, value, ttl))
+                if row := _row(_scope(store, layout), name, value, ttl):
+                    writes.add(*row)
+                else:
+                    large[_write_large(store, layout, name, value, ttl, overwrite=overwrite)] += 1
             except LeftOut as reason:
                 server.leave_out(key, str(reason))
             else:
@@ -121,7 +134,8 @@ def import_for(
     if as_json:
         _log.warning("%d values are JSON: give the cache a JSON serializer, as in Redis", as_json)
     expired = writes.expired + server.gone
-    return Moved(writes.written, writes.kept, expired, server.report("Redis"), _names(used))
+    written, kept = writes.written + large[True], writes.kept + large[False]
+    return Moved(written, kept, expired, server.report("Redis"), _names(used))
 
 
 def export_for(
@@ -152,9 +166,9 @@ def export_for(
             for page in rows.pages():
                 for start in range(0, len(page), READ_AT_ONCE):
                     found = rows.records(page[start : start + READ_AT_ONCE])
-                    strings = list(_strings(server, layout, scope, found))
-                    taken = server.write(strings, overwrite=overwrite)
-                    written, kept = written + taken, kept + len(strings) - taken
+                    for strings in _pipelines(_strings(store, server, layout, found)):
+                        taken = server.write(strings, overwrite=overwrite)
+                        written, kept = written + taken, kept + len(strings) - taken
                     used.add(layout)
                 progress(Progress((finished + rows.done) / len(layouts), written + kept, 0))
     return Moved(written, kept, server.gone, server.report("ring"), _names(used))
@@ -183,7 +197,11 @@ def _caches(prefixes: Iterable[bytes | None]) -> list[Layout]:
 
 def _scope(store: BlockingStore, layout: Layout) -> Scope:
     """The adapter's bucket. The serializer of the caller's handle does not count."""
-    return store._scope.atomic(layout.bucket, None, None)._replace(serializer=CBOR)
+    return store._scope.atomic(layout.bucket, None, None)._replace(serializer=CBOR, ttl_ms=0)
+
+
+def _bucket(store: BlockingStore, layout: Layout) -> AtomicBucket[Any]:
+    return AtomicBucket(store._run, _scope(store, layout), store._session)
 
 
 def _names(layouts: set[Layout]) -> list[str]:
@@ -204,18 +222,32 @@ def _converted(layouts: list[Layout], key: bytes, data: bytes) -> tuple[Layout, 
     raise LeftOut(OTHER_PREFIX if is_own else f"for {owner}")
 
 
-def _row(scope: Scope, key: bytes, value: Any, ttl: float) -> tuple[bytes, bytes]:
-    """The storage name and the record of an atomic key. Raises ``LeftOut``."""
+def _row(scope: Scope, key: bytes, value: Any, ttl: float) -> tuple[bytes, bytes] | None:
+    """The storage name and the record of an atomic key; None if the value is too large for one.
+    Raises ``LeftOut``."""
     ttl_ms = min(round(ttl * 1000), limits.DURATION_MS_MAX)
     expires_ms = 0 if ttl == NO_TTL else scope.clock.wall_ms() + ttl_ms
     try:
         return scope.name(key), single_version(1, atomic_calls.encode(scope, value), expires_ms)
     except ValueTooLarge:
-        raise LeftOut(TOO_LARGE) from None
+        return None
     except InvalidKey:
         raise LeftOut(INVALID_KEY) from None
     except SerializationError:
         raise LeftOut(UNKNOWN_VALUE) from None
+
+
+def _write_large(
+    store: BlockingStore, layout: Layout, key: bytes, value: Any, ttl: float, *, overwrite: bool
+) -> bool:
+    """Write a large entry, and return whether the key was free for it. Raises ``LeftOut``."""
+    stand_in = heads.NONE if layout.HAS_LARGE_ENTRIES else None
+    bucket = LargeBucket(_bucket(store, layout), stand_in, is_lasting=layout.IS_LASTING)
+    write = bucket.put if overwrite else bucket.add
+    try:
+        return bool(write(key, value, ttl=None if ttl == NO_TTL else ttl))
+    except ValueTooLarge:
+        raise LeftOut(TOO_LARGE) from None
 
 
 # --- back to Redis --------------------------------------------------------------------------------
@@ -232,10 +264,22 @@ def _atomic_keys(store: BlockingStore, pace: Pace) -> Iterator[tuple[bytes, byte
                 yield prefix[1:], key
 
 
+def _pipelines(strings: Iterable[_String]) -> Iterator[list[_String]]:
+    """The strings, some at a time. A page of heads may stand for gigabytes."""
+    pipeline, room = [], READ_BYTES
+    for string in strings:
+        pipeline.append(string)
+        if (room := room - len(string[1])) <= 0:
+            yield pipeline
+            pipeline, room = [], READ_BYTES
+    yield pipeline
+
+
 def _strings(
-    server: Server, layout: Layout, scope: Scope, found: dict[bytes, bytes]
-) -> Iterator[tuple[bytes, bytes, int | None]]:
-    """These records as strings of Redis, each with the milliseconds that it has to live."""
+    store: BlockingStore, server: Server, layout: Layout, found: dict[bytes, bytes]
+) -> Iterator[_String]:
+    """These records as strings of Redis."""
+    scope = _scope(store, layout)
     for row_key, record in found.items():
         key, version = split_name(row_key[ROW_PREFIX_BYTES:])[1], records.newest_first(record)[0]
         ttl_ms = version.expires_ms - scope.clock.wall_ms() if version.expires_ms else None
@@ -243,7 +287,12 @@ def _strings(
             server.gone += 1
             continue
         try:
-            yield *layout.to_redis(key, atomic_calls.decode(scope, version.value)), ttl_ms
+            if version.value[:1] != heads.KIND:
+                value = atomic_calls.decode(scope, version.value)
+            elif (value := LargeBucket(_bucket(store, layout)).get(key)) is None:
+                server.gone += 1
+                continue
+            yield *layout.to_redis(key, value), ttl_ms
         except SerializationError:
             server.leave_out(key, UNKNOWN_VALUE)
         except LeftOut as reason:

@@ -85,12 +85,12 @@ class Server:
         self._pool.disconnect()
 
     def strings(
-        self, match: Key, progress: Report = lambda _: None
+        self, match: Key, progress: Report = lambda _: None, bytes_max: int = limits.VALUE_BYTES_MAX
     ) -> Iterator[tuple[bytes, bytes, float]]:
         """The keys that match and hold strings, each with its value and its ``ttl``."""
         size, count = self._size(), 0
         for number, keys in enumerate(self._pages(match), 1):
-            yield from self._strings_among(keys)
+            yield from self._strings_among(keys, bytes_max)
             count += len(keys)
             # A SCAN visits about as many keys as it is asked for, however few of them match.
             progress(Progress(min(1.0, number * SCAN_KEYS / size) if size else 0.0, count, 0))
@@ -136,12 +136,14 @@ class Server:
                 cursor, keys = self._client.scan(cursor or 0, match=match, count=SCAN_KEYS)
             yield keys
 
-    def _strings_among(self, keys: list[bytes]) -> Iterator[tuple[bytes, bytes, float]]:
+    def _strings_among(
+        self, keys: list[bytes], bytes_max: int
+    ) -> Iterator[tuple[bytes, bytes, float]]:
         batch, room = [], READ_BYTES
         for key, size, kind in self._ask(keys, "STRLEN", "TYPE"):
             if kind not in (b"string", b"none"):
                 self.leave_out(key, kind.decode())
-            elif size is not _WRONG_TYPE and size > limits.VALUE_BYTES_MAX:
+            elif size is not _WRONG_TYPE and size > bytes_max:
                 self.leave_out(key, TOO_LARGE)
             else:
                 batch.append(key)

@@ -13,7 +13,10 @@ Rules:
       of ``add`` look taken, and a throttle look unused. ``OPTIONS["IGNORE_EXCEPTIONS"]`` hides them
       all the same. So does ``migrate``, which runs before the ring exists, and must not stop half
       way. Sessions have rules of their own, in ``sessions.py``.
-    - A value that is ignored for its size deletes the older one, which would be stale.
+    - A value over 1 MiB is a large entry (``api/large``), under ``OPTIONS["LARGE_ENTRIES"]``. That
+      is not the default, because earlier versions take no stored value for a miss.
+    - A value that is too large is not cached, and deletes the older one, which would be stale. Only
+      a session raises.
 """
 
 from __future__ import annotations
@@ -38,6 +41,8 @@ from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key
 from dynamokv.api.host import HostNode
+from dynamokv.api.large import heads
+from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.values import CBOR
 from dynamokv.config.parsing import flag
 from dynamokv.contrib.django import mistakes, patterns, process, sessions
@@ -70,9 +75,9 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         location: a URL as for ``dynamokv.from_url``, or addresses of members, as a list or as text.
             Default: ``DYNAMOKV_NODES``.
         params: the other settings of the cache. Its ``OPTIONS`` are ``SERIALIZER``,
-            ``IGNORE_EXCEPTIONS``, ``LIVE_IN_TESTS``, and the settings of ``dynamokv.connect`` or,
-            with ``shared``, of ``dynamokv.join``. Instead of those and a location, ``store`` names
-            an open handle.
+            ``IGNORE_EXCEPTIONS``, ``LARGE_ENTRIES``, ``LIVE_IN_TESTS``, and the settings of
+            ``dynamokv.connect`` or, with ``shared``, of ``dynamokv.join``. Instead of those and a
+            location, ``store`` names an open handle.
 
     Raises:
         ConfigError: a setting is wrong; the message names it.
@@ -85,9 +90,10 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         serializers = [options.pop(name, None) for name in ("SERIALIZER", "serializer")]
         self._encoding = _Encoding(serializers[0] or serializers[1])
         self._ignores_errors = _pop_flag(options, "IGNORE_EXCEPTIONS")
+        self._stand_in = heads.NONE if _pop_flag(options, "LARGE_ENTRIES") else None
         live_in_tests = _pop_flag(options, "LIVE_IN_TESTS")
         self._source = source_of(location, options, live_in_tests=live_in_tests)
-        self._opened: tuple[BlockingStore, AtomicBucket] | None = None
+        self._opened: tuple[BlockingStore, LargeBucket] | None = None
 
     @property
     def store(self) -> BlockingStore:
@@ -99,11 +105,11 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         return store._actual() if isinstance(store, HostNode) else store
 
     @property
-    def _bucket(self) -> AtomicBucket:
+    def _bucket(self) -> LargeBucket:
         """The bucket in the open store, which is another one in tests."""
         store = self._source.store(hurried=self._ignores_all)
         if self._opened is None or self._opened[0] is not store:
-            self._opened = store, _bucket_of(store, self.key_prefix)
+            self._opened = store, _bucket_of(store, self.key_prefix, self._stand_in)
         return self._opened[1]
 
     def _ignores_all(self) -> bool:
@@ -111,9 +117,12 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
     def _ignores(self, error: DynamoKVError, key: object = None) -> bool:
         """Whether a call continues as if the cache were empty. Wrong calls always raise."""
-        if isinstance(error, UsageError) and not isinstance(error, ValueTooLarge):
+        is_too_large = isinstance(error, ValueTooLarge)
+        if isinstance(error, UsageError) and not is_too_large:
             return False
-        return sessions.is_copy(key) if sessions.is_session(key) else self._ignores_all()
+        if sessions.is_session(key):
+            return sessions.is_copy(key)
+        return is_too_large or self._ignores_all()
 
     @contextmanager
     def _ignoring(self, key: object = None) -> Iterator[None]:
@@ -182,9 +191,15 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         try:
             self._bucket.put(name, data, ttl=ttl)
         except ValueTooLarge as error:
-            if self._ignores(error, key):
-                self._bucket.delete(name)
-            raise
+            self._skip(key, name, error)
+
+    def _skip(self, key: str, name: Key, error: ValueTooLarge) -> None:
+        if not sessions.is_session(key):
+            self._bucket.skip(name, error)
+            return
+        if sessions.is_copy(key):  # Its key is a secret, which ``skip`` would log.
+            self._bucket.delete(name)
+        raise error
 
     def _dump(self, value: Any) -> Any:
         if isinstance(value, sessions.UnreadSession):
@@ -256,7 +271,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def set_many(
         self, data: Mapping[str, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[str]:
-        """Write many values. Returns the keys whose errors were ignored."""
+        """Write many values. Returns the keys that were too large, or whose errors were ignored."""
         names: dict[Key, str] = {self._key(key, version): key for key in data}
         items = {name: self._encoding.dump(data[key]) for name, key in names.items()}
         ttl, failed = self.get_backend_timeout(timeout), list(data)
@@ -264,9 +279,10 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             bucket = self._bucket
             result = bucket.batch_delete(items) if ttl == 0 else bucket.batch_put(items, ttl=ttl)
             failed = [names[name] for name in result.errors]
-            large = [name for name, it in result.errors.items() if isinstance(it, ValueTooLarge)]
-            if large and self._ignores_all():
-                bucket.batch_delete(large)
+            for name, error in list(result.errors.items()):
+                if isinstance(error, ValueTooLarge):
+                    bucket.skip(name, error)
+                    del result.errors[name]
             result.raise_for_errors()
         return failed
 
@@ -333,6 +349,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
                 deleted = bucket.batch_delete(batch)
                 deleted.raise_for_errors()
                 count += sum(deleted.values())
+            if count:
+                bucket.sweep()
             return count
         return None
 
@@ -422,12 +440,12 @@ def _fitted(name: str, most: int) -> str:
     return name if len(data) <= most else sha256(data).hexdigest()
 
 
-def _bucket_of(store: BlockingStore, key_prefix: str) -> AtomicBucket:
+def _bucket_of(store: BlockingStore, key_prefix: str, stand_in: bytes | None = None) -> LargeBucket:
     """The bucket of a ``KEY_PREFIX``. The serializer and the ttl of a handle that the application
     lends do not count."""
     name = _fitted(f"{BUCKET}:{key_prefix}" if key_prefix else BUCKET, limits.BUCKET_NAME_BYTES_MAX)
     scope = store._scope.atomic(name, None, None)._replace(serializer=CBOR, ttl_ms=0)
-    return AtomicBucket(store._run, scope, store._session)
+    return LargeBucket(AtomicBucket(store._run, scope, store._session), stand_in)
 
 
 def _pop_flag(options: dict[str, Any], name: str) -> bool:

@@ -19,7 +19,7 @@ from dynamokv.logs import get_logger
 log = get_logger("dynamokv.django")
 
 OF_DJANGO: Final = ("BACKEND", "LOCATION", "TIMEOUT", "KEY_PREFIX", "KEY_FUNCTION", "VERSION")
-OF_THE_BACKEND: Final = ("IGNORE_EXCEPTIONS", "LIVE_IN_TESTS", "SERIALIZER")
+OF_THE_BACKEND: Final = ("IGNORE_EXCEPTIONS", "LARGE_ENTRIES", "LIVE_IN_TESTS", "SERIALIZER")
 OF_THE_RING: Final = frozenset(
     {"store", "config", "timeout"}
     | {field.name for kind in (ClientConfig, NodeConfig) for field in fields(kind)}

@@ -1,0 +1,208 @@
+"""The atomic bucket of an adapter, which also takes large entries.
+
+Its reads return whole values, except for ``read``, ``wait``, ``watch``, ``items``, ``pop`` and
+``update``, which decode a head as its stand-in. A ``timeout`` applies to the entry's own key.
+"""
+
+# ruff: noqa: D102 (AtomicBucket describes the methods)
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from functools import partial
+from typing import Any
+
+from dynamokv.api.atomic import calls
+from dynamokv.api.atomic.batches import batch_get
+from dynamokv.api.atomic.blocking import AtomicBucket
+from dynamokv.api.batches import pairs_of
+from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
+from dynamokv.api.large.calls import LargeEntries, log
+from dynamokv.api.large.heads import KIND, NONE, head_in
+from dynamokv.api.receipts import BatchResult
+from dynamokv.api.values import CBOR, encode_value
+from dynamokv.durations import Duration
+from dynamokv.errors import DynamoKVError, ValueTooLarge
+from dynamokv.wire import messages as m
+from dynamokv.wire.atomic import ANY_VERSION, Action
+
+_HEAD: Any = object()
+
+
+class LargeBucket(AtomicBucket[Any]):
+    """The same keys as ``bucket``, with values of up to 32 MiB.
+
+    Args:
+        stand_in: for the readers of earlier versions. Without one, large entries are read, but
+            not written. Neither are they with a custom serializer, which can decode no stand-in.
+        is_lasting: the entries are no cache, so one without an expiry stays even if it is not read.
+    """
+
+    def __init__(
+        self,
+        bucket: AtomicBucket[Any],
+        stand_in: bytes | None = NONE,
+        *,
+        is_lasting: bool = False,
+    ) -> None:
+        super().__init__(bucket._run, bucket._scope, bucket._session)
+        self._large = LargeEntries(self._session, self._scope)
+        self._stand_in = stand_in if self._scope.serializer is CBOR else None
+        self._is_lasting = is_lasting
+
+    def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
+        scope = self._scope
+        content = calls.content_here(self._session, scope, scope.name(key))
+        if content is None or content[:1] == KIND:
+            content = self._run(self._content(key, timeout))
+        return calls.decode(scope, content) if content else default
+
+    def __contains__(self, key: Key) -> bool:
+        content = calls.content_here(self._session, self._scope, self._scope.name(key))
+        if content is None or content[:1] == KIND:
+            content = self._run(self._content(key, None))
+        return bool(content)
+
+    def batch_get(
+        self, keys: Iterable[Key], default: Any = None, *, timeout: Duration | None = None
+    ) -> BatchResult[Any]:
+        found = self._run(batch_get(self._session, self._scope, keys, default, timeout, _decode))
+        for key in [key for key, value in found.items() if value is _HEAD]:
+            try:
+                found[key] = self.get(key, default, timeout=timeout)
+            except DynamoKVError as error:
+                del found[key]
+                found.errors[key] = error
+        return found
+
+    def put(
+        self,
+        key: Key,
+        value: Any,
+        *,
+        ttl: Duration | None = None,
+        request: Key | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        try:
+            version = super().put(key, value, ttl=ttl, request=request, timeout=timeout)
+        except ValueTooLarge:
+            if self._stand_in is None:
+                raise
+        else:
+            self._sweep_seen([key])
+            return version
+        return self._run(self._write(key, value, ANY_VERSION, ttl, request, timeout)).version
+
+    def add(
+        self,
+        key: Key,
+        value: Any,
+        *,
+        ttl: Duration | None = None,
+        request: Key | None = None,
+        timeout: Duration | None = None,
+    ) -> bool:
+        done = self._run(self._write(key, value, 0, ttl, request, timeout))
+        if done.applied or done.content[:1] != KIND or key in self:
+            return done.applied
+        # A part was missing, and the read has deleted the head.
+        return self._run(self._write(key, value, 0, ttl, None, timeout)).applied
+
+    def batch_put(
+        self, items: Items[Any], *, ttl: Duration | None = None, timeout: Duration | None = None
+    ) -> BatchResult[int]:
+        values = pairs_of(items)
+        result = super().batch_put(values, ttl=ttl, timeout=timeout)
+        self._sweep_seen(result)
+        for key in [key for key, it in result.errors.items() if isinstance(it, ValueTooLarge)]:
+            try:
+                result[key] = self.put(key, values[key], ttl=ttl, timeout=timeout)
+                del result.errors[key]
+            except DynamoKVError as error:
+                result.errors[key] = error
+        return result
+
+    def touch(
+        self, key: Key, ttl: Duration | None = None, *, timeout: Duration | None = None
+    ) -> bool:
+        options = (Action.TOUCH, b"", ANY_VERSION, self._ttl_ms(ttl))
+        done = self._run(calls.ask(self._scope, key, timeout, *options))
+        if head := head_in(done.content):
+            self._run(self._large.renew(key, head, done.expires_ms))
+            return key in self
+        return done.applied
+
+    def delete(
+        self,
+        key: Key,
+        *,
+        version: int | None = None,
+        request: Key | None = None,
+        timeout: Duration | None = None,
+    ) -> bool:
+        existed = super().delete(key, version=version, request=request, timeout=timeout)
+        self._sweep_seen([key])
+        return existed
+
+    def batch_delete(
+        self, keys: Iterable[Key], *, timeout: Duration | None = None
+    ) -> BatchResult[bool]:
+        result = super().batch_delete(keys, timeout=timeout)
+        self._sweep_seen(result)
+        return result
+
+    def clear(self) -> int:
+        count = super().clear()
+        self.sweep()
+        return count
+
+    def sweep(self, key: Key | None = None) -> None:
+        """Delete the parts that this key no longer uses. Default: those of all keys."""
+        self._run(self._large.sweep(key))
+
+    def skip(self, key: Key, error: ValueTooLarge) -> None:
+        """Do without a cache entry that is too large. The older value goes, because it is stale."""
+        log.warning("the entry %.100r is not cached: %s", key, error)
+        self.delete(key)
+
+    def _content(self, key: Key, timeout: Duration | None) -> Call[bytes]:
+        found = yield from calls.ask(self._scope, key, timeout, Action.READ)
+        if found.content[:1] == KIND:
+            found = yield from self._large.whole(key, found)
+        return found.content
+
+    def _write(
+        self,
+        key: Key,
+        value: Any,
+        version: int,
+        ttl: Duration | None,
+        request: Key | None,
+        timeout: Duration | None,
+    ) -> Call[m.AtomicDone]:
+        """Write a value of any size, if the key has this version."""
+        scope, ttl_ms = self._scope, self._ttl_ms(ttl)
+        ask = partial(calls.ask, scope, key, timeout, Action.WRITE, request=request)
+        commit = partial(ask, expected=version, ttl_ms=ttl_ms)
+        try:
+            return commit(calls.encode(scope, value))
+        except ValueTooLarge:
+            if self._stand_in is None:
+                raise
+        data = encode_value(value, scope.serializer, math.inf)
+        return self._large.write(
+            key, data, ttl_ms / 1000, commit, self._stand_in, is_lasting=self._is_lasting
+        )
+
+    def _ttl_ms(self, ttl: Duration | None) -> int:
+        return self._scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
+
+    def _sweep_seen(self, keys: Iterable[Key]) -> None:
+        if self._large.seen:
+            self._run(self._large.sweep_seen(keys))
+
+
+def _decode(scope: Scope, content: bytes) -> Any:
+    return _HEAD if content[:1] == KIND else calls.decode(scope, content)

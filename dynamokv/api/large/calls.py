@@ -1,0 +1,227 @@
+"""Shadow paging for large entries: new parts first, then the head, which commits them.
+
+Rules:
+    - Parts never change. So a reader gets the whole value of one write, or misses a part. It then
+      follows the new head, or deletes the broken one, so that ``add`` finds the key free.
+    - Parts expire soon until their head is written, so those of a killed writer do not stay. Then
+      they get the expiry of the head. A reader repeats that step if it was left undone.
+    - If the head never expires, the parts do, unless they are read. A small write does not learn
+      what it replaces, so nobody may know that they are garbage.
+    - A label is written after its head, and names the key. So the parts of a label whose key holds
+      something else are garbage, whatever the clocks say, and a sweep deletes them.
+    - A key is swept after each large write, and after a small write or a delete by a process that
+      has seen it large. Small entries cost no request.
+    - A sweep that fails does not fail its call, whose write has taken effect.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Final, TypeVar
+from weakref import WeakKeyDictionary
+
+from xxhash import xxh3_64_hexdigest
+
+from dynamokv import gil, limits
+from dynamokv.api.atomic import batches
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.atomic.calls import ask
+from dynamokv.api.batches import together
+from dynamokv.api.calls import Call, Key, Scope
+from dynamokv.api.large import heads
+from dynamokv.api.large.heads import KIND, PARTS_BUCKET, Head, head_in, part_names
+from dynamokv.api.listing import Pages
+from dynamokv.api.replies import lacks_room
+from dynamokv.api.sessions.access import Access
+from dynamokv.api.values import CBOR
+from dynamokv.errors import (
+    DynamoKVError,
+    Indeterminate,
+    Overloaded,
+    QuorumError,
+    SerializationError,
+)
+from dynamokv.logs import get_logger
+from dynamokv.wire import messages as m
+from dynamokv.wire.atomic import VALUE, Action
+
+T = TypeVar("T")
+
+log = get_logger("dynamokv.large")
+
+UNCOMMITTED_SECONDS: Final = 600.0
+"""How long parts wait for their head: far longer than the slowest write takes."""
+
+UNREAD_SECONDS: Final = 7 * 86400.0
+"""How long the parts of a cache entry without an expiry stay after a read, at least half of it."""
+
+MARGIN_SECONDS: Final = 5.0
+"""Parts outlast their head by this much, because they are written before it."""
+
+SEEN_MAX: Final = 4096
+"""The keys that one handle remembers as large. Forgetting one only postpones a sweep."""
+
+_PARTS_AT_ONCE: Final = limits.CALLS_AT_ONCE_BYTES // heads.PART_BYTES
+
+_seen: Final[WeakKeyDictionary[Access, set[bytes]]] = WeakKeyDictionary()
+
+
+class LargeEntries:
+    """The large entries of one atomic bucket. Any thread may use it.
+
+    Attributes:
+        seen: the storage names that this handle has seen with a head, in any bucket.
+    """
+
+    def __init__(self, session: Access, scope: Scope) -> None:
+        self.seen = _seen.setdefault(session, set())
+        self._session = session
+        self._scope = scope
+        self._parts = scope.atomic(PARTS_BUCKET, None, None)._replace(serializer=CBOR, ttl_ms=0)
+
+    def whole(self, key: Key, found: m.AtomicDone) -> Call[m.AtomicDone]:
+        """What a read has found, with the whole value in place of a head. If a part is missing,
+        it is what the key holds by then."""
+        while found.content[:1] == KIND:
+            self._note(key)
+            head = head_in(found.content)
+            if head and (data := (yield from self._read(key, head, found.expires_ms))):
+                return found._replace(content=VALUE + data)
+            found = yield from ask(self._scope, key, None, Action.WRITE, b"", found.version)
+            if found.applied:
+                yield from self.sweep(key)
+                return found._replace(applied=False, version=0, content=b"")
+            found = found._replace(applied=bool(found.content))
+        return found
+
+    def write(
+        self,
+        key: Key,
+        data: bytes,
+        ttl: float | None,
+        commit: Callable[[bytes], Call[T]],
+        stand_in: bytes,
+        *,
+        is_lasting: bool = False,
+    ) -> Call[T]:
+        """Store an encoded value. ``commit`` writes the head to the key, or finds that it may not.
+        Returns its result. Raises ``ValueTooLarge``, and the errors of a write."""
+        head, parts = heads.split(data, gil.urandom(heads.TOKEN_BYTES), is_lasting=is_lasting)
+        names = part_names(head.token, head.parts)
+        seconds = min(ttl + MARGIN_SECONDS, UNCOMMITTED_SECONDS) if ttl else UNCOMMITTED_SECONDS
+        until_ms = self._scope.clock.wall_ms() + seconds * 1000
+        self._note(key)
+        has_parts = False
+        try:
+            for group in _groups(list(zip(names, parts, strict=True))):
+                (yield from batches.batch_put(self._parts, group, seconds, None)).raise_for_errors()
+            has_parts = True
+            outcome = yield from commit(head.content(stand_in))
+        except DynamoKVError as error:
+            if lacks_room(error) and not (has_parts and isinstance(error, Indeterminate)):
+                with _tidying():  # The ring may be full of these parts, or of earlier ones.
+                    yield from self._delete(names)
+                    yield from self.sweep(key)
+            raise
+        with _tidying():
+            yield from self._label(key, head, _lifetime(head, ttl))
+        yield from self.sweep(key)
+        # Not always this head: a repeated ``request`` may have found that of its first attempt.
+        found = yield from ask(self._scope, key, None, Action.READ)
+        if (held := head_in(found.content)) and (
+            held != head or self._is_due(held, found.expires_ms, until_ms)
+        ):
+            yield from self.renew(key, held, found.expires_ms)
+        return outcome
+
+    def renew(self, key: Key, head: Head, expires_ms: int) -> Call[None]:
+        """Let the parts stay for as long as a head with this expiry."""
+        left = max(expires_ms - self._scope.clock.wall_ms(), 1) / 1000
+        seconds = _lifetime(head, left if expires_ms else None)
+        for names in _groups(part_names(head.token, head.parts)):
+            touches = [atomic_calls.touch(self._parts, it, seconds, None) for it in names]
+            if not all((yield from together(touches))):
+                return
+        with _tidying():
+            yield from self._label(key, head, seconds)
+
+    def sweep_seen(self, keys: Iterable[Key]) -> Call[None]:
+        """After a small write or a delete: sweep those of the keys that were large."""
+        for key in keys:
+            if (name := self._scope.name(key)) in self.seen:
+                self.seen.discard(name)
+                yield from self.sweep(key)
+
+    def sweep(self, key: Key | None = None) -> Call[None]:
+        """Delete the parts that this key no longer uses. Default: those of all keys."""
+        pages = Pages(self._parts, self._label_prefix(key))
+        with _tidying():
+            while not pages.over:
+                labels = yield from batches.page_of_items(self._session, self._parts, pages)
+                for label, (owner, token, parts) in labels:
+                    found = yield from ask(self._scope, owner, None, Action.READ)
+                    if (head := head_in(found.content)) is None or head.token != token:
+                        yield from self._delete(part_names(token, parts))
+                        yield from self._delete([label])
+
+    def _read(self, key: Key, head: Head, expires_ms: int) -> Call[bytes | None]:
+        """The encoded value, or None if a part is missing or wrong."""
+        found: list[m.AtomicDone] = []
+        for names in _groups(part_names(head.token, head.parts)):
+            found += yield from together([ask(self._parts, it, None, Action.READ) for it in names])
+            if not all(part.applied for part in found):
+                return None
+        try:
+            parts = [atomic_calls.decode(self._parts, part.content) for part in found]
+        except SerializationError:
+            return None
+        data = head.joined(parts) if all(type(part) is bytes for part in parts) else None
+        if data and any(self._is_due(head, expires_ms, part.expires_ms) for part in found):
+            with _tidying():
+                yield from self.renew(key, head, expires_ms)
+        return data
+
+    def _is_due(self, head: Head, expires_ms: int, part_expires_ms: float) -> bool:
+        """Whether a part has to be renewed."""
+        if not part_expires_ms or (not expires_ms and head.is_lasting):
+            return bool(part_expires_ms)
+        return part_expires_ms < (expires_ms or self._scope.clock.wall_ms() + UNREAD_SECONDS * 500)
+
+    def _label(self, key: Key, head: Head, seconds: float | None) -> Call[Any]:
+        name = self._label_prefix(key) + head.token.hex()
+        return atomic_calls.write(self._parts, name, [key, head.token, head.parts], ttl=seconds)
+
+    def _label_prefix(self, key: Key | None) -> str:
+        of_key = "" if key is None else f"{xxh3_64_hexdigest(self._scope.name(key))}:"
+        return f"label:{xxh3_64_hexdigest(self._scope.prefix)}:{of_key}"
+
+    def _delete(self, names: Sequence[Key]) -> Call[None]:
+        for group in _groups(names):
+            (yield from batches.batch_delete(self._parts, group, None)).raise_for_errors()
+
+    def _note(self, key: Key) -> None:
+        if len(self.seen) >= SEEN_MAX:
+            self.seen.clear()
+        self.seen.add(self._scope.name(key))
+
+
+def _lifetime(head: Head, ttl: float | None) -> float | None:
+    """The time to live of the parts of a head that has this one."""
+    if ttl:
+        return ttl + MARGIN_SECONDS
+    return None if head.is_lasting else UNREAD_SECONDS
+
+
+def _groups(parts: Sequence[T]) -> list[Sequence[T]]:
+    """As many parts at a time as a process sends at once. More would only wait, and time out."""
+    return [parts[at : at + _PARTS_AT_ONCE] for at in range(0, len(parts), _PARTS_AT_ONCE)]
+
+
+@contextmanager
+def _tidying() -> Iterator[None]:
+    """A failure of the ring ends the block, and is logged."""
+    try:
+        yield
+    except (QuorumError, Overloaded) as error:
+        log.info("the parts of a large entry are left to a later call, or to expire: %s", error)

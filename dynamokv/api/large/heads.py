@@ -1,0 +1,118 @@
+"""Chunking: a large value as a head and parts. ``docs/formats/large-entries.md`` has the layout.
+
+Rules:
+    - Only a value that the store refuses is compressed or split. All others keep their bytes, and
+      so their cost and their earlier readers.
+    - The head is under the entry's own key. So any delete or overwrite of that key ends the entry.
+    - A head begins with a stand-in, which is all that earlier versions decode.
+    - The head has the size and the checksum of the value. Decompression stops at that size.
+"""
+
+from __future__ import annotations
+
+import zlib
+from struct import Struct
+from typing import Final
+
+from xxhash import xxh3_128_digest
+
+from dynamokv import limits
+from dynamokv.classes import NamedTuple
+from dynamokv.errors import ValueTooLarge
+
+BYTES_MAX: Final = 32 * limits.MiB + 4096
+"""An encoded value: 32 MiB, and room for what a serializer adds. A reader holds it in memory."""
+
+PART_BYTES: Final = limits.MiB // 2
+"""A part, which is an ordinary value. With its encoding, it stays well below their limit."""
+
+KIND: Final = b"\2"
+"""Begins the content of an atomic key with a head, as ``VALUE`` begins that with a value."""
+
+PARTS_BUCKET: Final = "dynamokv.parts"
+"""The atomic bucket of all parts and labels."""
+
+TOKEN_BYTES: Final = 16
+
+NONE: Final = b"\xf6"
+"""The stand-in of adapters: the null of CBOR. It is a miss in cachelib and Celery."""
+
+UNDECODABLE: Final = b"\xff"
+"""The stand-in of cached functions, where None is a result. Earlier ones compute theirs again."""
+
+_FORMAT: Final = 1
+_FIELDS: Final = Struct(">B16sH??I16s")
+_TRAILER: Final = bytes.fromhex("ff8e1d6ac35b97f0")
+"""The mark of the default serializer. Its readers ignore what is between an item and this mark."""
+
+_SAMPLES: Final = 16
+_SAMPLE_BYTES: Final = 8192
+_PAYING_RATIO: Final = 0.9
+"""A value is compressed if samples of it shrink to this share. Trying all of it takes a second."""
+
+
+class Head(NamedTuple):
+    """What the key of a large entry holds.
+
+    Attributes:
+        token: random, and in the names of the parts. So no two writes share a part.
+        parts: their number.
+        is_lasting: without an expiry, the parts stay even if nobody reads them.
+        size: of the encoded value, before compression.
+    """
+
+    token: bytes
+    parts: int
+    is_compressed: bool
+    is_lasting: bool
+    size: int
+    checksum: bytes
+
+    def content(self, stand_in: bytes) -> bytes:
+        """The content of the key. ``stand_in`` is a CBOR item, or a byte that begins none."""
+        return KIND + stand_in + _FIELDS.pack(_FORMAT, *self) + _TRAILER
+
+    def joined(self, parts: list[bytes]) -> bytes | None:
+        """The encoded value, or None if these are not its parts."""
+        data = b"".join(parts)
+        if self.is_compressed:
+            try:
+                data = zlib.decompressobj().decompress(data, self.size + 1)
+            except zlib.error:
+                return None
+        return data if len(data) == self.size and xxh3_128_digest(data) == self.checksum else None
+
+
+def head_in(content: bytes) -> Head | None:
+    """The head that a key holds. None for other content, and for a head that is not valid."""
+    start = len(content) - len(_TRAILER) - _FIELDS.size
+    if content[:1] != KIND or start < len(KIND):
+        return None
+    version, *fields = _FIELDS.unpack_from(content, start)
+    head = Head(*fields)
+    is_valid = version == _FORMAT and (head.parts - 1) * PART_BYTES < head.size <= BYTES_MAX
+    return head if is_valid else None
+
+
+def part_names(token: bytes, parts: int) -> list[str]:
+    """The keys of the parts of one write."""
+    return [f"part:{token.hex()}:{number}" for number in range(parts)]
+
+
+def split(data: bytes, token: bytes, *, is_lasting: bool) -> tuple[Head, list[bytes]]:
+    """The head and the parts of an encoded value. Raises ``ValueTooLarge``."""
+    if len(data) > BYTES_MAX:
+        raise ValueTooLarge(
+            f"the value has {len(data):,} bytes encoded, the limit is 32 MiB: keep it in a blob "
+            "store (files, S3), and store only its location"
+        )
+    payload = min(data, zlib.compress(data, 1), key=len) if _shrinks(data) else data
+    parts = [payload[at : at + PART_BYTES] for at in range(0, len(payload), PART_BYTES)]
+    checksum = xxh3_128_digest(data)
+    return Head(token, len(parts), payload is not data, is_lasting, len(data), checksum), parts
+
+
+def _shrinks(data: bytes) -> bool:
+    starts = range(0, len(data), len(data) // _SAMPLES + 1)
+    sample = b"".join(data[at : at + _SAMPLE_BYTES] for at in starts)
+    return len(zlib.compress(sample, 1)) <= _PAYING_RATIO * len(sample)

@@ -1,0 +1,235 @@
+"""Large entries in virtual time: whole values or misses, and no parts that stay."""
+
+import hashlib
+import zlib
+from dataclasses import dataclass
+
+import pytest
+
+import dynamokv
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.large import calls, heads
+from dynamokv.api.large.bucket import LargeBucket
+from dynamokv.api.large.calls import LargeEntries
+from dynamokv.testing import Ring
+from dynamokv.wire.atomic import Action
+from tests.documents import ROOT
+
+pytestmark = pytest.mark.slow
+
+A, B = (hashlib.shake_128(seed).digest(1_100_000) for seed in (b"a", b"b"))
+"""Three parts each, which do not shrink."""
+
+TEXT = "page " * 300_000
+OF_ONE_ENTRY = 4
+"""Three parts and a label."""
+
+
+class Killed(BaseException):
+    pass
+
+
+@pytest.fixture
+def ring():
+    with Ring(3) as ring:
+        yield ring
+
+
+def bucket_at(kv, **options):
+    return LargeBucket(kv.atomic("cache"), **options)
+
+
+def parts_of(ring):
+    return ring[0].atomic(heads.PARTS_BUCKET)
+
+
+def ttls(ring):
+    """Of all parts and labels."""
+    return [parts_of(ring).read(key).ttl for key in parts_of(ring)]
+
+
+def before(monkeypatch, method, action):
+    """Run an action before the next call of a method of ``LargeEntries``."""
+    real = getattr(LargeEntries, method)
+
+    def once(*arguments):
+        monkeypatch.setattr(LargeEntries, method, real)
+        action()
+        return real(*arguments)
+
+    monkeypatch.setattr(LargeEntries, method, once)
+
+
+def kill():
+    raise Killed
+
+
+def test_every_read_gives_the_whole_value(ring):
+    values = {"plain": A, "packed": TEXT, "small": 1}
+    assert bucket_at(ring[0]).batch_put(values).keys() == values.keys()
+    reader = bucket_at(ring.client())
+    assert reader.batch_get([*values, "missing"]) == values | {"missing": None}
+    assert (reader.get("plain") == A, "packed" in reader) == (True, True)
+    assert sorted(reader) == sorted(values)
+    assert len(ttls(ring)) == OF_ONE_ENTRY + 2  # The text is one part.
+
+
+def test_a_value_that_fits_keeps_its_bytes(ring):
+    bucket_at(ring[0]).put("key", TEXT[:1_000_000])
+    assert (ring[1].atomic("cache").get("key") == TEXT[:1_000_000], ttls(ring)) == (True, [])
+
+
+@pytest.mark.parametrize("damage", [None, b"other bytes", 7])
+def test_a_missing_or_wrong_part_is_a_miss_and_frees_the_key(ring, damage):
+    bucket, parts = bucket_at(ring[0]), parts_of(ring)
+    bucket.put("key", A)
+    part = next(parts.keys("part:"))
+    parts.delete(part) if damage is None else parts.put(part, damage)
+    assert bucket_at(ring[1]).add("key", "small")
+    assert (bucket.get("key"), ttls(ring)) == ("small", [])
+
+
+def test_a_reader_that_is_overtaken_follows_the_new_head(ring, monkeypatch):
+    bucket_at(ring[0]).put("key", A)
+    before(monkeypatch, "_read", lambda: bucket_at(ring[1]).put("key", B))
+    assert bucket_at(ring[2]).get("key") == B
+
+
+@pytest.mark.parametrize("step", ["_label", "sweep", "renew"])
+def test_of_two_writers_one_entry_stays(ring, monkeypatch, step):
+    before(monkeypatch, step, lambda: bucket_at(ring[1]).put("key", B))
+    bucket_at(ring[0]).put("key", A)
+    assert bucket_at(ring[2]).get("key") == B
+    assert len(list(parts_of(ring).keys("part:"))) == 3
+
+
+def test_add_keeps_the_entry_and_leaves_no_parts(ring):
+    bucket = bucket_at(ring[0])
+    assert [bucket.add("key", value) for value in (A, B, 1)] == [True, False, False]
+    assert (bucket.get("key") == A, len(ttls(ring))) == (True, OF_ONE_ENTRY)
+
+
+@pytest.mark.parametrize(
+    ("method", "arguments"),
+    [
+        ("put", ["key", 1]),
+        ("batch_put", [{"key": 1}]),
+        ("delete", ["key"]),
+        ("batch_delete", [["key"]]),
+    ],
+)
+def test_a_process_that_has_read_an_entry_deletes_its_parts(ring, method, arguments):
+    bucket_at(ring[0]).put("key", TEXT)
+    assert "key" in bucket_at(ring[1])
+    getattr(bucket_at(ring[1]), method)(*arguments)
+    assert ttls(ring) == []
+
+
+def test_the_next_large_write_and_clear_find_what_others_have_left(ring):
+    bucket_at(ring[0]).put("key", A)
+    ring[0].atomic("cache").delete("key")
+    bucket_at(ring[1]).put("key", B)
+    assert len(ttls(ring)) == OF_ONE_ENTRY
+    LargeBucket(ring[0].atomic("other")).put("key", TEXT)
+    bucket_at(ring[2]).clear()
+    assert len(ttls(ring)) == 2
+
+
+def test_the_parts_follow_the_expiry_of_their_head(ring):
+    bucket = bucket_at(ring[0])
+    bucket.put("key", TEXT, ttl=30)
+    assert ttls(ring) == [pytest.approx(35, abs=1)] * 2
+    for ttl, expected in ((9000, 9005), (None, calls.UNREAD_SECONDS), (10, 15)):
+        assert bucket.touch("key", ttl)
+        assert ttls(ring) == [pytest.approx(expected, abs=1)] * 2
+
+
+def test_without_an_expiry_parts_stay_while_they_are_read_or_if_they_are_no_cache(
+    ring, monkeypatch
+):
+    monkeypatch.setattr(calls, "UNREAD_SECONDS", 4)
+    monkeypatch.setattr(calls, "UNCOMMITTED_SECONDS", 1)
+    bucket = bucket_at(ring[0])
+    bucket.put("read", TEXT)
+    bucket.put("unread", TEXT)
+    bucket_at(ring[0], is_lasting=True).put("lasting", TEXT)
+    for _ in range(2):
+        ring.advance(3)
+        assert "read" in bucket
+    assert ("unread" in bucket, "lasting" in bucket, len(ttls(ring))) == (False, True, 4)
+
+
+def test_the_parts_of_a_killed_writer_expire_unless_a_reader_finds_its_head(ring, monkeypatch):
+    bucket = bucket_at(ring[0], is_lasting=True)
+    before(monkeypatch, "_label", kill)
+    with pytest.raises(Killed):
+        bucket.put("key", TEXT)
+    assert ttls(ring) == [pytest.approx(calls.UNCOMMITTED_SECONDS, abs=1)]
+    assert (bucket_at(ring[1]).get("key") == TEXT, ttls(ring)) == (True, [None, None])
+
+
+def test_a_write_that_finds_no_room_leaves_no_parts(ring):
+    def commit(_):
+        raise dynamokv.Overloaded("the memory of member host:7401 is full")
+
+    bucket = bucket_at(ring[0])
+    with pytest.raises(dynamokv.Overloaded):
+        bucket._run(bucket._large.write("key", A, None, commit, heads.NONE))
+    assert ttls(ring) == []
+
+
+def test_decompression_stops_at_the_size_in_the_head(monkeypatch):
+    head, _ = heads.split(bytes(1000), bytes(16), is_lasting=False)
+    made = []
+    monkeypatch.setattr(heads, "len", lambda it: made.append(len(it)) or len(it), raising=False)
+    assert (head.joined([zlib.compress(bytes(1 << 20))]), made) == (None, [1001])
+    assert heads.head_in(head._replace(size=heads.BYTES_MAX + 1).content(b"\xff")) is None
+
+
+def test_the_golden_head_is_written_and_read(ring):
+    golden = bytes.fromhex((ROOT / "tests/golden/large-head-v1.txt").read_text("ascii"))
+    head, parts = heads.split(b"\x64page", bytes(range(16)), is_lasting=True)
+    assert (head.content(heads.NONE), parts) == (golden, [b"\x64page"])
+    bucket = bucket_at(ring[0])
+    parts_of(ring).put("part:000102030405060708090a0b0c0d0e0f:0", b"\x64page")
+    bucket._run(atomic_calls.ask(bucket._scope, "key", None, Action.WRITE, golden))
+    assert bucket.get("key") == "page"
+
+
+# --- cached functions -----------------------------------------------------------------------------
+
+
+@dataclass
+class Page:
+    text: str
+
+
+@pytest.mark.parametrize("method", ["invalidate", "invalidate_all"])
+def test_a_large_result_is_computed_once_and_invalidated_with_its_parts(ring, method):
+    results = [B, A]
+    first, second = (kv.cached(name="f")(lambda: results.pop()) for kv in (ring[0], ring[1]))
+    assert first() == second() == second() == A
+    getattr(second, method)()
+    assert (ttls(ring), first() == B) == ([], True)
+
+
+def test_a_large_result_of_a_type_is_computed_again_if_a_part_is_missing(ring):
+    pages = [Page(TEXT + "."), Page(TEXT)]
+    page = ring[0].bucket("pages", type=Page).cached(name="f")(lambda: pages.pop())
+    assert page() == page() == Page(TEXT)
+    parts_of(ring).clear()
+    assert page() == page() == Page(TEXT + ".")
+
+
+def test_a_large_result_from_before_an_invalidation_is_not_stored(ring):
+    other = ring[1].cached(name="f")(lambda: "fresh")
+    assert ring[0].cached(name="f")(lambda: other.invalidate() or TEXT)() == TEXT
+    assert (other(), ttls(ring)) == ("fresh", [])
+
+
+def test_a_result_that_is_too_large_is_returned_and_logged(ring, caplog, monkeypatch):
+    monkeypatch.setattr(heads, "BYTES_MAX", len(A) - 1)
+    results = [1, A]
+    f = ring[0].cached(name="f")(lambda: results.pop())
+    assert (f() == A, f()) == (True, 1)
+    assert "is not cached: the value has 1,100,005 bytes" in caplog.text
