@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Protocol, TypeAlias, runtime_checkable
 
+from dynamokv.classes import NamedTuple
+
 Row: TypeAlias = tuple[bytes, bytes | None]
 """A key and its new value; ``None`` deletes the row from the store. (Tombstones are a layer above:
 they are values.)"""
@@ -285,6 +287,47 @@ class ReportsLoss(Protocol):
         """Acknowledge the loss: the node has durably handled ``forgot``, so the engine need not
         report it at the next opening. A repeated report, for example after a crash, costs work but
         loses nothing. Threading and errors are as for ``apply``."""
+        ...
+
+
+class Bound(NamedTuple):
+    """A bound on a store, in the words of an error: what it bounds, its size, and the cure."""
+
+    what: str
+    size: str
+    cure: str
+
+    @staticmethod
+    def of(what: str, setting: str, bytes_max: int) -> Bound:
+        """The bound that a setting gives."""
+        cure = f"delete keys, raise {setting}, or add members"
+        return Bound(what, f"{setting}={bytes_max:,}", cure)
+
+    def text(self, owner: str = "this member") -> str:
+        """Says that the bound is reached."""
+        return f"the {self.what} of {owner} is full ({self.size}): {self.cure}"
+
+    @staticmethod
+    def is_named_in(text: str) -> bool:
+        """Whether an error's text says that a bound is reached."""
+        return " is full (" in text
+
+
+@runtime_checkable
+class Bounded(Protocol):
+    """An optional extension of ``StorageEngine``: report that the store is full while it can still
+    take writes. A refused batch fails all of its writes, deletes too. So the member refuses those
+    that add data, one by one, before they are in a batch."""
+
+    @property
+    def used_share(self) -> float:
+        """The share of the room for data that is used: at 1 the store is full. It is cheap, and any
+        thread may read it."""
+        ...
+
+    def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
+        """Call the listener now, and on any thread after each change: with the bound that the store
+        has reached, or with ``None`` if it has room."""
         ...
 
 

@@ -116,6 +116,11 @@ def _add_process_options(parser: argparse.ArgumentParser) -> None:
         help="without --data-dir: refuse writes above this much data in memory, such as 512MiB",
     )
     parser.add_argument(
+        "--data-bytes-max",
+        metavar="SIZE",
+        help="with --data-dir: keep its files within this size, such as 10GiB",
+    )
+    parser.add_argument(
         "--leave",
         action="store_true",
         help="on Ctrl-C or SIGTERM, hand over the data and leave the ring permanently",
@@ -261,7 +266,7 @@ def _settings(arguments: argparse.Namespace) -> tuple[dynamokv.NodeConfig, float
     fields = (
         "seeds", "data_dir", "cluster", "zone", "weight", "durability", "expect_members",
         "advertise", "insecure", "secret_file", "replace", "shared", "memory_bytes_max",
-        "config", "timeout", "remove_after",
+        "data_bytes_max", "config", "timeout", "remove_after",
     )  # fmt: skip
     given = {name: value for name in fields if (value := getattr(arguments, name)) is not None}
     config, timeout = load_member(arguments.address, given)

@@ -76,7 +76,7 @@ def show_status(arguments: argparse.Namespace) -> int:
         if (figures.get("storage_used_fraction") or 0) >= 1:
             lines.append(
                 f"{node_id[:8]} is full, and refuses writes: delete keys, add members, or give it "
-                "more room (memory_bytes_max, or its disk)"
+                "more room (memory_bytes_max, data_bytes_max, or its disk)"
             )
     for target, hints in status["hints"].items():
         keys, oldest = hints["keys"], duration(hints["oldest_seconds"])

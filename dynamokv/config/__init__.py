@@ -255,8 +255,13 @@ class NodeConfig(ByFields):
     ``cache_hit_rate`` is low."""
 
     memory_bytes_max: int | None = None
-    """Bytes of memory for the data of a member without ``data_dir``. Above the limit, writes are
+    """Bytes of memory for the data of a member without ``data_dir``. At the limit, new data is
     refused; reads and deletes go on. Default: no limit."""
+
+    data_bytes_max: int | None = None
+    """Bytes of the files in ``data_dir``, with the room that compactions need; at least 8 MiB. When
+    the data takes two thirds of it, new data is refused; reads and deletes go on. Default: what the
+    disk can hold."""
 
     engine: Callable[[Path], StorageEngine] | None = None
     """Factory of a custom storage engine, called with the data directory. Default: the built-in LSM
@@ -555,11 +560,12 @@ _NODE_PARSERS: Final[dict[str, Parser]] = {
     "memtable_bytes": within(number_of_bytes, 64 * limits.KiB, 1 << 40),
     "cache_bytes": _ANY_BYTES,
     "memory_bytes_max": optional(within(number_of_bytes, limits.MiB, 1 << 40)),
+    "data_bytes_max": optional(within(number_of_bytes, 8 * limits.MiB, 1 << 50)),
     "engine": optional(engine),
 }
 BOUND_WITH_DIRECTORY: Final = (
     "memory_bytes_max is for a member without data_dir: remove one of them; with data_dir, "
-    "cache_bytes and memtable_bytes bound the memory"
+    "cache_bytes and memtable_bytes bound the memory, and data_bytes_max the files"
 )
 _ALL_FIELDS: Final = {f.name for cls in (NodeConfig, ClientConfig) for f in fields(cls)}
 """One file or environment may configure both a member and a client of an application. Each ignores
@@ -613,6 +619,17 @@ def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
     # A shared member in memory gets a directory in /dev/shm, so ``SharedDirectory`` checks it.
     if config.memory_bytes_max is not None and config.data_dir is not None and not config.shared:
         yield ["memory_bytes_max", "data_dir"], BOUND_WITH_DIRECTORY
+    if config.data_bytes_max is not None and config.data_dir is None:
+        yield (
+            ["data_bytes_max"],
+            "data_bytes_max needs data_dir: without one, set memory_bytes_max instead",
+        )
+    if config.data_bytes_max is not None and config.engine is not None:
+        yield (
+            ["data_bytes_max", "engine"],
+            "only the built-in engine can keep its files within data_bytes_max: remove engine or "
+            "data_bytes_max",
+        )
     if config.advertise is None and is_only_for_binding(host):
         yield (
             ["address"],

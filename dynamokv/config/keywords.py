@@ -74,6 +74,7 @@ class NodeOverrides(_Common, total=False):
     memtable_bytes: _Bytes
     cache_bytes: _Bytes
     memory_bytes_max: _Bytes | None
+    data_bytes_max: _Bytes | None
     engine: Callable[[Path], StorageEngine] | None
 
 

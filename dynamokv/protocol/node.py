@@ -45,7 +45,7 @@ from dynamokv.protocol.membership.paxos import AcceptorState
 from dynamokv.protocol.membership.replies import identify
 from dynamokv.protocol.membership.request_gate import RequestGate, partitions_of, take_due
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.overload.memory import brings_data
+from dynamokv.protocol.overload.memory import put_grows
 from dynamokv.protocol.range_transfer.backpressure import adapt_rate, on_slow_down
 from dynamokv.protocol.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.range_transfer.streams import StreamReceiver
@@ -443,9 +443,10 @@ class Node:
             return self.pending.start(ForwardOp(new_id(), origin, request, deadline), now)
         if kind is PutOp:
             self.witnesses.distrust_actor()
-        if kind is PutOp and state.memory_full and brings_data(request):
-            failed = m.Failed.because(origin.id, *state.overloaded(state.memory_full))
-            return [e.answer(origin, failed)]
+        if kind is PutOp and state.memory_full:
+            keys = [state.locate(name)[0] for name in request.names]
+            if put_grows(request, keys, state.held, state.topology.context_key):
+                return self.pending.pass_on(origin, request, state.memory_full)
         return self.pending.start(kind(new_id(), origin, request, now, new_id), now)
 
     def _on_write_failed(self, event: e.WriteFailed) -> list[Effect]:

@@ -92,7 +92,7 @@ class ProcessState(Ownership):
         read_turn: counts the reads of replicas, which rotate by it. Request ids would not do: if
             gets and puts alternate, all gets have even ids.
         writable: no disk of this process refuses writes, as far as is known.
-        memory_full: set while this member's memory has reached its bound (``overload/memory.py``).
+        memory_full: set while this member's store has reached its bound (``overload/memory.py``).
     """
 
     def __init__(

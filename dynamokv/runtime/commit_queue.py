@@ -238,12 +238,12 @@ class CommitQueue:
     def lift_quarantine(self, lost: Sequence[Range]) -> None:
         """Lift the quarantine of these ranges: the other owners have sent back their rows."""
         if self._quarantine is not None:
-            self._add_task(partial(self._quarantine.heal, lost))
+            self.add_task(partial(self._quarantine.heal, lost))
 
     def acknowledge_loss(self) -> None:
         """Tell the engine that its reported data loss is handled, so that it stops reporting it."""
         if isinstance(self.engine, ReportsLoss):
-            self._add_task(self.engine.taken_in)
+            self.add_task(self.engine.taken_in)
 
     def run_aside(self, work: Callable[[], None], result: Callable[[str], After]) -> None:
         """Run blocking work beside the writes. Then release ``result`` of its error text."""
@@ -271,7 +271,8 @@ class CommitQueue:
         self._tasks.append((partial(_failure, work), finish))
         self._run_task()
 
-    def _add_task(self, task: Callable[[], None]) -> None:
+    def add_task(self, task: Callable[[], None]) -> None:
+        """Run a call of the engine between two batches, as a job of its own."""
         self._tasks.append((partial(_failure, task), partial(self._committed, [])))
         self._run_task()
 

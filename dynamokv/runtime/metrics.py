@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from dynamokv.config import NodeConfig
-from dynamokv.ports import Stat
+from dynamokv.ports import Bounded, Stat, StorageEngine
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.runtime.calls.call_queue import CallQueue
 from dynamokv.runtime.latency import Window, percentile
@@ -66,7 +66,7 @@ def node_metrics(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
         reads=runtime.calls.reads,
         writes=runtime.calls.writes,
         storage=storage,
-        fraction=_fraction(config, storage),
+        fraction=_fraction(config, runtime.committer.engine, storage),
         loop_lag=runtime.background.loop_lag,
         calls=runtime.calls.queue,
         counters=counters(runtime),
@@ -148,13 +148,13 @@ def _bytes(storage: Mapping[str, Stat]) -> int:
     return int(used)
 
 
-def _fraction(config: NodeConfig, storage: Mapping[str, Stat]) -> float | None:
-    """The share that the store uses of what it could use: of its volume, or of its bounded memory.
-    None without either."""
-    if config.memory_bytes_max is not None:
-        memory = storage["memory_bytes"]
-        assert isinstance(memory, int)
-        return memory / config.memory_bytes_max
+def _fraction(
+    config: NodeConfig, engine: StorageEngine, storage: Mapping[str, Stat]
+) -> float | None:
+    """The share that the store uses of what it could use: of its bound, or of its volume. None
+    without either."""
+    if isinstance(engine, Bounded):
+        return engine.used_share
     if config.data_dir is None:
         return None
     used = _bytes(storage)

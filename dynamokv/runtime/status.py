@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.config import NodeConfig
-from dynamokv.ports import Stat
+from dynamokv.ports import Bound, Stat
 from dynamokv.protocol.doubt.catching_up import doubt_status, why_in_doubt
 from dynamokv.protocol.failure_detector.reachability import (
     levels_in_reach,
@@ -201,7 +201,8 @@ def status_of(
     reach now. A client checks its own default level against these, which may differ from this
     member's."""
     state, topology = core.state, core.state.topology
-    if state.memory_full:
+    full = state.memory_full.text if state.memory_full else ""
+    if full and Bound.is_named_in(disk_error):
         disk_error = ""  # The member still serves reads and deletes, so it stays ready.
     in_doubt = why_in_doubt(state)
     is_damaged = in_doubt or storage.get("quarantined")
@@ -216,8 +217,8 @@ def status_of(
     if check.is_outnumbered:
         reason, levels = check.split, []
     seen = members(state)
-    is_full = state.memory_full is not None
-    degraded = why_degraded({"members": seen, "memory_full": is_full})
+    fullness = {"full": full, "memory_full": bool(full) and not state.settings.durable}
+    degraded = why_degraded({"members": seen, **fullness})
     found = {
         "node_id": state.node_id.hex(),
         "address": state.settings.address,
@@ -233,7 +234,7 @@ def status_of(
         "degraded_because": degraded,
         "disk_error": disk_error,
         "in_doubt": doubt_status(state),
-        "memory_full": is_full,
+        **fullness,
         "durability": config.durability.value,
         "encrypted": config.has_keys,
         "epoch": state.epoch,
@@ -267,21 +268,21 @@ def why_alone(state: NodeState) -> str:
 
 def why_degraded(status: Mapping[str, Any]) -> str:
     """Which members do not hold their copies as they should; empty if all do. A member knows of
-    full memory only if it is its own."""
-    is_full = bool(status.get("memory_full"))
-    faults = ((it["address"], _fault(it, is_full=is_full)) for it in status["members"].values())
+    a reached bound only if it is its own."""
+    full = "memory" if status.get("memory_full") else "data directory" if status.get("full") else ""
+    faults = ((it["address"], _fault(it, full)) for it in status["members"].values())
     return ", ".join(f"{address} {fault}" for address, fault in faults if fault)
 
 
-def _fault(member: Mapping[str, Any], *, is_full: bool) -> str:
+def _fault(member: Mapping[str, Any], full: str) -> str:
     if member["membership"] == "lost":
         return "is lost"
     if member["state"] != "up":
         return f"is {member['state']}"
     if member.get("in_doubt"):
         return "is in doubt"
-    if is_full and member["self"]:
-        return "refuses puts, because its memory is full"
+    if full and member["self"] and not member.get("disk_full"):
+        return f"refuses puts, because its {full} is full"
     return "has a full disk" if member.get("disk_full") else ""
 
 

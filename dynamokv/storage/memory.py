@@ -18,7 +18,7 @@ from typing import Final
 
 from dynamokv.errors import DiskFull, StorageError
 from dynamokv.limits import ROW_SLACK_BYTES
-from dynamokv.ports import Row, Stat
+from dynamokv.ports import Bound, Row, Stat
 
 GROUP_BYTES: Final = 2
 """The first bytes that the keys of a group share."""
@@ -111,7 +111,7 @@ class MemoryEngine:
 
 
 class BoundedMemoryEngine(MemoryEngine):
-    """A ``MemoryEngine`` with a bound on its memory.
+    """A ``MemoryEngine`` with a bound on its memory. Implements ``ports.Bounded``.
 
     A refused batch fails all of its writes, deletes too. So the engine only reports that it has
     reached the bound, and the member then refuses writes one by one, before they are in a batch.
@@ -119,15 +119,13 @@ class BoundedMemoryEngine(MemoryEngine):
 
     Args:
         is_essential: whether the row of this key is written however full the memory is.
-
-    Attributes:
-        on_full: called with True when the bound is reached, and with False when there is room.
     """
 
     def __init__(self, bytes_max: int, is_essential: Callable[[bytes], bool]) -> None:
         super().__init__()
         self.bytes_max = bytes_max
-        self.on_full: Callable[[bool], None] = lambda _: None
+        self._bound = Bound.of("memory", "memory_bytes_max", bytes_max)
+        self._on_full: Callable[[Bound | None], None] = lambda _: None
         self._is_essential = is_essential
         self._is_full = False
 
@@ -135,6 +133,16 @@ class BoundedMemoryEngine(MemoryEngine):
     def memory_bytes(self) -> int:
         """The memory that the rows take, as closely as it can be counted."""
         return self.size_bytes + len(self.rows) * ROW_BYTES
+
+    @property
+    def used_share(self) -> float:
+        """As for ``ports.Bounded``."""
+        return self.memory_bytes / self.bytes_max
+
+    def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
+        """As for ``ports.Bounded``."""
+        self._on_full = listener
+        listener(self._bound if self._is_full else None)
 
     def apply(self, batch: Sequence[Row], *, sync: bool) -> None:
         """As for ``MemoryEngine``.
@@ -147,21 +155,29 @@ class BoundedMemoryEngine(MemoryEngine):
         super().apply(batch, sync=sync)
         if self._is_full != (self.memory_bytes >= self.bytes_max):
             self._is_full = not self._is_full
-            self.on_full(self._is_full)
+            self._on_full(self._bound if self._is_full else None)
 
     def _admit(self, batch: Sequence[Row]) -> None:
-        """A batch that begins within the reserve is taken whole: its rows are in memory already."""
-        reserve_used = (self.memory_bytes / self.bytes_max - 1) / RESERVE
-        for key, value in batch if reserve_used >= 1 / 2 else ():
+        """A batch that begins within the reserve is taken whole: its rows are in memory already. So
+        is one that frees as much as it adds, such as deletes of keys that this member partly lacks.
+        """
+        reserve_used = (self.used_share - 1) / RESERVE
+        if reserve_used < 1 / 2 or self._growth_bytes(batch) <= 0:
+            return
+        for key, value in batch:
             if value is None or self._is_essential(key):
                 continue
             held = self.rows.get(key)
             grows = len(value) - len(held or b"") > ROW_SLACK_BYTES
             if grows or (held is None and reserve_used >= 1):
-                raise DiskFull(
-                    f"this member's memory is full (memory_bytes_max={self.bytes_max:,}): delete "
-                    "keys, raise memory_bytes_max, or add members"
-                )
+                raise DiskFull(self._bound.text())
+
+    def _growth_bytes(self, batch: Sequence[Row]) -> int:
+        def size(key: bytes, value: bytes | None) -> int:
+            return 0 if value is None else len(key) + len(value) + ROW_BYTES
+
+        rows = dict(batch).items()
+        return sum(size(key, value) - size(key, self.rows.get(key)) for key, value in rows)
 
     def stats(self) -> Mapping[str, Stat]:
         """Also ``memory_bytes``, which the bound is compared with."""

@@ -1,4 +1,4 @@
-"""Members with ``memory_bytes_max``, as applications and operators meet them."""
+"""Members with a bound, as applications and operators meet them."""
 
 import contextlib
 import os
@@ -8,12 +8,13 @@ import pytest
 
 import dynamokv
 from dynamokv.limits import KiB, MiB
+from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import BoundedMemoryEngine
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
 VALUE = os.urandom(50 * KiB)
-NAMED = r"memory of member \S+ is full \(memory_bytes_max="
+NAMED = r"(memory|data directory) of member \S+ is full \((memory|data)_bytes_max="
 
 
 def fill(store, value=VALUE, **options):
@@ -88,13 +89,77 @@ def test_a_join_fails_also_if_the_whole_share_is_stored_at_once(monkeypatch):
 def test_a_shared_member_keeps_its_files_within_the_bound():
     [address] = free_addresses(1)
     with dynamokv.join(address, shared=True, memory_bytes_max="2MiB", request_timeout=60) as kv:
-        with pytest.raises(dynamokv.Indeterminate, match="memory_bytes_max=2,097,152"):
+        with pytest.raises(dynamokv.Overloaded, match="memory_bytes_max=2,097,152"):
             [kv.put(f"key-{number}", os.urandom(50 * KiB)) for number in range(40)]
-        assert 0.6 < kv.metrics()["storage_used_fraction"] < 1
+        assert 0.9 < kv.metrics()["storage_used_fraction"] < 1.2
         keys = list(kv.keys())
         assert len(keys) * 50 * KiB > MiB
         until(lambda: not kv.batch_delete(keys).errors, "it takes deletions")
         until(lambda: accepts(kv), "there is room again")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("where", ["memory", "shared memory", "disk"])
+def test_a_full_member_refuses_nothing_that_frees_space(tmp_path, where):
+    """Smaller values and removals from sets were refused in memory."""
+    [address] = free_addresses(1)
+    settings = {
+        "memory": {"memory_bytes_max": "2MiB"},
+        "shared memory": {"memory_bytes_max": "4MiB", "shared": True},
+        "disk": {"data_bytes_max": "8MiB", "data_dir": tmp_path, "durability": "os"},
+    }[where]
+    with dynamokv.join(address, request_timeout=60, **settings) as kv:
+        atomic, sets = kv.atomic("atomic"), kv.sets("sets")
+        for bucket in (kv, atomic):
+            for key in "abc":
+                bucket.put(key, "a value")
+        atomic.incr("count")
+        sets.add("a", 1, 2)
+        sets.add("b", 1)
+        with kv.lock("held", ttl=600):
+            fill(kv)
+            sets.discard("a", 1)
+            sets.delete("b")
+            for bucket in (kv, atomic):
+                bucket.put("a", "less")
+                bucket.update("b", lambda value: value[:1])
+                bucket.delete("c")
+                assert [bucket.get(key) for key in "abc"] == ["less", "a", None]
+            assert atomic.incr("count") == 2
+            assert atomic.clear() == 3
+        assert (sets.get("a"), sets.get("b")) == ({2}, set())
+
+
+@pytest.mark.slow
+def test_a_full_data_directory_is_reported_and_its_member_restarts_and_frees_it(tmp_path):
+    [address] = free_addresses(1)
+    url = f"dynamokv://{tmp_path}?data_bytes_max=8MiB&durability=os&tombstone_grace=0.1"
+    settings = {"request_timeout": 60, "partitions": 8}
+
+    def status_if_full(kv):
+        with contextlib.suppress(dynamokv.Overloaded):
+            kv.put(os.urandom(8), VALUE)
+        status = kv.status()
+        return status["full"] and status
+
+    with dynamokv.join(f"{url}&address={address}", **settings) as kv:
+        assert len(fill(kv)) * len(VALUE) > 4 * MiB
+    with dynamokv.join(f"{url}&address={address}", **settings) as kv:
+        status = until(lambda: status_if_full(kv), "it is full")
+        assert "data_bytes_max=8,388,608" in status["full"]
+        assert (status["ready"], status["memory_full"]) == (True, False)
+        assert "its data directory is full" in status["degraded_because"]
+        assert kv.metrics()["storage_used_fraction"] > 0.9
+        kv.batch_delete(list(kv.keys())).raise_for_errors()
+        until(lambda: kv.metrics()["storage_used"] < MiB, "the space returns")
+        assert (kv.status()["full"], bool(accepts(kv))) == ("", True)
+
+
+def test_a_bound_on_files_needs_a_directory_and_the_built_in_engine(tmp_path):
+    with pytest.raises(dynamokv.ConfigError, match="data_bytes_max needs data_dir"):
+        dynamokv.join(data_bytes_max="8MiB")
+    with pytest.raises(dynamokv.ConfigError, match="remove engine or data_bytes_max"):
+        dynamokv.join(data_bytes_max="8MiB", data_dir=tmp_path, engine=LSMEngine)
 
 
 @pytest.mark.parametrize("shared", [False, True])

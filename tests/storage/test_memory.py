@@ -24,10 +24,10 @@ def fill(engine, value):
 
 def test_it_reports_when_the_bound_is_crossed_in_either_direction():
     engine, reports = bounded(), []
-    engine.on_full = reports.append
+    engine.watch_bound(lambda bound: reports.append((bool(bound), engine.used_share >= 1)))
     for batch in ([(b"a", VALUE)], [(b"b", bytes(BOUND))], [(b"c", VALUE)], [(b"b", None)]):
         engine.apply(batch, sync=False)
-    assert reports == [True, False]
+    assert reports == [(False, False), (True, True), (False, False)]
 
 
 def test_values_may_use_half_of_the_reserve_and_tombstones_the_rest():
@@ -38,11 +38,20 @@ def test_values_may_use_half_of_the_reserve_and_tombstones_the_rest():
     assert engine.memory_bytes == pytest.approx(BOUND * (1 + RESERVE), abs=300)
     before = dict(engine.rows)
     with pytest.raises(DiskFull):
-        engine.apply([(b"1000-0", None), (b"new", VALUE)], sync=False)
+        engine.apply([(b"1000-0", None), (b"new", VALUE * 2)], sync=False)
     assert engine.rows == before
     passing = [(b"50-0", TOMBSTONE * 2), (b"essential", VALUE), (b"1000-0", None)]
     engine.apply(passing, sync=False)
     assert [(key, engine.get(key)) for key, _ in passing] == passing
+
+
+def test_a_batch_that_frees_space_is_taken_with_all_its_rows():
+    """The tombstone of a key that only other owners held failed all deletes of its batch."""
+    engine = bounded()
+    fill(engine, VALUE)
+    fill(engine, TOMBSTONE)
+    engine.apply([(b"1000-0", TOMBSTONE), (b"of other owners", TOMBSTONE)], sync=False)
+    assert engine.get(b"of other owners") == TOMBSTONE
 
 
 @pytest.mark.parametrize("value_bytes", [60, 1000])

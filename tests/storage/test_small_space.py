@@ -1,18 +1,19 @@
-"""A store fits a small file system while its data does, and recovers from being full."""
+"""A store fits a small space while its data does, and recovers from being full."""
 
-import shutil
 from contextlib import closing, suppress
-from pathlib import Path
 from random import Random
-from types import SimpleNamespace
 
 import pytest
 
 import dynamokv
 from dynamokv.errors import DiskFull
 from dynamokv.limits import MiB
+from dynamokv.storage.lsm import space
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.small_space import SmallSpaceEngine
+from dynamokv.testing.disk import SimulatedDisk
+from tests.storage.lsm.stores import NoLock, salts
+from tests.storage.lsm.workload import STORE
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
@@ -22,81 +23,109 @@ SPACE_BYTES = 4 * MiB
 VALUE_BYTES = 20_000
 
 
-@pytest.fixture(autouse=True)
-def small_file_system(monkeypatch):
-    """Each folder seems to be a file system of its own, which must never be overfull."""
-    seen = []
-
-    def disk_usage(folder):
-        used = 0
-        for path in Path(folder).glob("[btwmR]*"):
-            with suppress(FileNotFoundError):
-                used += path.stat().st_size
-        if (Path(folder) / "CURRENT").exists():
-            seen.append(used)
-        return SimpleNamespace(total=SPACE_BYTES, free=SPACE_BYTES - used)
-
-    monkeypatch.setattr(shutil, "disk_usage", disk_usage)
-    yield
-    assert 0 < max(seen) <= SPACE_BYTES
-
-
-def opened(folder):
-    return closing(SmallSpaceEngine(folder, LSMOptions(), lambda key: key == b"identity"))
+def opened(disk):
+    """A store without threads on a disk that refuses anything beyond the bound."""
+    disk.capacity_bytes = SPACE_BYTES
+    return closing(
+        SmallSpaceEngine(
+            STORE,
+            LSMOptions(),
+            lambda key: key == b"identity",
+            SPACE_BYTES,
+            in_memory=False,
+            files=disk,
+            salt=salts(),
+            lock=NoLock,
+            background=False,
+        )
+    )
 
 
 def key_of(number):
     return Random(number).randbytes(8)
 
 
+def rows(numbers):
+    return {key_of(number): Random(number).randbytes(VALUE_BYTES) for number in numbers}
+
+
 def put(engine, number):
-    engine.apply([(key_of(number), Random(number).randbytes(VALUE_BYTES))], sync=False)
+    engine.apply(list(rows([number]).items()), sync=False)
 
 
 def fill(engine, first):
-    """Write new rows until one is refused. Returns the numbers of the others."""
+    """Write new rows until the store reports that it is full. Returns their numbers."""
+    reports = []
+    engine.watch_bound(reports.append)
     for number in range(first, first + SPACE_BYTES // VALUE_BYTES):
-        try:
-            put(engine, number)
-        except DiskFull:
+        if reports[-1]:
+            assert "data_bytes_max=4,194,304" in reports[-1].text()
             return range(first, number)
-    pytest.fail("nothing was refused")
+        put(engine, number)
+    pytest.fail("nothing was reported")
 
 
-def test_overwritten_and_deleted_rows_give_their_space_back(tmp_path):
-    with opened(tmp_path) as engine:
-        for number in range(150):
-            put(engine, number)
-            put(engine, 10**6 + number % 20)
-            engine.apply([(key_of(number - 50), None)], sync=False)
-        assert engine.get(key_of(149)) == Random(149).randbytes(VALUE_BYTES)
-        assert engine.get(key_of(99)) is None
-
-
-def test_a_full_store_takes_deletions_and_then_new_rows_also_after_a_takeover(tmp_path):
-    with opened(tmp_path) as engine:
+def test_a_store_at_its_limit_takes_overwrites_and_stays_within_its_bound():
+    with opened(SimulatedDisk(tracing=False)) as engine:
         stored = fill(engine, 0)
         assert len(stored) * VALUE_BYTES > SPACE_BYTES / 2
-        engine.apply([(b"identity", bytes(VALUE_BYTES))], sync=False)
-        put(engine, 0)
-        engine.apply([(key_of(number), None) for number in stored[5:]], sync=False)
-    with opened(tmp_path) as engine:
-        for number in range(1000, 1080):
+        assert 1 <= engine.used_share < 1.05
+        for number in Random(0).choices(stored, k=300):
             put(engine, number)
-        found = dict(engine.scan(b"", b"\xff" * 9))
-        assert found.pop(b"identity")
-        kept = [*stored[:5], *range(1000, 1080)]
-        assert found == {key_of(it): Random(it).randbytes(VALUE_BYTES) for it in kept}
+        assert dict(engine.scan(b"", b"\xff" * 9)) == rows(stored)
+        assert engine.stats()["job_failures"] == 0
 
 
-def test_a_shared_member_in_memory_names_the_cure_when_it_is_full():
+def test_deletions_make_room_at_once_also_after_a_restart():
+    disk = SimulatedDisk(tracing=False)
+    with opened(disk) as engine:
+        stored = fill(engine, 0)
+    with opened(disk) as engine:
+        assert engine.space.full
+        engine.apply([(key_of(number), None) for number in stored[5:]], sync=False)
+        assert not engine.space.full
+        again = fill(engine, 1000)
+        assert len(again) > len(stored) * 0.8
+        assert dict(engine.scan(b"", b"\xff" * 9)) == rows([*stored[:5], *again])
+        assert engine.stats()["job_failures"] == 0
+
+
+def test_beyond_its_reserve_a_store_refuses_only_batches_that_add_data():
+    with opened(SimulatedDisk(tracing=False)) as engine:
+        with pytest.raises(DiskFull, match="at once do not fit"):
+            engine.apply(list(rows(range(150)).items()), sync=False)
+        with pytest.raises(DiskFull, match="raise data_bytes_max"):
+            [put(engine, number) for number in range(200)]
+        put(engine, 0)
+        passing = [
+            (key_of(1), b"smaller"),
+            (key_of(2), None),
+            (b"of other owners", b"tombstone"),
+            (b"repair", bytes(VALUE_BYTES)),
+            (b"identity", bytes(VALUE_BYTES)),
+        ]
+        engine.apply(passing, sync=False)
+        assert [(key, engine.get(key)) for key, _ in passing] == passing
+
+
+def test_a_shared_member_in_memory_names_the_cure_when_it_is_full(monkeypatch):
     """One key that was written again and again filled a container's /dev/shm."""
+
+    def volume_of(folder):
+        used = 0
+        for path in folder.glob("[btwmR]*"):
+            with suppress(FileNotFoundError):
+                used += path.stat().st_size
+        return SPACE_BYTES, max(SPACE_BYTES - used, 0)
+
+    monkeypatch.setattr(space, "volume_of", volume_of)
     [address] = free_addresses(1)
     random = Random(0)
     with dynamokv.join(address, shared=True, request_timeout=60) as kv:
         for _ in range(100):
             kv.put("page", random.randbytes(50_000))
-        with pytest.raises(dynamokv.Indeterminate, match=r"shared memory \(4 MiB\).*--shm-size"):
+        refusals = (dynamokv.Overloaded, dynamokv.Indeterminate)
+        with pytest.raises(refusals, match=r"shared memory .* has 4 MiB\).*--shm-size"):
             [kv.put(f"page {number}", random.randbytes(50_000)) for number in range(100)]
         until(lambda: not kv.batch_delete(["page"]).errors, "it takes deletions")
         assert kv.get("page") is None

@@ -23,7 +23,7 @@ from dynamokv.protocol.coordinator.pending import Operation, PendingRequests
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, answer
 from dynamokv.protocol.membership.request_gate import Handler
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.overload.memory import brings_data
+from dynamokv.protocol.overload.memory import atomic_grows
 from dynamokv.protocol.read_leases.replies import only_reads
 from dynamokv.wire.atomic import (
     AtomicBatch,
@@ -89,13 +89,17 @@ class AtomicCoordinator:
             # The sender repeats the calls one by one, so that reads and deletes pass.
             text = state.memory_full.text
             return [answer(origin, Failed.because(origin.id, FailedCode.REGROUP, text))]
-        elif state.memory_full and brings_data(request):
-            return [answer(origin, Failed.because(origin.id, *state.overloaded(state.memory_full)))]
+        elif state.memory_full and self._grows(request):
+            return self._pending.pass_on(origin, request, state.memory_full)
         elif batched:
             operation = AtomicBatchOp(origin, request, now, new_id, self._surveys)
         else:
             operation = AtomicOp(origin, request, now, new_id, self._surveys)
         return self._pending.start(operation, now)
+
+    def _grows(self, request: Any) -> bool:
+        state = self._state
+        return atomic_grows(request, state.held(state.locate(request.names[0])[0]))
 
     def _is_new(self, request: tuple[bytes, int, int]) -> bool:
         """Whether a request comes for the first time. If one that did nothing came again later, it

@@ -1,7 +1,7 @@
 """Request forwarding: passes a request to an owner, which coordinates it.
 
 A client forwards every request, because it owns nothing. A member forwards a write if it does not
-own the key, or if its disk refuses writes. It coordinates its reads itself.
+own the key, if its disk refuses writes, or if it is full. It coordinates its reads itself.
 
 Rules:
     - Reads go to the owner that has lately answered soonest (``ProcessState.read_order``).
@@ -29,7 +29,7 @@ Rules:
       version under which the owners were chosen, so one that has left since refuses.
     - Retries after ``OVERLOADED`` have a budget: a tenth of the requests. Retries that grow with
       the load keep an overloaded ring from recovering. They need no jitter, because no retry is
-      delayed.
+      delayed. An owner that is full says nothing about the load, so the next one is always tried.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dynamokv import limits
+from dynamokv.ports import Bound
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.process_state import ProcessState
@@ -159,6 +160,7 @@ class ForwardOp:
             atomic = type(self.request) in _ATOMIC
             if message.code == FailedCode.RATE_LIMITED or (
                 message.code == FailedCode.OVERLOADED
+                and not Bound.is_named_in(message.detail)
                 and (atomic or not state.load.retries.spend(1))
             ):
                 # Another coordinator of an atomic key would take the term from the busy one.

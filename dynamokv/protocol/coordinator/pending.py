@@ -21,8 +21,8 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from dynamokv import limits
 from dynamokv.protocol.coordinator.forward import ForwardOp
-from dynamokv.protocol.effects import Effect, Origin, Send, answer
-from dynamokv.protocol.overload.admission import BEHIND
+from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
+from dynamokv.protocol.overload.admission import BEHIND, Refusal
 from dynamokv.protocol.process_state import NotAsked, ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
@@ -130,6 +130,16 @@ class PendingRequests(Generic[State]):
         """A request id that this process has not used."""
         self.last_id += 1
         return self.last_id
+
+    def pass_on(self, origin: Origin, request: Any, why: Refusal) -> list[Effect]:
+        """Refuse to coordinate a request. The application's own goes to the other owners."""
+        refusal = m.Failed.because(origin.id, *self.state.overloaded(why))
+        if origin.peer != LOCAL:
+            return [answer(origin, refusal)]
+        now = self.state.clock.monotonic()
+        operation = ForwardOp(self.new_id(), origin, request, now + request.budget_ms / 1000)
+        operation.refusal = refusal
+        return self.start(operation, now)
 
     def start(self, operation: Operation[State], now: float) -> list[Effect]:
         """Admit a request and start it, or refuse it before any work."""

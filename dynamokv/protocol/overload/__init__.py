@@ -4,7 +4,7 @@ rate limit for background work.
 ``load_control`` holds the parts together:
 
 - ``admission`` bounds the requests in flight.
-- ``memory`` refuses new data while the memory is full.
+- ``memory`` refuses new data while the memory or the disk is full.
 - ``credit`` bounds what is outstanding at each peer.
 - ``queue_delay`` drops requests that expired in a queue.
 - ``answer_times`` finds the peers that answer later than others.

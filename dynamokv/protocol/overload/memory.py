@@ -1,13 +1,15 @@
-"""Admission by memory: a member whose memory has reached its bound refuses new data.
+"""Admission by space: a member whose memory or disk has reached its bound refuses new data.
 
 Rules:
     - The coordinator refuses a write before it does anything, so that the caller knows that nothing
-      has changed. The sender then tries the other owners.
+      has changed. The sender then tries the other owners, also if it is the full member itself.
     - A replica refuses writes that make its rows grow. The other owners may still make a quorum.
     - Repair passes, into a reserve that the engine bounds. Expired values are collected only where
       all owners are equal, so a ring that stayed unequal would never have room again.
-    - Deletes pass, because they make room. So do locks, which are small, and which the application
-      may need in order to clean up.
+    - Whatever adds no data passes: a delete, a value that is no longer than those it replaces, and
+      a removal from a set. So do locks, which are small, and which the application may need in
+      order to clean up.
+    - The coordinator allows a value no growth at all. Many small steps would pass any bound.
     - Such a member does not count as one with a full disk. It still votes and gives its partitions
       away. Otherwise a full ring could not be given more members.
 """
@@ -15,28 +17,63 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import zip_longest
 
 from dynamokv import limits
+from dynamokv.causality.vector_clock import covers
+from dynamokv.ports import Bound
 from dynamokv.protocol.overload.admission import Refusal
-from dynamokv.wire.atomic import AtomicRequest
+from dynamokv.wire import record as records
+from dynamokv.wire.atomic import Action, AtomicRequest
+from dynamokv.wire.context import open_token, own_dot
 from dynamokv.wire.keys import is_lease_name, is_lease_row
 from dynamokv.wire.messages import PutRequest
+from dynamokv.wire.registers import latest
+from dynamokv.wire.set_values import is_removal
 
 
-def memory_full(address: str, bytes_max: int) -> Refusal:
+def memory_full(address: str, bound: Bound) -> Refusal:
     """The refusal of a member that has reached this bound."""
-    return Refusal(
-        "overloaded_memory",
-        f"the memory of member {address} is full (memory_bytes_max={bytes_max:,}): delete keys, "
-        "raise memory_bytes_max, or add members",
+    return Refusal("overloaded_memory", bound.text(f"member {address}"))
+
+
+def put_grows(
+    request: PutRequest,
+    keys: Sequence[bytes],
+    held: Callable[[bytes], bytes | None],
+    context_key: bytes,
+) -> bool:
+    """Whether a full coordinator refuses this put of these rows."""
+    return not request.delete and any(
+        _value_grows(key, value, token, held(key), context_key)
+        for key, value, token in zip_longest(keys, request.values, request.contexts, fillvalue=b"")
     )
 
 
-def brings_data(request: PutRequest | AtomicRequest) -> bool:
-    """Whether a full coordinator refuses this request."""
-    if isinstance(request, PutRequest):
-        return not request.delete
-    return bool(request.content) and not is_lease_name(request.names[0])
+def _value_grows(
+    key: bytes, value: bytes, token: bytes, record: bytes | None, context_key: bytes
+) -> bool:
+    replaced = records.decode(record).versions if record else ()
+    if token:
+        try:
+            seen, own = open_token(token, key, context_key), own_dot(token)
+        except ValueError:
+            return False  # the put refuses this context, and says why
+        replaced = tuple(it for it in replaced if covers(seen, it.dot) or it.dot == own)
+    # A set also notes which adds its writer has seen, which may be longer than the removed item.
+    slack_bytes = limits.ROW_SLACK_BYTES if is_removal(value) else 0
+    return not replaced or len(value) > sum(len(it.value) for it in replaced) + slack_bytes
+
+
+def atomic_grows(request: AtomicRequest, record: bytes | None) -> bool:
+    """Whether a full coordinator refuses this request for a key with this record."""
+    if not request.content or is_lease_name(request.names[0]):
+        return False
+    register = latest(record or records.ABSENT)
+    held_bytes = 0 if register is None else len(register.content)
+    return (
+        not held_bytes if request.action == Action.INCREMENT else len(request.content) > held_bytes
+    )
 
 
 def any_grows(

@@ -14,6 +14,7 @@ Rules:
       Otherwise concurrent callers, whose next keys have different first owners, would fall apart
       into ever smaller batches.
     - An unreadable key fails only its own call. The other keys of its batch are requested again.
+      So does a write that a full member refuses.
     - A batch is limited in keys and in bytes, so that no call waits long for the rest of its batch.
       Each read counts with the average size of recent reads.
 """
@@ -25,6 +26,7 @@ from itertools import chain, repeat
 from typing import Any, Final
 
 from dynamokv import limits
+from dynamokv.ports import Bound
 from dynamokv.protocol.coordinator.batch import common_owners
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
@@ -199,8 +201,10 @@ class Batcher:
             self._writes(batch, reply)
         elif type(reply) is m.AtomicBatchDone:
             self._atomic_replies(batch, reply)
-        elif reply.code in _NOT_TOGETHER or (
-            type(batch.calls[0][1]) is m.GetRequest and reply.code in _NOT_READ
+        elif (
+            reply.code in _NOT_TOGETHER
+            or (reply.code == m.FailedCode.OVERLOADED and Bound.is_named_in(reply.detail))
+            or (type(batch.calls[0][1]) is m.GetRequest and reply.code in _NOT_READ)
         ):
             self._begin_each(batch, reply)
         else:
@@ -248,9 +252,9 @@ class Batcher:
             answer(caller, _new(m.GetDone, done))
 
     def _begin_each(self, batch: _Batch, reply: m.Failed) -> None:
-        """Repeat each call alone. Some key of the batch cannot be read, or its bucket has no
-        allowance left, and only its call must fail; or the keys have different owners now, and
-        nothing was done yet."""
+        """Repeat each call alone. Some key of the batch cannot be read, has no room, or its bucket
+        has no allowance left, and only its call must fail; or the keys have different owners now,
+        and nothing was done yet."""
         left = round((batch.deadline - self._state.clock.monotonic()) * 1000)
         for caller, request in batch.calls:
             if left > 0:

@@ -15,7 +15,7 @@ from dynamokv.addresses import is_auto, spelled
 from dynamokv.config import CLUSTER_WIDE, NodeConfig
 from dynamokv.errors import ClusterMismatch, DataDirLocked, JoinRefused, JoinTimeout
 from dynamokv.logs import get_logger
-from dynamokv.ports import StorageEngine
+from dynamokv.ports import Bound, Bounded, StorageEngine
 from dynamokv.protocol.membership.replies import same_name
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.ring.record import RingRecord, addresses_of
@@ -45,22 +45,23 @@ from dynamokv.wire import keys as row_keys
 log = get_logger("dynamokv.runtime")
 
 HINT_SHARE: Final = 1 / 8
-"""The part of ``memory_bytes_max`` that hints may take."""
+"""The part of ``memory_bytes_max`` or ``data_bytes_max`` that hints may take."""
 
 
 def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine:
     """Open the store of a member. It may read a lot, so call it off the event loop."""
-    bound = config.memory_bytes_max
+    bound = config.memory_bytes_max or config.data_bytes_max
     if config.data_dir is None:
         return MemoryEngine() if bound is None else BoundedMemoryEngine(bound, _is_bookkeeping)
     set_aside(config)
     if config.engine is not None:
         return config.engine(Path(config.data_dir))
     options = LSMOptions(memtable_bytes=config.memtable_bytes, cache_bytes=config.cache_bytes)
-    if in_memory:
+    if in_memory or bound is not None:
         from dynamokv.storage.lsm.small_space import SmallSpaceEngine  # few members need it
 
-        return SmallSpaceEngine(Path(config.data_dir), options, _is_bookkeeping, bound)
+        directory = Path(config.data_dir)
+        return SmallSpaceEngine(directory, options, _is_bookkeeping, bound, in_memory=in_memory)
     return LSMEngine(Path(config.data_dir), options)
 
 
@@ -196,8 +197,7 @@ async def _member(
     runtime.member_table, runtime.table = copies, copies.table and copies.table.reader()
     copied = runtime.startup.progress
     runtime.startup.progress = lambda: (copied(), node.life.copies.steps)
-    if isinstance(engine, BoundedMemoryEngine):
-        engine.on_full = partial(_on_memory_full, runtime, engine.bytes_max)
+    _follow_space(runtime, committer, is_new=known.topology is None)
     apply_limits(runtime, config)
     forward_after_leaving(runtime, config)
     warn_of_others(config)
@@ -209,18 +209,29 @@ async def _member(
 
 
 def _hint_bytes(config: NodeConfig) -> int:
-    """Hints for a member that is down must not fill a bounded memory."""
-    if config.memory_bytes_max is None:
-        return config.hint_bytes
-    return min(config.hint_bytes, int(config.memory_bytes_max * HINT_SHARE))
+    """Hints for a member that is down must not fill a bounded store."""
+    bound = config.memory_bytes_max or config.data_bytes_max
+    return config.hint_bytes if bound is None else min(config.hint_bytes, int(bound * HINT_SHARE))
 
 
-def _on_memory_full(runtime: Runtime, bytes_max: int, is_full: bool) -> None:
-    """Runs on the loop, or on the commit thread."""
-    state, startup = runtime.member.state, runtime.startup
-    state.memory_full = full = memory_full(state.settings.address, bytes_max) if is_full else None
-    if full and not startup.done:
-        startup.loop.call_soon_threadsafe(startup.out_of_memory, full.text)
+def _follow_space(runtime: Runtime, committer: Committer, *, is_new: bool) -> None:
+    """Let the engine say when it is full, and when it has garbage to purge, on any thread. Only a
+    new member fails to start for lack of room: any other has to run, so that it can delete."""
+    state, startup, engine = runtime.member.state, runtime.startup, committer.engine
+
+    def soon(callback: Callable[[], None]) -> None:
+        with suppress(RuntimeError):  # the loop has ended
+            startup.loop.call_soon_threadsafe(callback)
+
+    def on_full(bound: Bound | None) -> None:
+        state.memory_full = full = memory_full(state.settings.address, bound) if bound else None
+        if full and is_new and not startup.done:
+            soon(partial(startup.out_of_memory, full.text))
+
+    if isinstance(engine, Bounded):
+        engine.watch_bound(on_full)
+    if isinstance(engine, LSMEngine):
+        engine.space.on_garbage = partial(soon, partial(committer.add_task, engine.reclaim))
 
 
 async def _listen(transport: ZeroMQTransport, address: str, timeout: float) -> str:

@@ -99,7 +99,7 @@ class Startup:
             log.error("the ring has refused this member: %s", text)
 
     def out_of_memory(self, text: str) -> None:
-        """The memory has reached its bound. A join fails now, before its copy can be complete."""
+        """The store has reached its bound. A join fails now, before its copy can be complete."""
         if not self._ready.done():
             error = JoinRefused(f"this member's share of the data does not fit: {text}")
             self._ready.set_exception(error)

@@ -22,7 +22,7 @@ from typing import Final, Protocol
 
 from dynamokv.errors import StorageError
 from dynamokv.limits import MiB
-from dynamokv.ports import FileSystem, Row, Stat
+from dynamokv.ports import Bound, FileSystem, Row, Stat
 from dynamokv.storage.files import DirectoryLock, RealFiles, resolved
 from dynamokv.storage.lsm.checkpoint import write_checkpoint
 from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs, JobThreads
@@ -30,10 +30,11 @@ from dynamokv.storage.lsm.compaction.jobs import Outcome, Task, job_bytes
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
 from dynamokv.storage.lsm.compaction.supervisor import Worker
 from dynamokv.storage.lsm.framing import RECORD_BYTES
-from dynamokv.storage.lsm.manifest.manifest import Manifest
+from dynamokv.storage.lsm.manifest.manifest import MANIFEST_BYTES_MAX, Manifest
 from dynamokv.storage.lsm.opening import Opening
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.record_writer import storage_error
+from dynamokv.storage.lsm.space import Room, Space
 from dynamokv.storage.lsm.sstable.bloom_filter import key_hash
 from dynamokv.storage.lsm.sstable.table import MISSING, TableDamaged
 from dynamokv.storage.lsm.store import Store
@@ -56,6 +57,9 @@ DROP_BATCH_ROWS: Final = 1000
 """Deletion markers in one log record, when a range is dropped."""
 
 
+ANY_ROOM: Final = Room()
+
+
 class Lock(Protocol):
     """A lock that keeps other processes out of a data directory."""
 
@@ -66,8 +70,8 @@ class Lock(Protocol):
 class LSMEngine:
     """The default durable storage engine: a log-structured merge (LSM) tree in a directory.
 
-    Implements ``ports.StorageEngine``, ``ports.Quarantines`` and ``ports.ReportsLoss``. Unrelated
-    files in the directory are left alone.
+    Implements ``ports.StorageEngine``, ``ports.Quarantines``, ``ports.ReportsLoss`` and
+    ``ports.Bounded``. Unrelated files in the directory are left alone.
 
     Args:
         directory: the data directory; created if it does not exist.
@@ -78,6 +82,7 @@ class LSMEngine:
         background: run flushes and compactions in threads and child processes. False runs them
             inside ``apply``, for tests and simulators.
         clock: returns monotonic seconds, for retries and scrubbing.
+        room: the space that it may use; by default, its volume.
 
     Attributes:
         forgot: acknowledged writes may be missing. Recovery found damage or truncated a log, now or
@@ -103,6 +108,7 @@ class LSMEngine:
         lock: Callable[[Path], Lock] = DirectoryLock,
         background: bool = True,
         clock: Callable[[], float] = time.monotonic,
+        room: Room = ANY_ROOM,
     ) -> None:
         self.directory = directory = resolved(directory) if files is None else directory.absolute()
         self.options = options = LSMOptions() if options is None else options
@@ -111,7 +117,8 @@ class LSMEngine:
         self._lock: Lock | None = None
         self.wal = WriteAheadLog(self._files, directory, salt)
         self.log = self.wal.writer
-        self.manifest = Manifest(self._files, directory, salt)
+        manifest_bytes = min(MANIFEST_BYTES_MAX, int(room.headroom_bytes / 32))
+        self.manifest = Manifest(self._files, directory, salt, manifest_bytes)
         self.store = Store(self._files, directory, options, self.manifest)
         self.store.failed = self.log.stop
         self._get_cached = self.store.rows.get
@@ -141,10 +148,22 @@ class LSMEngine:
             scan=self.scan,
             damaged=self._report_damage,
         )
+        self.space = Space(
+            self.store,
+            self.log,
+            self.background_jobs,
+            room,
+            storage_bytes=lambda: self.storage_bytes,
+            clock=clock,
+        )
+        self._open(lock)
+
+    def _open(self, lock: Callable[[Path], Lock]) -> None:
+        directory = self.directory
         try:
             self._files.make_dir(directory)
             self._lock = lock(directory)
-            opening = Opening(self.store, self.wal, salt)
+            opening = Opening(self.store, self.wal, self._salt)
             opening.run()
             self.opened_at = self.log.sequence
             self.forgot = opening.forgot
@@ -152,6 +171,7 @@ class LSMEngine:
             self.bytes_cut = opening.bytes_cut
             self.files_damaged = opening.files_damaged
             self.set_aside = opening.set_aside
+            self.space.open()
             if self._background is not None:
                 self._background.start()
         except BaseException as error:
@@ -165,6 +185,7 @@ class LSMEngine:
     def _sync(self) -> bool:
         self.log.sync_ahead(SYNC_AHEAD_BYTES)
         self.wal.mark_synced()
+        self.space.tick()
         return False
 
     def _job_runner(self, worker: Worker | None) -> Callable[[Task], Outcome]:
@@ -257,6 +278,15 @@ class LSMEngine:
         logs = sum(part.size_bytes for memtable in view.memtables() for part in memtable.logs)
         return tables + logs + self.log.size_bytes + self.store.manifest.writer.size_bytes
 
+    @property
+    def used_share(self) -> float:
+        """As for ``ports.Bounded``."""
+        return self.space.used_bytes / self.space.limit_bytes
+
+    def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
+        """As for ``ports.Bounded``."""
+        self.space.watch(listener)
+
     def stats(self) -> Mapping[str, Stat]:
         """Counters since opening, and sizes in bytes. ``rows`` is an estimate: a key counts once
         for each SSTable that holds it."""
@@ -304,6 +334,17 @@ class LSMEngine:
     def flush(self) -> None:
         """Sync all earlier unsynced batches. Raises ``StorageError`` as ``apply`` does."""
         self.log.sync()
+
+    def reclaim(self) -> None:
+        """Begin to give the space of garbage back, if ``space`` asks for that: flush the memtable,
+        whose log holds garbage too, and purge the tables. Raises as ``apply`` does."""
+        if share := self.space.purge_share:
+            self.log.check()
+            if self.store.view.rows:
+                self.write_stall.flush_early()
+            self.background_jobs.begin_purge(share)
+            self.space.purge_share = 0.0
+            self.write_stall.wake()
 
     def drop(self, start: bytes, end: bytes) -> None:
         """Delete all rows with start <= key < end, durably. Not atomic: after a crash, repeat the
@@ -384,6 +425,7 @@ class LSMEngine:
             return
         self._closed = True
         self.background_jobs.closing = True
+        self.space.close()
         try:
             for worker in self._workers:
                 worker.close()

@@ -37,17 +37,19 @@ class Memtable:
     Attributes:
         rows: the newest value of each key. ``None`` is a deletion marker, which hides older tables.
         size_bytes: memory in use.
+        deletions: how many deletion markers it has taken.
         logs: the closed write-ahead logs that hold the same rows. The log that is still growing is
             not included.
     """
 
-    __slots__ = ("_groups", "_prefixes", "_sorted", "logs", "rows", "size_bytes")
+    __slots__ = ("_groups", "_prefixes", "_sorted", "deletions", "logs", "rows", "size_bytes")
 
     def __init__(self, rows: dict[bytes, bytes | None] | None = None) -> None:
         self.rows: dict[bytes, bytes | None] = {} if rows is None else rows
         self.size_bytes = sum(
             len(key) + len(value or b"") + ROW_OVERHEAD_BYTES for key, value in self.rows.items()
         )
+        self.deletions = list(self.rows.values()).count(None)
         self.logs: list[LogPart] = []
         # By prefix: the keys as they came, and the first of these in order.
         self._groups = defaultdict[bytes, list[bytes]](list)
@@ -71,6 +73,8 @@ class Memtable:
             rows[key] = value
             if value is not None:
                 added += len(value)
+            else:
+                self.deletions += 1
         self.size_bytes += added
 
     def between(self, start: bytes, end: bytes) -> list[Row]:

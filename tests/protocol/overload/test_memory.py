@@ -2,13 +2,23 @@
 
 import pytest
 
+from dynamokv.ports import Bound
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.membership import progress
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.protocol.replica import COPY_BUDGET_MS
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import Action, AtomicBatch, AtomicRequest
+from dynamokv.wire.atomic import (
+    INTEGER,
+    TERM_BYTES,
+    Action,
+    AtomicBatch,
+    AtomicRequest,
+    Register,
+    increment,
+)
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name
+from dynamokv.wire.set_values import SET_HEADER
 from tests.protocol.range_transfer.copying import NEW, Copying
 from tests.protocol.single_node import (
     ELSE,
@@ -21,25 +31,94 @@ from tests.protocol.single_node import (
     put_request,
     record,
     reply,
+    sent,
 )
 
-FULL = memory_full("a:1", 1 << 20)
+BOUND = Bound.of("memory", "memory_bytes_max", 1 << 20)
+FULL = memory_full("a:1", BOUND)
 KEY, LOCK = atomic_name(b"", b"key"), atomic_name(LEASE_BUCKET.encode(), b"key")
 
 
 def full(*count, **settings):
     member = SingleNode(*count, **settings)
-    member.state.memory_full = memory_full("a:1", 1 << 20)
+    member.state.memory_full = memory_full("a:1", BOUND)
     return member
 
 
 def test_a_put_is_refused_before_anything_is_written_or_sent():
-    member = full()
-    effects = member.put()
+    member = full(1, n=1)
+    effects = member.put(level=1)
     assert (len(effects), failed(effects)) == (1, m.FailedCode.OVERLOADED)
     assert "memory_bytes_max=1,048,576" in reply(effects).detail
     assert member.state.counters["overloaded_memory"] == 1
     assert member.state.writable
+
+
+def atomic(name, content, action=Action.WRITE):
+    return AtomicRequest(0, 1, 5000, [name], action, content, 0, 0, False, b"", False)
+
+
+@pytest.mark.parametrize("is_atomic", [False, True])
+def test_a_write_is_offered_to_every_other_owner_however_many_were_refused(is_atomic):
+    """One full member failed the writes of its own process, although the others had room."""
+    member = full()
+    request = atomic(KEY, b"1") if is_atomic else put_request()
+    for ticket in range(50):
+        effects, asked = member.step(e.Request(ticket, request)), set()
+        while not of(e.Reply, effects):
+            [(peer, message)] = sent(type(request), effects).items()
+            asked.add(peer)
+            refusal = m.Failed.because(message.id, m.FailedCode.OVERLOADED, FULL.text)
+            effects = member.receive(peer, refusal)
+        assert (asked, failed(effects)) == ({*member.peers}, m.FailedCode.OVERLOADED)
+
+
+def test_the_put_of_another_process_is_refused_and_not_passed_on():
+    member = full()
+    effects = member.receive(member.peers[0], put_request(id=7))
+    assert (len(effects), only(m.Failed, effects).detail) == (1, FULL.text)
+
+
+@pytest.mark.parametrize(
+    ("value", "seen", "is_refused"),
+    [
+        (bytes(100), None, False),
+        (bytes(101), None, True),
+        (bytes(100), NOW - 9, False),
+        (bytes(1), NOW - 10, True),
+        (SET_HEADER + bytes(120), NOW - 9, False),
+    ],
+    ids=["as long", "longer", "with its context", "a sibling", "a removal from a set"],
+)
+def test_a_put_passes_if_it_is_no_longer_than_what_it_replaces(value, seen, is_refused):
+    member = full()
+    member.hold(record((ELSE, NOW - 9, bytes(100))))
+    effects = member.put(value, contexts=seen and [member.token(record((ELSE, seen, b"")))])
+    assert member.state.counters["overloaded_memory"] == is_refused
+    assert bool(of(e.Write, effects)) is not is_refused
+
+
+def test_a_bad_context_is_refused_as_such():
+    member = full()
+    member.put(contexts=[b"bad"])
+    assert member.state.counters["contexts_refused"] == 1
+
+
+@pytest.mark.parametrize(
+    ("request_", "is_refused"),
+    [
+        (atomic(KEY, bytes(9)), False),
+        (atomic(KEY, bytes(10)), True),
+        (atomic(KEY, increment(1, 0), Action.INCREMENT), False),
+    ],
+    ids=["as long", "longer", "increment"],
+)
+def test_an_atomic_write_passes_if_it_does_not_grow(request_, is_refused):
+    member = full(1, n=1)
+    register = Register(bytes(TERM_BYTES), 1, 0, 0, b"", INTEGER + bytes(8))
+    member.hold(record((ELSE, NOW - 9, register.encode())), KEY)
+    member.step(e.Request(1, request_))
+    assert member.state.counters["overloaded_memory"] == is_refused
 
 
 def test_a_delete_passes():
@@ -67,8 +146,7 @@ def test_a_replica_refuses_only_new_writes_that_grow(held, budget_ms, is_stored)
 )
 def test_of_atomic_calls_deletes_and_locks_pass(name, content, is_refused):
     member = full(1, n=1)
-    request = AtomicRequest(0, 1, 5000, [name], Action.WRITE, content, 0, 0, False, b"", False)
-    member.step(e.Request(1, request))
+    member.step(e.Request(1, atomic(name, content)))
     assert member.state.counters["overloaded_memory"] == is_refused
 
 

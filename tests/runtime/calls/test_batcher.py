@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from dynamokv.ports import Bound
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.runtime.calls import batcher as batching
 from dynamokv.runtime.calls.batcher import CALLS_MAX, Batcher
@@ -149,6 +150,17 @@ def test_reads_whose_time_is_over_fail_together() -> None:
     calls.lone.wait(0.1)
     calls.batcher.reply(calls.begun[0][0], failed)
     assert calls.answers == {1: failed, 2: failed}
+
+
+def test_writes_that_a_full_member_refused_are_repeated_alone() -> None:
+    """A smaller value was refused because a new key shared its batch."""
+    calls = Calls()
+    calls.put(1, "a")
+    calls.put(2, "b")
+    calls.batcher.flush()
+    text = Bound.of("memory", "memory_bytes_max", 1).text()
+    calls.batcher.reply(calls.begun[0][0], m.Failed.because(0, m.FailedCode.OVERLOADED, text))
+    assert ([call for call, _ in calls.begun[1:]], calls.answers) == ([1, 2], {})
 
 
 def test_what_fails_fails_for_all() -> None:

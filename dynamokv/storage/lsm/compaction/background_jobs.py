@@ -1,4 +1,4 @@
-"""Background jobs of one store: memtable flushes, compactions, salvage and scrubbing.
+"""Background jobs of one store: memtable flushes, compactions, purges, salvage and scrubbing.
 
 Rules:
 
@@ -17,13 +17,15 @@ of time. No lock is held during a job, so a slow job never blocks a writer.
 from __future__ import annotations
 
 import threading
+from collections import Counter
 from collections.abc import Callable
-from dataclasses import replace
+from contextlib import suppress
 from typing import Final, Protocol
 
-from dynamokv.errors import DiskFull, DynamoKVError
+from dynamokv.errors import DiskFull, DynamoKVError, StorageError
 from dynamokv.logs import get_logger
 from dynamokv.resources import start_thread
+from dynamokv.storage.lsm import garbage
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
     Damaged,
@@ -32,6 +34,7 @@ from dynamokv.storage.lsm.compaction.jobs import (
     Job,
     Merge,
     Outcome,
+    Purge,
     Salvage,
     Scrub,
     Task,
@@ -41,8 +44,8 @@ from dynamokv.storage.lsm.compaction.picker import pick
 from dynamokv.storage.lsm.compaction.run_job import write_memtable
 from dynamokv.storage.lsm.file_names import Kind, file_name
 from dynamokv.storage.lsm.memtable import Memtable
-from dynamokv.storage.lsm.store import Store, level_of
-from dynamokv.storage.lsm.tree import Edit, Lost, Range, TableMeta, Tree
+from dynamokv.storage.lsm.store import Store
+from dynamokv.storage.lsm.tree import Edit, Lost, TableMeta, Tree
 from dynamokv.threads import OwnThread
 
 RETRY_SECONDS: Final = (0.1, 0.3, 1.0, 3.0)
@@ -67,6 +70,16 @@ LOST_LOGGED_MAX: Final = 10
 _logger = get_logger("dynamokv.storage")
 
 
+class _PurgePass:
+    """One pass over all tables, which are known by their numbers."""
+
+    def __init__(self, share: float) -> None:
+        self.share = share
+        self.is_done = not share
+        self.clean: set[int] = set()
+        self.tries = Counter[int]()
+
+
 class BackgroundJobs:
     """The background jobs of one store, one step a call. ``JobThreads`` calls the steps; without
     threads, the writer does.
@@ -76,8 +89,6 @@ class BackgroundJobs:
             counted.
         trouble: the last failure of ``"flush"`` and of ``"merge"``; absent after a success.
         retry_at: the time of ``clock`` before which a failed flush or merge is not retried.
-        purges: by table of level 1 or below, the keys whose rows newer ones hide. These tables are
-            rewritten without them, one at a time, before any compaction.
     """
 
     def __init__(
@@ -102,7 +113,7 @@ class BackgroundJobs:
         self._failures = {"flush": 0, "merge": 0}
         self.retry_at = {"flush": 0.0, "merge": 0.0}
         self.trouble: dict[str, Failed] = {}
-        self.purges: dict[int, tuple[Range, ...]] = {}
+        self._purge = _PurgePass(0.0)
         self.closing = False
         self.counters = dict.fromkeys(COUNTERS, 0)
 
@@ -161,9 +172,10 @@ class BackgroundJobs:
             return False
         try:
             self._store.tidy_manifest()
+            was_purging = self.is_purging
             job = self._next_merge(self._store.begin_merge())
             if job is None:
-                return False
+                return was_purging and not self.is_purging  # a writer may wait for the end
             if isinstance(job, Edit):
                 self._store.install_move(job)
                 self.counters["moves"] += 1
@@ -180,18 +192,37 @@ class BackgroundJobs:
                 return Salvage(meta)
             self._damaged.pop(number, None)
         return (
-            self._next_purge(tree)
-            or pick(tree, self._store.options, frozenset(self._damaged))
+            pick(tree, self._store.options, frozenset(self._damaged))
+            or self._next_purge()
             or self._next_scrub(tree)
         )
 
-    def _next_purge(self, tree: Tree) -> Merge | None:
-        for number, hidden in self.purges.copy().items():
-            if level := level_of(tree, number):
-                [meta] = (meta for meta in tree.levels[level] if meta.number == number)
-                run = (replace(meta, dropped=(*meta.dropped, *hidden)),)
-                return Merge(runs=(run,), level=level, keep_deletions=True, table_bytes=0)
-            del self.purges[number]
+    def begin_purge(self, share: float) -> None:
+        """Once the memtables are flushed, rewrite each table that has this share of garbage."""
+        self._purge = _PurgePass(share)
+
+    @property
+    def is_purging(self) -> bool:
+        """Whether the work of ``begin_purge`` is unfinished."""
+        return not self._purge.is_done
+
+    def _next_purge(self) -> Purge | None:
+        """Oldest tables first, so that the deletion markers above them have nothing left to hide.
+        A table whose purge has failed waits for the others, which may free the space for it."""
+        purge, view = self._purge, self._store.view
+        if purge.is_done or view.frozen:
+            return None
+        oldest_first = view.tree.tables()[::-1]
+        for table in sorted(oldest_first, key=lambda it: purge.tries[it.number]):
+            if table.number in purge.clean or self.closing:
+                continue
+            with suppress(StorageError, OSError):  # the job reports it
+                if garbage.share_of_table(view, table) < purge.share:
+                    purge.clean.add(table.number)
+                    continue
+            purge.tries[table.number] += 1
+            return garbage.purge_of(view.tree, table)
+        purge.is_done = True
         return None
 
     def _next_scrub(self, tree: Tree) -> Scrub | None:
@@ -220,6 +251,8 @@ class BackgroundJobs:
             # A salvage never reports this: it works with the readable part.
             self.report_damage(outcome.number, outcome.reason)
             return True
+        if isinstance(job, Purge):
+            job = Merge(((job.table,),), job.level, keep_deletions=True, table_bytes=0)
         if isinstance(job, Merge):
             self._store.install_merge(job, task.tag, outcome.tables)
             self.counters["merges"] += 1

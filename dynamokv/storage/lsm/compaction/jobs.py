@@ -1,4 +1,4 @@
-"""Background jobs as plain data: flush, compaction (``Merge``), scrub, salvage, and streams.
+"""Background jobs as plain data: flush, compaction (``Merge``), purge, scrub, salvage, streams.
 
 As plain data, a job can be sent to a worker process. ``picker`` chooses compactions,
 ``background_jobs``, ``opening`` and ``streams`` make the other jobs, ``run_job`` runs them all.
@@ -94,7 +94,22 @@ class Ingest:
     actor: bytes
 
 
-Job: TypeAlias = Flush | Merge | Scrub | Salvage | Export | Ingest
+Runs: TypeAlias = tuple[tuple[TableMeta, ...], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Purge:
+    """Rewrite one SSTable without its garbage (``garbage.py``). A compaction would need room for
+    all tables that it reads; a purge needs room for one."""
+
+    table: TableMeta
+    level: int
+    newer: Runs
+    older: Runs
+    """With ``newer``, the tables that overlap it, as in ``Merge``."""
+
+
+Job: TypeAlias = Flush | Merge | Scrub | Salvage | Export | Ingest | Purge
 
 INGESTED: Final = 0
 """The sequence of an ingested table. Its rows come from no batch, and those begin at 1."""
@@ -116,7 +131,7 @@ def job_bytes(job: Job) -> int:
             return sum(len(block.data) for block in blocks)
         case Merge(runs) | Export(runs):
             return sum(table.size_bytes for run in runs for table in run)
-        case Scrub(table) | Salvage(table):
+        case Scrub(table) | Salvage(table) | Purge(table):
             return table.size_bytes
 
 

@@ -1,4 +1,4 @@
-"""Runs background jobs: flush, compaction, scrub, salvage of a damaged SSTable, and streams.
+"""Runs background jobs: flush, compaction, purge, scrub, salvage of a damaged SSTable, streams.
 
 Invariants:
 
@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from dynamokv.errors import CorruptionError
+from dynamokv.limits import KiB
 from dynamokv.ports import FileSystem, Row
 from dynamokv.storage.files import FULL
 from dynamokv.storage.lsm.compaction import stream_jobs
@@ -38,15 +39,17 @@ from dynamokv.storage.lsm.compaction.jobs import (
     LogPart,
     Merge,
     Outcome,
+    Purge,
     Salvage,
     Scrub,
     Task,
 )
-from dynamokv.storage.lsm.compaction.merge import merge
+from dynamokv.storage.lsm.compaction.merge import SLICE_BYTES, merge
 from dynamokv.storage.lsm.compaction.metered_files import UNLIMITED, MeteredFiles, Stopped, Throttle
 from dynamokv.storage.lsm.faults import damage_of
 from dynamokv.storage.lsm.file_names import Kind, build_name, build_prefix, file_name
 from dynamokv.storage.lsm.framing import SALT_BYTES
+from dynamokv.storage.lsm.garbage import is_garbage
 from dynamokv.storage.lsm.sstable.builder import TableBuilder
 from dynamokv.storage.lsm.sstable.table import Table, TableDamaged
 from dynamokv.storage.lsm.tree import Lost, TableMeta
@@ -62,6 +65,9 @@ to twice its size. At rows of 1 KiB that makes a flush a fifth faster; a read pa
 
 ROWS_AT_ONCE: Final = 4096
 """Rows of a memtable that are handed to the table builder at once."""
+
+SLICE_BYTES_MIN: Final = 64 * KiB
+"""A compaction reads this much ahead, however small its tables are."""
 
 SAMPLED_ROWS: Final = 100
 """Rows whose average size stands for all rows of a memtable."""
@@ -153,6 +159,8 @@ class _JobRun:
                 self._flush(logs)
             case Merge() as job:
                 self._merge(job)
+            case Purge() as job:
+                self._purge(job)
             case Scrub(table):
                 self._scrub(table)
             case Salvage(table):
@@ -208,8 +216,30 @@ class _JobRun:
         newest = max(table.last_sequence for table in tables)
         new = self._begin(tables, (oldest, newest), job.table_bytes)
         runs = [self._rows(run) for run in job.runs]
-        for rows in merge(runs):
+        # A few large rows could make a table many times its size, and its compactions too.
+        slice_bytes = min(SLICE_BYTES, max(job.table_bytes or SLICE_BYTES, SLICE_BYTES_MIN))
+        for rows in merge(runs, slice_bytes):
             new.add(rows if job.keep_deletions else [x for x in rows if x[1] is not None])
+
+    def _purge(self, job: Purge) -> None:
+        others: dict[int, Table] = {}
+
+        def opened(meta: TableMeta) -> Table:
+            if meta.number not in others:
+                # Keys come in order, and a table of level 0 may overlap thousands of others.
+                for passed in [it for it in others.values() if it.meta.last_key < meta.first_key]:
+                    others.pop(passed.meta.number).close()
+                others[meta.number] = self._open(meta)
+            return others[meta.number]
+
+        new = self._begin([job.table], (job.table.first_sequence, job.table.last_sequence))
+        try:
+            with closing(self._open(job.table)) as table:
+                for rows in table.rows(b"", None):
+                    new.add([it for it in rows if not is_garbage(it, job.newer, job.older, opened)])
+        finally:
+            for other in others.values():
+                other.close()
 
     def _rows(self, run: Iterable[TableMeta]) -> Iterator[list[Row]]:
         for meta in run:

@@ -12,8 +12,9 @@ Invariants:
 from __future__ import annotations
 
 from array import array
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
+from itertools import accumulate
 from operator import itemgetter
 from pathlib import Path
 from sys import getsizeof
@@ -169,6 +170,17 @@ class Table:
     def last_keys(self) -> Sequence[bytes]:
         """The last key of each block."""
         return (self._index or self._read_index()).last_keys
+
+    def row_at(self, share: float) -> Row:
+        """The row that lies this far into the table's bytes, from 0 to 1. It may be dropped."""
+        index = self._index or self._read_index()
+        offsets = index.offsets
+        at = offsets[0] + share * (offsets[-1] - offsets[0])
+        block = bisect_right(offsets, at, 1, len(offsets) - 1) - 1
+        rows = decode_block(self._file.read_block(index, block))
+        ends = list(accumulate(len(key) + len(value or b"") for key, value in rows))
+        within = (at - offsets[block]) / (offsets[block + 1] - offsets[block])
+        return rows[bisect_right(ends, within * ends[-1], 0, len(rows) - 1)]
 
     def verify(self) -> list[BadPiece]:
         """Check every byte, and the consistency of all pieces. Empty if the table is valid."""

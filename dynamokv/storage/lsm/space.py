@@ -1,0 +1,267 @@
+"""Space accounting: how much of its room a store uses, and when its garbage is worth a purge.
+
+The room is the bound on the files, or what the volume can give them, whichever is less::
+
+    0                                  limit            limit + headroom
+    | data                             | garbage, repair and compactions |
+
+Rules:
+
+- The store is full when its data reaches the limit. A volume that is really full could take neither
+  deletions nor the compactions that free their space, and would stay full for ever.
+- Garbage does not count as data, so a deletion makes room before its space has returned.
+- The headroom on a volume is no larger than the store. A large disk may be mostly used by other
+  programs, and still have all the space that a small store needs.
+- Garbage is purged when it takes a part of the headroom, or when writes have paused after
+  deletions. Under load with room to spare, compactions remove it without any additional work.
+- Only a change of the store leads to another estimate, so an idle store reads nothing.
+
+Threads: the store's sync thread calls ``tick``, so no request waits for the volume's figures. Any
+thread may call ``measure``.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from math import inf
+from pathlib import Path
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.limits import KiB, MiB
+from dynamokv.ports import Bound
+from dynamokv.storage.files import RealFiles
+from dynamokv.storage.lsm import garbage
+from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs
+from dynamokv.storage.lsm.file_names import DAMAGED
+from dynamokv.storage.lsm.memtable import ROW_OVERHEAD_BYTES
+from dynamokv.storage.lsm.record_writer import RecordWriter
+from dynamokv.storage.lsm.store import Store
+
+VOLUME_HEADROOM_BYTES_MAX: Final = 1024 * MiB
+"""Enough for any compaction."""
+
+NEAR: Final = 7 / 8
+"""Below this share of the limit, garbage counts as data, because an estimate would cost reads."""
+
+MEASURES: Final = 64
+"""The data is measured this many times while as much is written as the headroom holds."""
+
+QUIET_SECONDS: Final = 1.0
+QUIET_BYTES: Final = 32 * KiB
+"""Writes have paused if the log grew by less than this in that time. A member never stops writing
+altogether."""
+
+QUIET_SHARE: Final = 1 / 8
+QUIET_GARBAGE_BYTES: Final = 1 * MiB
+"""In a pause, garbage is purged if it is this share of the files, and this large."""
+
+TABLE_SHARE: Final = 1 / 16
+"""A purge rewrites the tables with this share of garbage; with less if the store has little."""
+
+_OURS: Final = ("wal-", "table-", "manifest-", "build-")
+
+DISK: Final = Bound(
+    "disk", "the rest is kept for compactions", "delete keys, free some disk space, or add members"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Room:
+    """The space that a store may use.
+
+    Attributes:
+        bytes_max: the bound on its files; ``bound`` describes it, and ``volume`` the file system.
+        headroom_bytes: the part that is not for data. The default is enough for a compaction of
+            level 0 and the flushes beside it.
+        is_enforced: writers wait for a purge when garbage takes half of the headroom. Otherwise
+            garbage beyond that counts as data.
+    """
+
+    bytes_max: float = inf
+    headroom_bytes: float = 512 * MiB
+    bound: Bound = DISK
+    volume: Bound = DISK
+    is_enforced: bool = False
+
+
+def volume_of(directory: Path) -> tuple[int, int]:
+    """The total and the free bytes of a directory's file system; zeros if they are unknown."""
+    try:
+        volume = os.statvfs(directory)
+    except OSError:
+        return 0, 0  # a write finds out what is wrong with the directory
+    return volume.f_blocks * volume.f_frsize, volume.f_bavail * volume.f_frsize
+
+
+class Space:
+    """The space of one store.
+
+    Args:
+        storage_bytes: returns the size of the store's files.
+
+    Attributes:
+        limit_bytes, headroom_bytes, bound: of the bound or of the volume, whichever allows less.
+        full: ``bound`` while the data has reached the limit.
+        purge_share: if a purge is due, the share of garbage of the tables to rewrite; else 0.
+        on_garbage: called by ``tick`` while a purge is due. It has to make the writing thread call
+            ``LSMEngine.reclaim``.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        log: RecordWriter,
+        jobs: BackgroundJobs,
+        room: Room,
+        *,
+        storage_bytes: Callable[[], int],
+        clock: Callable[[], float],
+    ) -> None:
+        self._store, self._log, self._jobs, self._room = store, log, jobs, room
+        self._storage_bytes, self._clock = storage_bytes, clock
+        self.limit_bytes = room.bytes_max - room.headroom_bytes
+        self.headroom_bytes, self.bound = room.headroom_bytes, room.bound
+        self.full: Bound | None = None
+        self.purge_share = 0.0
+        self.on_garbage: Callable[[], object] = lambda: None
+        self._on_full: Callable[[Bound | None], None] = lambda _: None
+        self._lock = threading.Lock()
+        # As of the last measurement. The other figures count from the log's written bytes.
+        self._measured: tuple[object, float] | None = None
+        self._written_bytes = self._replaced_bytes = 0
+        self._files_offset = self._used_offset = 0.0
+        # As of the last check for a pause.
+        self._checked_at, self._checked_bytes = -inf, 0
+        self._deletions = (0, 0)
+
+    @property
+    def files_bytes(self) -> float:
+        """About the size of the files, at no cost."""
+        return self._files_offset + self._log.written_bytes
+
+    @property
+    def used_bytes(self) -> float:
+        """About the size of the data. All writes since the last measurement count as new data."""
+        return self._used_offset + self._log.written_bytes
+
+    @property
+    def is_near(self) -> bool:
+        """Whether a measurement would read from the tables."""
+        return self.files_bytes >= self.limit_bytes * NEAR
+
+    def watch(self, listener: Callable[[Bound | None], None]) -> None:
+        """As for ``ports.Bounded``."""
+        with self._lock:
+            self._on_full = listener
+            listener(self.full)
+
+    def open(self) -> None:
+        """Take the first measurement."""
+        self._read_volume()
+        self.measure()
+
+    def close(self) -> None:
+        """Forget the listeners."""
+        self._on_full, self.on_garbage = lambda _: None, lambda: None
+
+    def note_write(self, replaced_bytes: int = 0) -> None:
+        """Measure if enough has changed. ``replaced_bytes``: of the rows that the write hid."""
+        self._replaced_bytes += replaced_bytes
+        changed_bytes = self._log.written_bytes - self._written_bytes + self._replaced_bytes
+        if changed_bytes * MEASURES >= self.headroom_bytes:
+            self.measure()
+
+    def tick(self) -> None:
+        """Follow the volume and the store, and ask for a purge if one is due."""
+        self._read_volume()
+        now, written_bytes = self._clock(), self._log.written_bytes
+        if now - self._checked_at < QUIET_SECONDS:
+            self.note_write()
+        else:
+            is_quiet = written_bytes - self._checked_bytes < QUIET_BYTES
+            self._checked_at, self._checked_bytes = now, written_bytes
+            self.measure()
+            if is_quiet:
+                self._follow_deletions()
+        if self.purge_share and self._log.failure is None:
+            self.on_garbage()
+
+    def measure(self, needed_bytes: int = 0) -> None:
+        """Find out whether the store is full, and whether garbage takes its headroom, or the room
+        for a write that needs these bytes."""
+        with self._lock:
+            limit, headroom = self.limit_bytes, self.headroom_bytes
+            written, view = self._log.written_bytes, self._store.view
+            state = (written, view.active.size_bytes, view.tree)
+            files = self._storage_bytes()
+            if files + needed_bytes < limit * NEAR:
+                data, self._measured = float(files), None
+            elif self._measured is not None and self._measured[0] == state and not needed_bytes:
+                data = self._measured[1]
+            else:
+                data = min(files, self._data_bytes())
+                self._measured = (state, data)
+                if min(files - data, files + needed_bytes - limit) >= headroom / 4:
+                    self._want_purge(data, files)
+            used = data if self._room.is_enforced else max(data, files - headroom / 2)
+            self._written_bytes, self._replaced_bytes = written, 0
+            self._files_offset, self._used_offset = files - written, used - written
+            if self.full != (full := self.bound if used >= limit else None):
+                self.full = full
+                self._on_full(full)
+
+    def _follow_deletions(self) -> None:
+        """Estimate the garbage, if rows were deleted since the last estimate."""
+        view = self._store.view
+        deletions = (
+            sum(memtable.deletions for memtable in view.memtables()),
+            sum(table.deletions + len(table.dropped) for table in view.tree.tables()),
+        )
+        if deletions == self._deletions or self._jobs.is_purging:
+            return
+        self._deletions, files = deletions, self._storage_bytes()
+        least = max(files * QUIET_SHARE, min(QUIET_GARBAGE_BYTES, self._room.headroom_bytes / 8))
+        if any(deletions) and files >= least and files - (data := self._data_bytes()) >= least:
+            self._want_purge(data, files)
+
+    def _want_purge(self, data_bytes: float, files_bytes: int) -> None:
+        if not self._jobs.is_purging:
+            self.purge_share = min(TABLE_SHARE, (1 - data_bytes / files_bytes) / 2)
+
+    def _data_bytes(self) -> float:
+        """About the size of the files after a flush and a purge."""
+        view, share = self._store.view, 0.0
+        with suppress(StorageError, OSError):  # reads and scrubs report the damage
+            share = garbage.share_of_store(view)
+        tables = sum(table.size_bytes for table in view.tree.tables())
+        rows = sum(it.size_bytes - len(it.rows) * ROW_OVERHEAD_BYTES for it in view.memtables())
+        return tables * (1 - share) + rows + self._store.manifest.writer.size_bytes
+
+    def _read_volume(self) -> None:
+        room, directory = self._room, self._store.directory
+        total, free = volume_of(directory) if isinstance(self._store.files, RealFiles) else (0, 0)
+        limits = [(room.bytes_max - room.headroom_bytes, room.headroom_bytes, room.bound)]
+        if total:
+            headroom = min(room.headroom_bytes, VOLUME_HEADROOM_BYTES_MAX)
+            # The output of a running compaction takes free space for a moment only.
+            ours = _bytes_in(directory) if free < 2 * headroom else 0
+            capacity = min(max(free + max(ours, self._storage_bytes()), 1), total)
+            headroom = min(headroom, capacity / 2)
+            limits.append((capacity - headroom, headroom, room.volume))
+        self.limit_bytes, self.headroom_bytes, self.bound = min(limits)
+
+
+def _bytes_in(directory: Path) -> int:
+    """The size of the files that a store writes, without those that it has set aside."""
+    size_bytes = 0
+    with suppress(OSError), os.scandir(directory) as entries:
+        for entry in entries:
+            if entry.name.startswith(_OURS) and not entry.name.endswith(DAMAGED):
+                with suppress(FileNotFoundError):
+                    size_bytes += entry.stat().st_size
+    return size_bytes

@@ -1,0 +1,189 @@
+"""Space: that of deleted rows returns by itself, and a nearly full volume is reported."""
+
+import logging
+from contextlib import closing
+from dataclasses import replace
+from itertools import count
+from random import Random
+
+import pytest
+
+from dynamokv.limits import KiB, MiB
+from dynamokv.storage.lsm import space
+from dynamokv.storage.lsm.compaction import channel
+from dynamokv.storage.lsm.compaction.jobs import Task, format_for
+from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.storage.lsm.garbage import purge_of
+from dynamokv.storage.lsm.options import LSMOptions
+from dynamokv.testing.disk import SimulatedDisk
+from tests.storage.lsm.crash_harness import Campaign
+from tests.storage.lsm.stores import TIERED, TINY, NoLock, names_of, rows_of
+from tests.storage.lsm.workload import STORE, Run, Script, random_steps, salts_of
+
+GiB = 1024 * MiB
+LEVELS = LSMOptions(memtable_bytes=200 * KiB, table_bytes=100 * KiB, level_bytes=500 * KiB)
+ROWS = {b"%04d" % (n * 37 % 400): Random(n).randbytes(10_000) for n in range(400)}
+
+
+def opened(disk, options=LEVELS, kind=LSMEngine, directory=STORE):
+    """A store without threads, for which a second passes between any two ticks."""
+    clock = count().__next__
+    engine = kind(
+        directory,
+        replace(options, scrub_seconds=0),
+        files=disk,
+        salt=salts_of(disk),
+        lock=NoLock,
+        background=False,
+        clock=clock,
+    )
+    engine.space.on_garbage = engine.reclaim
+    return engine
+
+
+def filled(disk, options=LEVELS):
+    engine = opened(disk, options)
+    for row in ROWS.items():
+        engine.apply([row], sync=False)
+    return engine
+
+
+def delete(engine, keys):
+    engine.apply([(key, None) for key in keys], sync=False)
+
+
+def pause(engine):
+    for _ in range(4):
+        engine.space.tick()
+
+
+@pytest.mark.parametrize("options", [LEVELS, LSMOptions()], ids=["in tables", "in the log"])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_space_returns_in_a_pause_and_then_nothing_is_read_or_written(options, restarts):
+    disk = SimulatedDisk(tracing=False)
+    engine = filled(disk, options)
+    delete(engine, sorted(ROWS)[::2])
+    if restarts:
+        engine.close()
+        engine = opened(disk, options)
+    pause(engine)
+    assert engine.storage_bytes < 200 * 10_000 * 1.1
+    assert rows_of(engine) == {key: ROWS[key] for key in sorted(ROWS)[1::2]}
+    calls = disk.calls
+    pause(engine)
+    assert disk.calls == calls
+    delete(engine, sorted(ROWS)[1::2])
+    pause(engine)
+    assert engine.storage_bytes < 100 * KiB
+    assert rows_of(engine) == {}
+
+
+def test_a_few_large_rows_among_many_small_ones_give_their_space_back():
+    engine = opened(SimulatedDisk(tracing=False))
+    large = [b"%04d+" % n for n in range(0, 3000, 1000)]
+    engine.apply([(b"%04d" % n, b"small") for n in range(3000)], sync=False)
+    for key in large:
+        engine.apply([(key, Random(0).randbytes(MiB))], sync=False)
+    delete(engine, large)
+    pause(engine)
+    assert engine.storage_bytes < 100 * KiB
+
+
+def test_nothing_is_purged_under_load_or_for_little_garbage():
+    engine = filled(SimulatedDisk(tracing=False))
+    asked = []
+    engine.space.on_garbage = lambda: asked.append(True)
+    delete(engine, sorted(ROWS)[:20])
+    pause(engine)
+    delete(engine, sorted(ROWS)[:300])
+    for _ in range(3):
+        engine.apply([(b"busy", bytes(space.QUIET_BYTES))], sync=False)
+        engine.space.tick()
+    assert not asked
+    engine.space.tick()
+    assert asked
+
+
+def test_a_purge_that_the_disk_refused_is_repeated():
+    disk = SimulatedDisk(tracing=False)
+    engine = filled(disk)
+    delete(engine, sorted(ROWS)[::2])
+    engine.write_stall.flush_early()
+    disk.capacity_bytes = disk.used_bytes()
+    pause(engine)
+    assert engine.stats()["job_failures"]
+    disk.capacity_bytes = None
+    engine.write_stall.work_off()
+    assert engine.storage_bytes < 200 * 10_000 * 1.1
+
+
+def test_a_purge_that_meets_damage_has_it_quarantined():
+    disk = SimulatedDisk(tracing=False)
+    engine = filled(disk)
+    delete(engine, sorted(ROWS)[::2])
+    disk.flip(STORE / names_of(disk, "table")[0], 8 * 5000)
+    engine.space.purge_share = space.TABLE_SHARE
+    engine.reclaim()
+    assert engine.stats()["salvages"] == 1
+    assert not engine.background_jobs.is_purging
+
+
+def test_a_purge_reaches_a_worker_process_unchanged():
+    tree = filled(SimulatedDisk(tracing=False)).store.view.tree
+    job = purge_of(tree, tree.tables()[0])
+    task = Task(job, "tag", format_for(job, LEVELS), 0)
+    assert job.older
+    assert channel.decode_task(channel.encode_task(task)) == task
+
+
+class Purging(LSMEngine):
+    """Purges all garbage after every third batch."""
+
+    def apply(self, batch, *, sync):
+        if self.log.sequence % 3 == 0:
+            self.space.purge_share = 0.001
+            self.reclaim()
+        super().apply(batch, sync=sync)
+
+
+def purging(options, seed, batches):
+    options = replace(options, merge_tables=4, level_bytes=600)
+    steps = random_steps(seed, batches, extras=False)
+    return Script(f"seed {seed}", steps, lambda disk, at: opened(disk, options, Purging, at))
+
+
+@pytest.mark.parametrize("options", [TINY, TIERED], ids=["leveled", "tiered"])
+def test_purges_change_no_result(options):
+    script = purging(options, 1, 60)
+    run = Run(script, script.new_disk())
+    seen = []
+    run.on_step = lambda: seen.append(rows_of(run.engine) == run.history.states[-1])
+    run.go()
+    assert seen == [True] * 60
+
+
+@pytest.mark.slow
+def test_a_crash_in_a_purge_loses_and_revives_nothing(caplog):
+    caplog.set_level(logging.CRITICAL, "dynamokv.storage")
+    campaign = Campaign(purging(TINY, 0, 9), losses_tried=3, recovery_losses=0, every=2)
+    assert campaign.crash_everywhere().crashes > 25
+
+
+@pytest.mark.parametrize(
+    ("free_bytes", "is_full"), [(500 * GiB, False), (10 * MiB, False), (MiB, True)]
+)
+def test_a_volume_is_full_only_if_this_store_lacks_room_for_compactions(
+    tmp_path, monkeypatch, free_bytes, is_full
+):
+    """A large disk that other programs have mostly filled must keep taking writes."""
+    asked, reports = [], []
+    monkeypatch.setattr(space, "volume_of", lambda at: asked.append(at) or (999 * GiB, free_bytes))
+    with closing(LSMEngine(tmp_path, background=False, clock=count().__next__)) as engine:
+        engine.watch_bound(reports.append)
+        engine.apply(list(ROWS.items()), sync=False)
+        assert len(asked) == 1, "only the opening asks, and no write"
+        engine.space.tick()
+        assert (reports, engine.used_share >= 1) == ([None] + [space.DISK] * is_full, is_full)
+        free_bytes = GiB
+        engine.space.tick()
+        assert reports[-1] is None
