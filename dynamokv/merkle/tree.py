@@ -28,6 +28,7 @@ for a tree for each partition.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from struct import Struct
 from typing import Final, Protocol
 
@@ -184,6 +185,16 @@ def decode(data: bytes, seed: int) -> Tree:
             tree._leaves[branch] = bytearray(leaves)
             tree._branches[branch] = _sum_of(leaves)
     return tree
+
+
+def root_after(root: bytes, seed: int, changes: Iterable[tuple[bytes, int, int]]) -> bytes:
+    """The root that a tree with this root and seed would have after these changes. Each has the
+    arguments of ``Tree.replace``."""
+    difference = Tree(seed)
+    for change in changes:
+        difference.replace(*change)
+    total = int.from_bytes(root) + int.from_bytes(difference.root())
+    return (total % _MODULUS).to_bytes(SUM_BYTES)
 
 
 def _sum_of(leaves: bytes) -> int:

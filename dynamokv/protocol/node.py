@@ -223,7 +223,10 @@ class Node:
                 identify(state, peer, message) + self.witnesses.on_link(NodeId(peer))
             ),
             m.Identified: life.on_identified,
-            rounds.Round: serve(lambda _, *told: collector.serve_round(*told)),
+            **dict.fromkeys(
+                (rounds.Round, rounds.BusyRound),
+                serve(lambda _, *told: collector.serve_round(*told)),
+            ),
             rounds.Agreed: collector.on_agreed,
             rounds.Horizons: collector.gossip.on_horizons,
             m.WrongCluster: lambda peer, message: (
@@ -491,6 +494,7 @@ class Node:
 
     def _on_features(self, peer: bytes, message: m.Features) -> list[Effect]:
         self.feeds.features.on_answer(peer, message.level)
+        self.collector.features.on_answer(peer, message.level)
         effects = self.witnesses.on_features(NodeId(peer), message.level)
         return effects + self.read_leases.on_features(NodeId(peer), message.level)
 
@@ -551,6 +555,7 @@ class Node:
         self.hint_delivery.on_peer_lost(peer)
         self.feeds.on_peer_down(peer)
         self.collector.resync.on_peer_down(peer)
+        self.collector.features.forget(peer)
         self.witnesses.on_peer_down(peer)
         self.read_leases.on_peer_down(peer)
         return effects + self.pending.peer_down(peer)

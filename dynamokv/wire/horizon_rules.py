@@ -16,7 +16,7 @@ Rules:
 from __future__ import annotations
 
 from dynamokv.causality.hlc import time_at
-from dynamokv.causality.vector_clock import Context, KeyState, covers
+from dynamokv.causality.vector_clock import Context, KeyState, Version, covers
 from dynamokv.wire import record as records
 
 
@@ -40,6 +40,31 @@ def admit(incoming: bytes, ours: Context, horizon: int) -> bytes:
     if not left and max(context.values()) < horizon:
         return records.ABSENT
     return records.encode(KeyState(left, context))
+
+
+def part_below(record: bytes | None, time: int) -> bytes:
+    """All that a horizon at this time depends on, as a record without values: the versions below
+    the time, and the context up to it. Further writes of the actors that have written the key
+    since that time leave it as it is, unless they replace such a version."""
+    if not record:
+        return records.ABSENT
+    context = {actor: min(known, time) for actor, known in records.context_of(record).items()}
+    return records.encode(KeyState(_versions_below(record, time), context))
+
+
+def gains_below(earlier: bytes | None, later: bytes | None, time: int) -> bool:
+    """Whether the later record of a key has a version below this time that the earlier one lacked,
+    or that was dead below the time and has another expiry now. Their heads are enough."""
+    return not set(_versions_below(earlier, time)).issuperset(_versions_below(later, time))
+
+
+def _versions_below(record: bytes | None, time: int) -> tuple[Version, ...]:
+    """An expiry after the time counts as none, because a touch may extend it at any moment."""
+    return tuple(
+        version if time_at(version.expires_ms) <= time else version._replace(expires_ms=0)
+        for version in (records.versions_without_values(record) if record else ())
+        if version.dot.time < time
+    )
 
 
 def collectable_at(record: bytes) -> int | None:

@@ -16,7 +16,7 @@ from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll
 from dynamokv.wire.blocks import BlockFetched, ChangesFetched
 from dynamokv.wire.messages import Message
 from dynamokv.wire.read_leases import DropCopies, WritesSettled
-from dynamokv.wire.rounds import Horizons, Round
+from dynamokv.wire.rounds import BusyRound, Horizons, Round
 from dynamokv.wire.votes import Accept, Promise
 
 MESSAGE_BYTES: Final = 64
@@ -47,6 +47,7 @@ _LISTS: Final[dict[type[Any], tuple[str, str]]] = {
     Compared: ("keys", "keys"),
     DropCopies: ("keys", "keys"),
     WritesSettled: ("keys", "keys"),
+    BusyRound: ("roots", "keys"),
 }
 """The two lists of byte strings in a message; a message with only one names it twice."""
 

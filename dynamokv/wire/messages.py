@@ -46,7 +46,7 @@ from dynamokv.wire.polls import Poll as Poll
 from dynamokv.wire.polls import PollMessage
 from dynamokv.wire.probes import Probe, ProbeAck, ProbeFor, ProbeNack
 from dynamokv.wire.read_leases import LeaseMessage
-from dynamokv.wire.rounds import Agreed, Horizons, Round
+from dynamokv.wire.rounds import Agreed, BusyRound, Horizons, Round
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
 
 VACANT: Final = "vacant:"
@@ -572,6 +572,7 @@ Message: TypeAlias = (
     | Identify
     | Identified
     | Round
+    | BusyRound
     | Agreed
     | Horizons
     | Scan

@@ -290,6 +290,17 @@ def dots_of(record: bytes) -> list[Dot]:
     return [Dot(*_ENTRY.unpack_from(record, at)) for at in offsets]
 
 
+def versions_without_values(record: bytes) -> list[Version]:
+    """The versions in a valid record, or in its head, with empty values."""
+    _, _, version_count, actor_count = _HEAD.unpack_from(record)
+    start = _HEAD.size + _ENTRY.size * actor_count
+    found = _VERSION.iter_unpack(record[start : start + _VERSION.size * version_count])
+    return [
+        Version(Dot(actor, time), b"", flags == TOMBSTONE, expires_ms)
+        for actor, time, flags, expires_ms, _ in found
+    ]
+
+
 def is_single(record: bytes) -> bool:
     """Whether a record has exactly one version."""
     return record[2:4] == _ONE

@@ -7,8 +7,12 @@ Rules: those of ``messages``.
 from __future__ import annotations
 
 from enum import IntEnum
+from typing import Final
 
 from dynamokv.classes import NamedTuple
+
+BUSY_LEVEL: Final = 4
+"""The feature level from which a member understands ``BusyRound``."""
 
 
 class RoundStep(IntEnum):
@@ -45,6 +49,23 @@ class Round(NamedTuple):
     time: int
     partitions: list[int]
     roots: list[bytes]
+
+
+class BusyRound(NamedTuple):
+    """A ``Round`` for partitions that are written all the time, see
+    ``protocol.tombstone_gc.busy_round``.
+
+    ``SETTLE`` compares nothing: the owners begin to note which keys change. In ``CONFIRM``,
+    ``roots`` are the driver's roots below the time, and ``keys`` the busy keys.
+    """
+
+    id: int
+    epoch: int
+    step: int
+    time: int
+    partitions: list[int]
+    roots: list[bytes]
+    keys: list[bytes]
 
 
 class Agreed(NamedTuple):

@@ -44,7 +44,7 @@ from dynamokv.wire.atomic import (
 from dynamokv.wire.keys import is_lease_name
 from dynamokv.wire.messages import Message
 from dynamokv.wire.probes import Probe, ProbeFor
-from dynamokv.wire.rounds import Round
+from dynamokv.wire.rounds import BusyRound, Round
 from dynamokv.wire.votes import Accept, Prepare
 
 U64_MAX = (1 << 64) - 1
@@ -298,6 +298,7 @@ _TAGS: tuple[tuple[int, type[Any], tuple[Kind, ...]], ...] = (
     (90, read_leases.DropCopies, (NUMBER, ROWS, NUMBERS)),
     (91, read_leases.CopiesDropped, (NUMBER,)),
     (92, read_leases.WritesSettled, (NUMBER, NUMBER, ROWS, NUMBERS)),
+    (93, rounds.BusyRound, (NUMBER, NUMBER, NUMBER, NUMBER, NUMBERS, BLOBS, ROWS)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}
@@ -321,6 +322,7 @@ _PARALLEL: dict[type[Any], tuple[str, ...]] = {
     atomic.ClaimAll: ("keys", "terms", "digests"),
     atomic.ProposeAll: ("keys", "terms", "records"),
     rounds.Round: ("partitions", "roots"),
+    rounds.BusyRound: ("partitions", "roots"),
     trees.CompareRoots: ("partitions", "roots"),
     m.CopyReport: ("partitions", "marks"),
     rounds.Horizons: ("partitions", "horizons", "collected", "trees"),
@@ -498,6 +500,7 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     CompareLeaves: _COMPARISON,
     CompareKeys: _COMPARISON,
     Round: Trait.NONE,
+    BusyRound: Trait.NONE,
     # First copies.
     blocks.AskStreams: Trait.ANSWERED_AT_CLOSE,
     blocks.FetchBlock: Trait.ANSWERED_AT_CLOSE,

@@ -17,6 +17,7 @@ from dynamokv.merkle.tree import (
     Tree,
     decode,
     differing,
+    root_after,
 )
 from tests.merkle.stores import leaf_of
 
@@ -245,3 +246,13 @@ def test_adding_a_tree_equals_adding_its_records(count: int) -> None:
     for number in range(count, count + 400):
         other.replace(b"%d" % number, 0, 1)
     assert (one, one.root()) == (whole, whole.root())
+
+
+def test_the_root_after_changes_follows_from_the_root_before() -> None:
+    tree = Tree(SEED)
+    for number in range(1, 50):
+        tree.replace(b"%d" % number, 0, number)
+    before, changes = tree.root(), [(b"1", 1, 0), (b"2", 2, 7), (b"3", 3, 3), (b"new", 0, 9)]
+    for change in changes:
+        tree.replace(*change)
+    assert root_after(before, SEED, changes) == tree.root() != before

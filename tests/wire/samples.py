@@ -132,6 +132,7 @@ MESSAGES: tuple[Message, ...] = (
     read_leases.DropCopies(162, ROWS, [163, 0]),
     read_leases.CopiesDropped(164),
     read_leases.WritesSettled(165, 166, ROWS, [167, 168]),
+    rounds.BusyRound(169, 170, rounds.RoundStep.CONFIRM, 171, [0, 172], [b"r" * 16] * 2, ROWS),
 )
 
 MODEST: tuple[Message, ...] = (
@@ -148,6 +149,7 @@ MODEST: tuple[Message, ...] = (
     trees.CompareKeys(0, 0, 0, [], 0, b"", b"", [], []),
     trees.Compared(0, b"", [], []),
     rounds.Round(0, 0, 0, 0, [1, 2], []),
+    rounds.BusyRound(0, 0, 0, 0, [1, 2], [], []),
     rounds.Agreed(0, []),
     rounds.Horizons(0, 0, [], [], [], []),
     m.CopyReport(0, 0, [], []),

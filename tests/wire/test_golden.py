@@ -141,6 +141,7 @@ TAGS = [
     (90, "DropCopies", "id keys record_digests"),
     (91, "CopiesDropped", "id"),
     (92, "WritesSettled", "run stamp keys record_digests"),
+    (93, "BusyRound", "id epoch step time partitions roots keys"),
 ]
 
 

@@ -11,7 +11,13 @@ from dynamokv.causality.hlc import time_at, wall_ms_of
 from dynamokv.causality.vector_clock import EMPTY, Dot, KeyState, Version, covers, update
 from dynamokv.types import Actor
 from dynamokv.wire import record as records
-from dynamokv.wire.horizon_rules import admit, collectable_at, unknown_below
+from dynamokv.wire.horizon_rules import (
+    admit,
+    collectable_at,
+    gains_below,
+    part_below,
+    unknown_below,
+)
 from tests.support.records import record, tombstone, value
 from tests.wire.samples import A, B, states
 
@@ -106,6 +112,39 @@ def test_nothing_goes_that_a_read_would_show(state: KeyState, horizon: int) -> N
     dead = not any(version.alive(wall_ms_of(horizon)) for version in state.versions)
     old = all(time < horizon for time in state.context.values())
     assert (ripe is not None and ripe <= horizon) == (dead and old and horizon > 0)
+
+
+# --- what a busy round compares -------------------------------------------------------------------
+
+
+@given(states(), HORIZONS.filter(bool))
+def test_the_part_below_a_horizon_decides_as_the_record_does(state: KeyState, horizon: int) -> None:
+    whole = records.encode(state)
+    part = part_below(whole, horizon)
+    assert part == part_below(records.head_of(whole), horizon)
+    assert records.dots_of(part) == [it for it in records.dots_of(whole) if it.time < horizon]
+    for actor, time in state.context.items():
+        dot = Dot(actor, min(time, horizon - 1))
+        assert covers(records.context_of(part), dot)
+    goes = [at is not None and at <= horizon for at in map(collectable_at, (whole, part))]
+    assert goes[0] == goes[1]
+
+
+def test_later_writes_leave_the_part_below_as_it_is() -> None:
+    one, other = (record(value(A, time), value(B, 2)) for time in (5, 9))
+    assert part_below(one, 5) == part_below(other, 5)
+    assert part_below(one, 6) != part_below(other, 6)
+    assert part_below(None, 5) == records.ABSENT
+
+
+def test_only_old_versions_and_extended_dead_ones_are_gains() -> None:
+    horizon = time_at(10)
+    dead, living, longer = (record(value(A, 4, expires_ms)) for expires_ms in (10, 11, 12))
+    assert gains_below(None, living, horizon)
+    assert gains_below(dead, living, horizon)
+    assert not gains_below(living, longer, horizon)
+    assert not gains_below(dead, record(value(A, horizon)), horizon)
+    assert not gains_below(dead, None, horizon)
 
 
 # --- one key, some owners, and messages that come when they like ----------------------------------

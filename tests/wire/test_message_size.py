@@ -9,7 +9,7 @@ from dynamokv.merkle import messages as trees
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import MESSAGE_BYTES, chunks, message_bytes
 from dynamokv.wire.messages import Message
-from dynamokv.wire.rounds import Horizons, Round, RoundStep
+from dynamokv.wire.rounds import BusyRound, Horizons, Round, RoundStep
 from dynamokv.wire.votes import Accept, Promise
 
 KEYS, VALUES = [b"k" * 10, b"k" * 20], [b"v" * 1000, b""]
@@ -33,6 +33,7 @@ KEYS, VALUES = [b"k" * 10, b"k" * 20], [b"v" * 1000, b""]
         (trees.Compared(1, b"", KEYS, []), 30),
         (trees.CompareKeys(1, 1, 1, [], 1, b"", b"", [1, 2], [3, 4]), 36),
         (Round(1, 1, RoundStep.CONFIRM, 1, [1, 2], [b"r" * 16] * 2), 32),
+        (BusyRound(1, 1, RoundStep.CONFIRM, 1, [1, 2], [b"r" * 16] * 2, KEYS), 62),
         (trees.CompareRoots(1, 1, [1, 2], [b"r" * 16] * 2), 32),
         (Accept(1, b"b" * 24, b"v" * 6000), 6000),
         (Promise(1, b"b" * 24, b"b" * 24, b"v" * 6000), 6000),

@@ -45,6 +45,10 @@ step."""
 WRITTEN_MAX: Final = 4096
 """Keys that are noted for a streamed partition. Beyond that, an exchange has to find them."""
 
+NOTED_MAX: Final = 8192
+"""Keys of a partition that are noted for a round of tombstone collection. Beyond that, the notes
+end, and the partition leaves the round."""
+
 
 class PartitionTree:
     """The Merkle tree of one partition, and its number of rows.
@@ -60,13 +64,14 @@ class PartitionTree:
             or if they were too many.
     """
 
-    __slots__ = ("_before", "_passing", "_rows", "_tree", "after", "seed", "written")
+    __slots__ = ("_before", "_noted", "_passing", "_rows", "_tree", "after", "seed", "written")
 
     def __init__(self, tree: Tree, rows: int = 0, passing: int = 0) -> None:
         self.seed = tree.seed
         self.after: dict[bytes, bytes | None] = {}
         self.written: set[bytes] | None = None
         self._before: dict[bytes, bytes | None] = {}
+        self._noted: dict[bytes, bytes | None] | None = None
         self._tree = tree
         self._rows = rows
         self._passing = passing
@@ -87,6 +92,7 @@ class PartitionTree:
     def take_block(self, summary: BlockSummary) -> None:
         """Add the rows of a stream's block, none of which the store had."""
         self._apply_pending()
+        self.end_notes()
         self._tree.add(decode(summary.tree, self.seed))
         self._rows += summary.rows
         self._passing += summary.passing
@@ -98,6 +104,11 @@ class PartitionTree:
             self.written.update(after)
             if len(self.written) > WRITTEN_MAX:
                 self.written = None
+        if self._noted is not None:
+            for key, old in before.items():
+                self._noted.setdefault(key, old)
+            if len(self._noted) > NOTED_MAX:
+                self.end_notes()
         for key, new in after.items():
             self._replace(key, before[key], new)
 
@@ -109,6 +120,23 @@ class PartitionTree:
         if new is not None:
             self._rows += 1
             self._passing += records.is_passing(new)
+
+    # --- notes of changes, for ``tombstone_gc/notes.py`` ------------------------------------------
+
+    def begin_notes(self) -> bytes:
+        """Note each key that changes from now on. Returns the present root."""
+        root = self.root()
+        self._noted = {}
+        return root
+
+    def notes(self) -> dict[bytes, bytes | None] | None:
+        """For each key that has changed, the head of its record when the notes began. ``None`` if
+        there are no notes, or they would be incomplete."""
+        self._apply_pending()
+        return self._noted
+
+    def end_notes(self) -> None:
+        self._noted = None
 
     # --- reading ----------------------------------------------------------------------------------
 

@@ -8,6 +8,9 @@ Rules:
       take the small rows of a round, and nothing else would ever free it.
     - A partition takes part in no round while it moves. Otherwise a copy could bring back what was
       deleted. Rounds end when the members change, because each member has to agree.
+    - If a partition has left a plain round, and is written before the next, that one is a
+      ``busy_round``, provided that the releases of all members know it. The two kinds take turns,
+      because a plain round may succeed between two bursts that are too large for a busy one.
     - A step of a round (``round``) is answered only when its promise is durable and all earlier
       writes are applied. Otherwise a power cut could break a promise that others rely on.
 """
@@ -19,14 +22,17 @@ from collections.abc import Callable
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.protocol.effects import NO_ROWS, Effect, Send, Write, WriteBarrier
+from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.tombstone_gc.busy_round import BusyRoundDriver
 from dynamokv.protocol.tombstone_gc.horizon_gossip import HorizonGossip
 from dynamokv.protocol.tombstone_gc.interfaces import PendingHints, Reads, Trees
+from dynamokv.protocol.tombstone_gc.notes import ChangeNotes
 from dynamokv.protocol.tombstone_gc.read_barrier import ReadBarrier
 from dynamokv.protocol.tombstone_gc.resync import Resync
 from dynamokv.protocol.tombstone_gc.round import RoundDriver, agreed
 from dynamokv.protocol.tombstone_gc.sweeper import TombstoneSweeper
-from dynamokv.wire.rounds import Agreed, Horizons, Round, RoundStep
+from dynamokv.wire.rounds import BUSY_LEVEL, Agreed, BusyRound, Horizons, Round, RoundStep
 
 SHOW_GRACES = 10
 """Horizons are sent at most once in this many grace periods."""
@@ -39,6 +45,7 @@ class Collector:
         sweeper: deletes dead rows.
         gossip: exchanges horizons.
         resync: brings partitions up to date whose horizon is behind.
+        features: what this member knows of the releases of the others.
     """
 
     def __init__(
@@ -55,6 +62,10 @@ class Collector:
         self.sweeper = TombstoneSweeper(state, trees)
         self.resync = Resync(state, new_id)
         self.gossip = HorizonGossip(state, trees, self.sweeper, self.resync)
+        self.features = PeerFeatures(state)
+        self._notes = ChangeNotes(state)
+        # The partitions that have left a plain round, with their roots at its end.
+        self._dropped: dict[int, bytes | None] = {}
         self._barrier = ReadBarrier(reads, new_id)
         self._new_id = new_id
         self._driver: RoundDriver | None = None
@@ -73,11 +84,12 @@ class Collector:
         effects: list[Effect] = []
         driver = self._driver
         if driver is not None and now >= driver.deadline:
-            effects += self._after(driver.give_up())
+            effects += self._after(driver.on_deadline())
         grace = self.state.settings.tombstone_grace
         if now >= self._round_at:
             self._round_at = now + min(limits.COLLECT_SECONDS, grace)
-            effects += self._begin()
+            self._notes.expire(now)
+            effects += self._begin(now)
         if now >= self._show_at:
             self._show_at = now + min(limits.COLLECT_SECONDS, SHOW_GRACES * grace)
             effects += self.gossip.show_to_random_member()
@@ -99,7 +111,7 @@ class Collector:
 
     # --- driving rounds ---------------------------------------------------------------------------
 
-    def _begin(self) -> list[Effect]:
+    def _begin(self, now: float) -> list[Effect]:
         """Start a round, if there is something to collect and all members are up."""
         state, topology = self.state, self.state.topology
         if self._driver is not None or topology is None:
@@ -111,10 +123,20 @@ class Collector:
         all_up = state.up.issuperset(state.member_ids)
         if not partitions or not all_up:
             return []
-        self._driver = RoundDriver(
-            state, self._new_id, self.trees, self.serve_round, time, partitions
-        )
-        return self._after(self._driver.start())
+        others = [member for member in state.member_ids if member != state.node_id]
+        is_busy, levels = self._is_busy(partitions), self.features.levels
+        effects = self.features.ask(others, now) if is_busy else []
+        new_id, serve = self._new_id, self.serve_round
+        if is_busy and all(levels.get(member, 0) >= BUSY_LEVEL for member in others):
+            self._driver = BusyRoundDriver(state, new_id, self._notes, serve, time, partitions)
+        else:
+            self._driver = RoundDriver(state, new_id, self.trees, serve, time, partitions)
+        return effects + self._after(self._driver.start())
+
+    def _is_busy(self, partitions: list[int]) -> bool:
+        """Whether one of these has left a plain round, and has been written since."""
+        earlier = {p: self._dropped.pop(p) for p in partitions if p in self._dropped}
+        return any(self.trees.root(p) != root for p, root in earlier.items())
 
     def _collectable(self, time: int) -> list[int]:
         """Partitions that this member drives, and that have a dead row below this time. A partition
@@ -139,6 +161,8 @@ class Collector:
 
     def _after(self, effects: list[Effect]) -> list[Effect]:
         if self._driver is not None and self._driver.done:
+            if type(self._driver) is RoundDriver:
+                self._dropped |= {p: self.trees.root(p) for p in self._driver.dropped}
             self._driver = None
         return effects
 
@@ -150,7 +174,7 @@ class Collector:
 
     # --- answering rounds -------------------------------------------------------------------------
 
-    def serve_round(self, peer: bytes, message: Round) -> list[Effect]:
+    def serve_round(self, peer: bytes, message: Round | BusyRound) -> list[Effect]:
         """Perform one step of a round of the current epoch."""
         state = self.state
         if not state.is_member(peer):
@@ -185,18 +209,24 @@ class Collector:
         state.counters["unexpected_messages"] += 1
         return []
 
-    def _settle(self, peer: bytes, message: Round) -> list[Effect]:
+    def _settle(self, peer: bytes, message: Round | BusyRound) -> list[Effect]:
         state = self.state
         if not state.hybrid.observe(message.time, state.clock.wall_ms()):
             # The clocks of this member and of the driver differ too much.
             state.counters["rounds_refused"] += 1
             return [Write(NO_ROWS, agreed(state, peer, Agreed(message.id, [])))]
-        free = [p for p in self._same(peer, message, message.partitions) if not self.hints.holds(p)]
+        is_busy, asked = type(message) is BusyRound, message.partitions
+        same = asked if is_busy else self._same(peer, message, asked)
+        free = [p for p in same if not self.hints.holds(p)]
         rows = state.horizons.promise(message.time)
         done = agreed(state, peer, Agreed(message.id, free))
+        if is_busy:
+            done = WriteBarrier(peer, message._replace(partitions=free))
         return [Write(state.reader.stage(rows), done, synced=True)]
 
-    def _adopt(self, peer: bytes, message: Round, partitions: list[int]) -> list[Effect]:
+    def _adopt(
+        self, peer: bytes, message: Round | BusyRound, partitions: list[int]
+    ) -> list[Effect]:
         horizons, time = self.state.horizons, message.time
         rows = [
             horizons.adopt(p, time)
@@ -206,7 +236,7 @@ class Collector:
         staged = self.state.reader.stage(rows)
         return [Write(staged, WriteBarrier(peer, message), synced=bool(rows))]
 
-    def _adopted(self, peer: bytes, message: Round) -> list[Effect]:
+    def _adopted(self, peer: bytes, message: Round | BusyRound) -> list[Effect]:
         """The horizons are durable. Answer when the earlier reads have ended."""
         state, now = self.state, self.state.clock.monotonic()
         adopted, time = state.horizons.adopted, message.time
@@ -232,14 +262,17 @@ class Collector:
             return self.on_agreed(peer, message)
         if type(message) is Horizons:
             return self.gossip.on_write_barrier(peer, message, drawn)
-        assert type(message) is Round
+        assert isinstance(message, Round | BusyRound)
         if not all(self.state.agrees(p, message.epoch) for p in message.partitions):
             return []
+        if message.step == RoundStep.SETTLE:
+            self._notes.begin(message.partitions)
+            return [Send(peer, Agreed(message.id, message.partitions))]
         if message.step == RoundStep.ADOPT:
             return self._adopted(peer, message)
         return self._confirm(peer, message, drawn)
 
-    def _confirm(self, peer: bytes, message: Round, drawn: int) -> list[Effect]:
+    def _confirm(self, peer: bytes, message: Round | BusyRound, drawn: int) -> list[Effect]:
         horizons, time = self.state.horizons, message.time
         fenced = [p for p in message.partitions if horizons.is_fenced(p, time, peer, drawn)]
         if peer == self.state.node_id:
@@ -249,15 +282,18 @@ class Collector:
             horizons.lift(partition, time, peer)
         return [Send(peer, Agreed(message.id, same))]
 
-    def _same(self, peer: bytes, message: Round, partitions: list[int]) -> list[int]:
+    def _same(self, peer: bytes, message: Round | BusyRound, partitions: list[int]) -> list[int]:
         """Those of these partitions that equal the driver's, or that this member does not own."""
         state = self.state
         if peer == state.node_id:
             return partitions
         roots = dict(zip(message.partitions, message.roots, strict=False))
+        root_of: Callable[[int], bytes | None] = self.trees.root
+        if type(message) is BusyRound:
+            root_of = self._notes.roots_below(message.time, partitions, message.keys).get
         return [
             p
             for p in partitions
             if state.node_id not in state.owners_of(p)
-            or (not state.is_moving(p) and self.trees.root(p) == roots.get(p, b""))
+            or (not state.is_moving(p) and root_of(p) == roots.get(p, b""))
         ]

@@ -28,6 +28,8 @@ Rules:
       again.
     - A fence is set only where the owners are equal already, and is removed when the round fails.
       It would refuse the very repair that makes the owners equal.
+    - Owners of a partition that is written all the time are never equal. It needs a
+      ``busy_round``.
     - The driver performs every step itself as well, with the same code (``collector``).
     - The driver settles after all other members have accepted C. If its own clock is wrong, the
       others refuse, and it is not left with a watermark in the future.
@@ -45,9 +47,9 @@ from dynamokv.protocol.effects import Effect, Send, WriteBarrier
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.tombstone_gc.interfaces import Trees
 from dynamokv.types import NodeId
-from dynamokv.wire.rounds import Agreed, Round, RoundStep
+from dynamokv.wire.rounds import Agreed, BusyRound, Round, RoundStep
 
-Serve = Callable[[bytes, Round], list[Effect]]
+Serve = Callable[[bytes, Round | BusyRound], list[Effect]]
 
 
 class RoundDriver:
@@ -55,6 +57,7 @@ class RoundDriver:
 
     Attributes:
         left: partitions that are still in the round.
+        dropped: partitions that have left it.
         deadline: when the present step times out, in the clock's monotonic seconds.
         done: the round has ended, successfully or not.
     """
@@ -72,6 +75,7 @@ class RoundDriver:
         self.epoch = state.epoch
         self.time = time
         self.left = set(partitions)
+        self.dropped: set[int] = set()
         self.step = RoundStep.SETTLE
         self.deadline = 0.0
         self.done = False
@@ -84,12 +88,8 @@ class RoundDriver:
 
     def start(self) -> list[Effect]:
         """Ask all other members to settle."""
-        others = self._members()
-        others.remove(self.state.node_id)
         self.left -= self._record_roots()
-        if not self.left:
-            return self.give_up()
-        return self._ask(RoundStep.SETTLE, others) if others else self._settle()
+        return self._ask_to_settle() if self.left else self.give_up()
 
     def on_agreed(self, peer: bytes, message: Agreed) -> list[Effect]:
         """A member, possibly this one, has answered the present step."""
@@ -102,7 +102,7 @@ class RoundDriver:
             return effects + self.give_up()
         return effects if self._asked else effects + self._go_on(peer)
 
-    def on_fenced(self, message: Round, fenced: list[int]) -> list[Effect]:
+    def on_fenced(self, message: Round | BusyRound, fenced: list[int]) -> list[Effect]:
         """This node has set its fences, and applied all earlier writes. Ask the other owners to
         compare their roots with its present ones."""
         if message.id != self._id:
@@ -114,16 +114,23 @@ class RoundDriver:
             return effects + self.give_up()
         return effects + (self._ask(RoundStep.CONFIRM, others) if others else self._adopt())
 
+    def on_deadline(self) -> list[Effect]:
+        """The present step has timed out."""
+        return self.give_up()
+
     def give_up(self) -> list[Effect]:
         self.done = True
         self.state.counters["rounds_given_up"] += 1
         return self._drop(set(self.left))
 
     def _record_roots(self) -> set[int]:
-        """Record the present roots. Returns the partitions whose tree is not known."""
+        """Record the present roots. Returns the partitions that have none."""
+        self._roots = self._present_roots()
+        return self.left - self._roots.keys()
+
+    def _present_roots(self) -> dict[int, bytes]:
         roots = {partition: self._trees.root(partition) for partition in self.left}
-        self._roots = {partition: root for partition, root in roots.items() if root is not None}
-        return roots.keys() - self._roots.keys()
+        return {partition: root for partition, root in roots.items() if root is not None}
 
     def _drop(self, partitions: set[int]) -> list[Effect]:
         """Remove partitions from the round, and let their owners remove the fences."""
@@ -135,6 +142,7 @@ class RoundDriver:
             here = owner == self.state.node_id
             effects += self._serve(owner, message) if here else [Send(owner, message)]
         self.left -= dropped
+        self.dropped |= dropped
         return effects
 
     def _go_on(self, last: bytes) -> list[Effect]:
@@ -142,14 +150,22 @@ class RoundDriver:
             case RoundStep.SETTLE if last != self.state.node_id:
                 return self._settle()
             case RoundStep.SETTLE:
-                return self._ask(RoundStep.CONFIRM, [self.state.node_id])
+                return self._settled()
             case RoundStep.CONFIRM:
                 return self._adopt()
             case _:
                 return self._collect()
 
+    def _ask_to_settle(self) -> list[Effect]:
+        others = self._members()
+        others.remove(self.state.node_id)
+        return self._ask(RoundStep.SETTLE, others) if others else self._settle()
+
     def _settle(self) -> list[Effect]:
         return self._ask(RoundStep.SETTLE, [self.state.node_id])
+
+    def _settled(self) -> list[Effect]:
+        return self._ask(RoundStep.CONFIRM, [self.state.node_id])
 
     def _adopt(self) -> list[Effect]:
         return self._ask(RoundStep.ADOPT, self._members())
@@ -179,7 +195,9 @@ class RoundDriver:
             effects += self._serve(target, message) if here else [Send(target, message)]
         return effects
 
-    def _round(self, id: int, step: RoundStep, target: NodeId, partitions: set[int]) -> Round:
+    def _round(
+        self, id: int, step: RoundStep, target: NodeId, partitions: set[int]
+    ) -> Round | BusyRound:
         asked = sorted(partitions)
         if step not in (RoundStep.SETTLE, RoundStep.ADOPT):
             asked = [p for p in asked if target in self.state.owners[p]]

@@ -119,7 +119,7 @@ class Seat:
     def receive(self, peer: NodeId, message: m.Message) -> None:
         collector = self.collector
         match message:
-            case rounds.Round():
+            case rounds.Round() | rounds.BusyRound():
                 if message.epoch == self.state.epoch:
                     self.do(collector.serve_round(peer, message))
             case rounds.Agreed():

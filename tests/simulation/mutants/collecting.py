@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from dynamokv.protocol.anti_entropy.trees import PartitionTree
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.node_state import NodeState
@@ -11,6 +12,7 @@ from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.tombstone_gc.collector import Collector
 from dynamokv.protocol.tombstone_gc.horizon_gossip import HorizonGossip
 from dynamokv.protocol.tombstone_gc.horizons import Horizons
+from dynamokv.protocol.tombstone_gc.notes import ChangeNotes
 from dynamokv.protocol.tombstone_gc.read_barrier import ReadBarrier
 from dynamokv.protocol.tombstone_gc.resync import Resync
 from dynamokv.protocol.tombstone_gc.round import RoundDriver
@@ -18,6 +20,7 @@ from dynamokv.protocol.tombstone_gc.sweeper import TombstoneSweeper
 from dynamokv.wire import horizon_rules
 from tests.protocol.coordinator import test_pending
 from tests.protocol.range_transfer import test_copies
+from tests.protocol.tombstone_gc import test_busy_round as busy
 from tests.protocol.tombstone_gc import test_horizons, test_read_barrier, test_resync
 from tests.simulation.collecting_trial import nothing_deleted_returns
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
@@ -242,4 +245,82 @@ LOSSES: Final = (
     ),
 )
 
-COLLECTING: Final = (*ROUNDS, *LOSSES)
+_DIFFERENCE: Final = busy.test_a_difference_below_the_time_keeps_the_tombstone
+_GAIN: Final = busy.test_what_comes_in_before_the_fence_keeps_the_tombstone
+
+BUSY_ROUNDS: Final = (
+    Mutant(
+        "busy keys are not compared",
+        "all owners hold the same part of a busy key below the round's time",
+        (Edit(ChangeNotes._root_below, "records.digest(part_below(held, time))", "0"),),
+        trial=shown_by(_DIFFERENCE, "a missed overwrite", True, 1),
+    ),
+    Mutant(
+        "the contexts of busy keys are not compared",
+        "all owners know the same writes below the round's time, also replaced ones",
+        (Edit(horizon_rules.part_below, "min(known, time)", "time"),),
+        trial=shown_by(_DIFFERENCE, "a missed write that is replaced", True, 1),
+    ),
+    Mutant(
+        "the expiries of busy keys are not compared",
+        "all owners agree on which versions are dead below the round's time",
+        (Edit(horizon_rules._versions_below, "time_at(version.expires_ms) <= time", "False"),),
+        trial=shown_by(_DIFFERENCE, "a missed touch", True, 1),
+    ),
+    Mutant(
+        "an old write comes in between the notes and the fence",
+        "a key that is not busy has gained nothing that the fence would have refused",
+        (Edit(ChangeNotes._root_below, "gains_below(earlier, visible(key), time)", "False"),),
+        trial=shown_by(_GAIN, "an old write", 1),
+    ),
+    Mutant(
+        "notes keep the record before the last change",
+        "a change is held against the record that the compared root has",
+        (
+            Edit(
+                PartitionTree._apply_pending,
+                "self._noted.setdefault(key, old)",
+                "self._noted[key] = old",
+            ),
+        ),
+        trial=shown_by(busy.test_a_tombstone_goes_beside_a_key_that_is_never_equal, 3),
+    ),
+    Mutant(
+        "notes begin before earlier writes are applied",
+        "the compared root has each write below the round's time that its coordinator stores",
+        (
+            Edit(
+                Collector._settle,
+                "done = WriteBarrier(peer, message._replace(partitions=free))",
+                "self._notes.begin(free)",
+            ),
+        ),
+        trial=shown_by(busy.test_notes_begin_when_earlier_writes_are_applied),
+    ),
+    Mutant(
+        "hints do not hold a busy round up",
+        "nothing goes while somebody keeps a hint of its partition",
+        (Edit(Collector._settle, "message._replace(partitions=free)", "message"),),
+        trial=shown_by(busy.test_a_hint_keeps_the_tombstone),
+    ),
+    Mutant(
+        "notes go on after a block",
+        "notes end when rows come in that they do not show",
+        (Edit(PartitionTree.take_block, "self.end_notes()", "pass"),),
+        trial=shown_by(busy.test_a_block_of_a_stream_ends_the_notes),
+    ),
+    Mutant(
+        "an earlier release is sent a busy round",
+        "a ring with a member of an earlier release has plain rounds",
+        (Edit(Collector._begin, ">= BUSY_LEVEL", ">= 0"),),
+        trial=shown_by(busy.test_a_member_of_an_earlier_release_is_sent_no_busy_round),
+    ),
+    Mutant(
+        "a busy round lists no keys",
+        "a write that is on its way holds no round up",
+        (Edit(ChangeNotes.changed, "(tree.notes() or ())", "()"),),
+        trial=shown_by(busy.test_a_tombstone_goes_beside_a_key_that_is_never_equal, 3),
+    ),
+)
+
+COLLECTING: Final = (*ROUNDS, *LOSSES, *BUSY_ROUNDS)
