@@ -60,6 +60,11 @@ QUIET_SHARE: Final = 1 / 8
 QUIET_GARBAGE_BYTES: Final = 1 * MiB
 """In a pause, garbage is purged if it is this share of the files, and this large."""
 
+ESTIMATED_BYTES_PER_SECOND: Final = 256 * MiB
+ESTIMATE_SECONDS_MAX: Final = 60.0
+"""The time between two estimates in pauses grows with the files. Each takes over a hundred random
+reads, which a large store with a few deletions would otherwise make every second."""
+
 TABLE_SHARE: Final = 1 / 16
 """A purge rewrites the tables with this share of garbage; with less if the store has little."""
 
@@ -137,7 +142,7 @@ class Space:
         self._files_offset = self._used_offset = 0.0
         # As of the last check for a pause.
         self._checked_at, self._checked_bytes = -inf, 0
-        self._deletions = (0, 0)
+        self._deletions, self._estimate_at = (0, 0), -inf
 
     @property
     def files_bytes(self) -> float:
@@ -186,8 +191,8 @@ class Space:
             is_quiet = written_bytes - self._checked_bytes < QUIET_BYTES
             self._checked_at, self._checked_bytes = now, written_bytes
             self.measure()
-            if is_quiet:
-                self._follow_deletions()
+            if is_quiet and now >= self._estimate_at:
+                self._follow_deletions(now)
         if self.purge_share and self._log.failure is None:
             self.on_garbage()
 
@@ -215,7 +220,7 @@ class Space:
                 self.full = full
                 self._on_full(full)
 
-    def _follow_deletions(self) -> None:
+    def _follow_deletions(self, now: float) -> None:
         """Estimate the garbage, if rows were deleted since the last estimate."""
         view = self._store.view
         deletions = (
@@ -225,6 +230,7 @@ class Space:
         if deletions == self._deletions or self._jobs.is_purging:
             return
         self._deletions, files = deletions, self._storage_bytes()
+        self._estimate_at = now + min(files // ESTIMATED_BYTES_PER_SECOND, ESTIMATE_SECONDS_MAX)
         least = max(files * QUIET_SHARE, min(QUIET_GARBAGE_BYTES, self._room.headroom_bytes / 8))
         if any(deletions) and files >= least and files - (data := self._data_bytes()) >= least:
             self._want_purge(data, files)

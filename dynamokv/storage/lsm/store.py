@@ -133,12 +133,13 @@ class Store:
             if added := self.folder.adopt(tag, built):
                 self._install(Edit(added=tuple((0, meta) for meta in added)), self.view.frozen)
 
-    def begin_merge(self) -> Tree:
-        """The tree from which to pick a compaction. Ranges that are dropped from now on also apply
-        to its output, until the next call."""
+    def begin_merge(self) -> View:
+        """The view from which to pick a compaction or a purge. Ranges that are dropped from now on
+        also apply to its output, until the next call. So it must not take a later table, whose rows
+        may be newer than such a drop."""
         with self.lock:
             self._drops_since_pick.clear()
-            return self.view.tree
+            return self.view
 
     def install_merge(self, merge: Merge, tag: str, built: Sequence[TableMeta]) -> None:
         """Replace the inputs of a compaction by its output. Raises as ``install_flush`` does."""

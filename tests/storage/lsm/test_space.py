@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from dynamokv.limits import KiB, MiB
-from dynamokv.storage.lsm import space
+from dynamokv.storage.lsm import garbage, space
 from dynamokv.storage.lsm.compaction import channel
 from dynamokv.storage.lsm.compaction.jobs import Task, format_for
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -126,6 +126,38 @@ def test_a_purge_that_meets_damage_has_it_quarantined():
     engine.reclaim()
     assert engine.stats()["salvages"] == 1
     assert not engine.background_jobs.is_purging
+
+
+def test_a_purge_keeps_rows_that_were_written_after_a_drop_while_it_was_picked():
+    """It took a table that was newer than the drop, and applied the drop to its output."""
+    engine = opened(SimulatedDisk(tracing=False))
+    jobs, begin_merge = engine.background_jobs, engine.store.begin_merge
+    engine.write_stall.work_off = lambda: False
+
+    def begin_merge_and_stall():
+        engine.store.begin_merge, begun = begin_merge, begin_merge()
+        engine.drop(b"a", b"z")
+        engine.apply([(b"live", b"1"), (b"marker", None)], sync=True)
+        engine.write_stall.flush_early()
+        assert jobs.flush_step()
+        return begun
+
+    engine.store.begin_merge = begin_merge_and_stall
+    for _ in range(2):
+        jobs.begin_purge(space.TABLE_SHARE)
+        while jobs.merge_step():
+            pass
+    assert (rows_of(engine), engine.stats()["merges"]) == ({b"live": b"1"}, 1)
+
+
+def test_a_large_store_with_a_delete_every_second_is_seldom_sampled(monkeypatch):
+    engine, estimates = filled(SimulatedDisk(tracing=False)), []
+    monkeypatch.setattr(space, "ESTIMATED_BYTES_PER_SECOND", 1)
+    monkeypatch.setattr(garbage, "share_of_store", lambda view: estimates.append(view) or 0.0)
+    for second in range(100):
+        delete(engine, [b"absent %d" % second])
+        engine.space.tick()
+    assert len(estimates) == 2
 
 
 def test_a_purge_reaches_a_worker_process_unchanged():

@@ -46,6 +46,7 @@ from dynamokv.storage.lsm.file_names import Kind, file_name
 from dynamokv.storage.lsm.memtable import Memtable
 from dynamokv.storage.lsm.store import Store
 from dynamokv.storage.lsm.tree import Edit, Lost, TableMeta, Tree
+from dynamokv.storage.lsm.view import View
 from dynamokv.threads import OwnThread
 
 RETRY_SECONDS: Final = (0.1, 0.3, 1.0, 3.0)
@@ -172,10 +173,12 @@ class BackgroundJobs:
             return False
         try:
             self._store.tidy_manifest()
-            was_purging = self.is_purging
-            job = self._next_merge(self._store.begin_merge())
+            # Before the view, which then has the memtable that was frozen for this pass.
+            purge = self._purge
+            was_purging = not purge.is_done
+            job = self._next_merge(self._store.begin_merge(), purge)
             if job is None:
-                return was_purging and not self.is_purging  # a writer may wait for the end
+                return was_purging and purge.is_done  # a writer may wait for the end
             if isinstance(job, Edit):
                 self._store.install_move(job)
                 self.counters["moves"] += 1
@@ -185,7 +188,8 @@ class BackgroundJobs:
             self._failed("merge", Failed(str(error), full=isinstance(error, DiskFull)))
             return False
 
-    def _next_merge(self, tree: Tree) -> Job | Edit | None:
+    def _next_merge(self, view: View, purge: _PurgePass) -> Job | Edit | None:
+        tree = view.tree
         for number in self._damaged.copy():
             meta = next((meta for meta in tree.tables() if meta.number == number), None)
             if meta is not None:
@@ -193,7 +197,7 @@ class BackgroundJobs:
             self._damaged.pop(number, None)
         return (
             pick(tree, self._store.options, frozenset(self._damaged))
-            or self._next_purge()
+            or self._next_purge(view, purge)
             or self._next_scrub(tree)
         )
 
@@ -206,10 +210,9 @@ class BackgroundJobs:
         """Whether the work of ``begin_purge`` is unfinished."""
         return not self._purge.is_done
 
-    def _next_purge(self) -> Purge | None:
+    def _next_purge(self, view: View, purge: _PurgePass) -> Purge | None:
         """Oldest tables first, so that the deletion markers above them have nothing left to hide.
         A table whose purge has failed waits for the others, which may free the space for it."""
-        purge, view = self._purge, self._store.view
         if purge.is_done or view.frozen:
             return None
         oldest_first = view.tree.tables()[::-1]
