@@ -446,10 +446,10 @@ class Node:
             return self.pending.start(ForwardOp(new_id(), origin, request, deadline), now)
         if kind is PutOp:
             self.witnesses.distrust_actor()
-        if kind is PutOp and state.memory_full:
+        if kind is PutOp and (full := state.memory_full):
             keys = [state.locate(name)[0] for name in request.names]
-            if put_grows(request, keys, state.held, state.topology.context_key):
-                return self.pending.pass_on(origin, request, state.memory_full)
+            if put_grows(request, keys, state.readable, state.topology.context_key):
+                return self.pending.pass_on(origin, request, full)
         return self.pending.start(kind(new_id(), origin, request, now, new_id), now)
 
     def _on_write_failed(self, event: e.WriteFailed) -> list[Effect]:

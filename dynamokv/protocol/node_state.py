@@ -202,6 +202,13 @@ class NodeState(ProcessState):
             # Another owner answers the read. The store has logged the damage.
             return None
 
+    def readable(self, key: bytes) -> bytes | None:
+        """As ``held``, for a write that may still be refused: damage has no consequences yet."""
+        try:
+            return self.reader.newest(key)
+        except StorageError:
+            return None
+
     def held(self, key: bytes) -> bytes | None:
         """The record that a write builds on; ``None`` if there is none, or it is damaged.
 

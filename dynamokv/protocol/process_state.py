@@ -93,6 +93,7 @@ class ProcessState(Ownership):
             gets and puts alternate, all gets have even ids.
         writable: no disk of this process refuses writes, as far as is known.
         memory_full: set while this member's store has reached its bound (``overload/memory.py``).
+            The store changes it on any thread, so read it once and use that.
     """
 
     def __init__(

@@ -23,6 +23,7 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
 from dynamokv.protocol.effects import Effect, Send, Write, refuse
 from dynamokv.protocol.node_state import ClockDrift, NodeState
+from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.memory import any_grows
 from dynamokv.protocol.tombstone_gc.horizons import KeptOut
 from dynamokv.types import ACTOR_BYTES
@@ -59,9 +60,9 @@ count as replication lag."""
 
 def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     """Merge the records into the store, and acknowledge them once they are durable."""
-    if state.memory_full and _needs_room(state, message):
-        state.counters[state.memory_full.counter] += 1
-        return refuse(peer, message.id, RefusedReason.STORAGE, state.memory_full.text)
+    if state.memory_full and (full := _lack_of_room(state, message)):
+        state.counters[full.counter] += 1
+        return refuse(peer, message.id, RefusedReason.STORAGE, full.text)
     if message.id and _supersedes(state, message):
         id, _, _, keys, found = message
         done = _new(Send, (peer, _new(Replicated, (id,))))
@@ -71,10 +72,10 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
     return _join(state, peer, message)
 
 
-def _needs_room(state: NodeState, message: Replicate) -> bool:
-    """Whether this is a new write that adds data. Repair may use the reserve of a full memory."""
-    is_new = message.budget_ms not in _BUDGETS_OF_COPIES
-    return is_new and any_grows(message.keys, message.records, state.reader.newest)
+def _lack_of_room(state: NodeState, message: Replicate) -> Refusal | None:
+    """The refusal of a new write that adds data. Repair may use the reserve of a full memory."""
+    full, is_new = state.memory_full, message.budget_ms not in _BUDGETS_OF_COPIES
+    return full if is_new and any_grows(message.keys, message.records, state.readable) else None
 
 
 def _supersedes(state: NodeState, message: Replicate) -> bool:

@@ -201,7 +201,7 @@ def status_of(
     reach now. A client checks its own default level against these, which may differ from this
     member's."""
     state, topology = core.state, core.state.topology
-    full = state.memory_full.text if state.memory_full else ""
+    full = refusal.text if (refusal := state.memory_full) else ""
     if full and Bound.is_named_in(disk_error):
         disk_error = ""  # The member still serves reads and deletes, so it stays ready.
     in_doubt = why_in_doubt(state)

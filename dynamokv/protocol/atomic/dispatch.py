@@ -23,6 +23,7 @@ from dynamokv.protocol.coordinator.pending import Operation, PendingRequests
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, answer
 from dynamokv.protocol.membership.request_gate import Handler
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.memory import atomic_grows
 from dynamokv.protocol.read_leases.replies import only_reads
 from dynamokv.wire.atomic import (
@@ -85,21 +86,23 @@ class AtomicCoordinator:
             if batched:
                 request = request._replace(confirmed=marks(state, request.names))
             operation = ForwardOp(new_id(), origin, request, now + request.budget_ms / 1000)
-        elif state.memory_full and batched:
+        elif state.memory_full and (full := self._lack_of_room(request)):
+            if not batched:
+                return self._pending.pass_on(origin, request, full)
             # The sender repeats the calls one by one, so that reads and deletes pass.
-            text = state.memory_full.text
-            return [answer(origin, Failed.because(origin.id, FailedCode.REGROUP, text))]
-        elif state.memory_full and self._grows(request):
-            return self._pending.pass_on(origin, request, state.memory_full)
+            return [answer(origin, Failed.because(origin.id, FailedCode.REGROUP, full.text))]
         elif batched:
             operation = AtomicBatchOp(origin, request, now, new_id, self._surveys)
         else:
             operation = AtomicOp(origin, request, now, new_id, self._surveys)
         return self._pending.start(operation, now)
 
-    def _grows(self, request: Any) -> bool:
+    def _lack_of_room(self, request: Any) -> Refusal | None:
+        """The refusal of a batch, or of a request that adds data."""
         state = self._state
-        return atomic_grows(request, state.held(state.locate(request.names[0])[0]))
+        full, key = state.memory_full, state.locate(request.names[0])[0]
+        is_refused = type(request) is AtomicBatch or atomic_grows(request, state.readable(key))
+        return full if is_refused else None
 
     def _is_new(self, request: tuple[bytes, int, int]) -> bool:
         """Whether a request comes for the first time. If one that did nothing came again later, it

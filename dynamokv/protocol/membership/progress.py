@@ -69,8 +69,8 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
             f"{len(incomplete)} partitions have too few owners left to copy from: call recover() "
             "with accept_loss=True to continue with the remaining copies"
         )
-    if state.memory_full and node_id == state.node_id and not leaves:
-        return state.memory_full.text
+    if (bound := state.memory_full) and node_id == state.node_id and not leaves:
+        return bound.text
     needed: set[NodeId] = set()
     full: set[NodeId] = set()
     for owners, move in zip(topology.owners, topology.moves, strict=True):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynamokv.errors import CorruptionError
 from dynamokv.ports import Bound
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.membership import progress
@@ -21,6 +22,8 @@ from dynamokv.wire.keys import LEASE_BUCKET, atomic_name
 from dynamokv.wire.set_values import SET_HEADER
 from tests.protocol.range_transfer.copying import NEW, Copying
 from tests.protocol.single_node import (
+    ACTOR,
+    CLIENT,
     ELSE,
     NAME,
     NOW,
@@ -160,3 +163,35 @@ def test_a_newcomer_says_that_its_partitions_wait_for_memory():
     newcomer = Copying()
     newcomer.state.memory_full = FULL
     assert progress.changes(newcomer.node.life)[NEW.hex()]["blocked_by"] == FULL.text
+
+
+def writes_that_grow(member):
+    """Of a coordinator, of a coordinator of atomic keys, and of a replica."""
+    key, written = member.state.locate(NAME)[0], record((ELSE, NOW - 5, bytes(1000)))
+    yield e.Request(1, put_request(level=1))
+    yield e.Request(2, atomic(KEY, b"1"))
+    yield e.Received(CLIENT, m.Replicate(7, 1, 5000, [key], [written]))
+
+
+def test_a_write_over_an_unreadable_row_is_refused_like_any_other(monkeypatch):
+    """A replica raised, and a coordinator took a new actor id for each refused write."""
+
+    def newest(key):
+        raise CorruptionError("damaged")
+
+    member = full(1, n=1)
+    monkeypatch.setattr(member.store, "newest", newest)
+    for event in writes_that_grow(member):
+        member.step(event)
+    assert (member.state.counters["overloaded_memory"], member.state.actor) == (3, ACTOR)
+
+
+def test_the_store_may_report_room_in_the_middle_of_a_refusal(monkeypatch):
+    """It does so on a thread of its own."""
+    member = full(1, n=1)
+    state = member.state
+    monkeypatch.setattr(member.store, "newest", lambda key: setattr(state, "memory_full", None))
+    for event in writes_that_grow(member):
+        state.memory_full = FULL
+        member.step(event)
+    assert state.counters["overloaded_memory"] == 3
