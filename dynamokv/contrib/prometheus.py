@@ -43,7 +43,7 @@ GAUGES: Final = {
     ),
     "storage_used_fraction": (
         "storage_used_ratio",
-        "Share that the store uses of the space on its volume, or of memory_bytes_max.",
+        "Used share of the room for data, under memory_bytes_max, data_bytes_max or on the volume.",
     ),
     "loop_lag": ("event_loop_lag_seconds", "Delay of callbacks on the member's event loop."),
     "in_flight": ("requests_in_flight", "Requests in flight."),
