@@ -39,6 +39,7 @@ from dynamokv import limits
 from dynamokv.errors import SerializationError, ValueTooLarge
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.ports import Serializer
+from dynamokv.wire.set_values import SET_HEADER
 
 if TYPE_CHECKING:
     from dynamokv.api.typed.value_type import ValueType
@@ -76,9 +77,8 @@ _OWN: Final = bytes.fromhex("ff3ce7904ab21df8")
 by chance. Their first byte starts no CBOR item, so earlier versions refuse a value with this
 header."""
 
-SET_HEADER: Final = bytes.fromhex("db5e7c41d2a9306b03")
 SET_TRAILER: Final = _DEFAULT
-"""Around a set of ``kv.sets``. The header is a random CBOR tag, which ``decode_value`` refuses."""
+"""Ends a set of ``kv.sets``, which begins with ``SET_HEADER``. ``decode_value`` refuses it."""
 
 _PAIR: Final = b"\x82"
 _DEFAULT_ITEM: Final = b"\x48" + _DEFAULT

@@ -13,13 +13,14 @@ from typing import Any, Final
 
 import cbor2
 
-from dynamokv.api.values import SET_HEADER, SET_TRAILER
+from dynamokv.api.values import SET_TRAILER
 from dynamokv.causality.add_wins_set import Add, SetState, merge
 from dynamokv.causality.vector_clock import EMPTY, Dot, Version
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import SerializationError
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.wire import record as records
+from dynamokv.wire.set_values import SET_HEADER
 
 ID_BYTES: Final = 8
 """Of the random id of an add. It has to be unique only among the adds of one set."""
