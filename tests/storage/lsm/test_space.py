@@ -150,6 +150,17 @@ def test_a_purge_keeps_rows_that_were_written_after_a_drop_while_it_was_picked()
     assert (rows_of(engine), engine.stats()["merges"]) == ({b"live": b"1"}, 1)
 
 
+def test_a_table_that_is_dropped_under_a_purge_is_not_reported_as_damaged(caplog):
+    engine = filled(SimulatedDisk(tracing=False))
+    jobs, perform = engine.background_jobs, engine.background_jobs._perform_merge
+    delete(engine, sorted(ROWS)[::2])
+    engine.write_stall.flush_early()
+    jobs._perform_merge = lambda task: engine.store.drop(b"", b"z") or perform(task)
+    jobs.begin_purge(space.TABLE_SHARE)
+    engine.write_stall.work_off()
+    assert (rows_of(engine), jobs.is_purging, caplog.messages) == ({}, False, [])
+
+
 def test_a_large_store_with_a_delete_every_second_is_seldom_sampled(monkeypatch):
     engine, estimates = filled(SimulatedDisk(tracing=False)), []
     monkeypatch.setattr(space, "ESTIMATED_BYTES_PER_SECOND", 1)

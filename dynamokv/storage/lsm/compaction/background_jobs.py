@@ -252,7 +252,8 @@ class BackgroundJobs:
             return False
         if isinstance(outcome, Damaged):
             # A salvage never reports this: it works with the readable part.
-            self.report_damage(outcome.number, outcome.reason)
+            if outcome.number in self._store.view.tables:  # or a drop has deleted the file
+                self.report_damage(outcome.number, outcome.reason)
             return True
         if isinstance(job, Purge):
             job = Merge(((job.table,),), job.level, keep_deletions=True, table_bytes=0)
