@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -217,21 +218,29 @@ def _hint_bytes(config: NodeConfig) -> int:
 def _follow_space(runtime: Runtime, committer: Committer, *, is_new: bool) -> None:
     """Let the engine say when it is full, and when it has garbage to purge, on any thread. Only a
     new member fails to start for lack of room: any other has to run, so that it can delete."""
-    state, startup, engine = runtime.member.state, runtime.startup, committer.engine
-
-    def soon(callback: Callable[[], None]) -> None:
-        with suppress(RuntimeError):  # the loop has ended
-            startup.loop.call_soon_threadsafe(callback)
+    # The engine's threads must not keep a member alive whose handle was dropped.
+    reference, engine = weakref.ref(runtime), committer.engine
 
     def on_full(bound: Bound | None) -> None:
-        state.memory_full = full = memory_full(state.settings.address, bound) if bound else None
-        if full and is_new and not startup.done:
-            soon(partial(startup.out_of_memory, full.text))
+        if (member := reference()) is not None:
+            state, startup = member.member.state, member.startup
+            state.memory_full = full = memory_full(state.settings.address, bound) if bound else None
+            if full and is_new and not startup.done:
+                _soon(member, partial(startup.out_of_memory, full.text))
+
+    def on_garbage(reclaim: Callable[[], None]) -> None:
+        if (member := reference()) is not None and member.committer is not None:
+            _soon(member, partial(member.committer.add_task, reclaim))
 
     if isinstance(engine, Bounded):
         engine.watch_bound(on_full)
     if isinstance(engine, LSMEngine):
-        engine.space.on_garbage = partial(soon, partial(committer.add_task, engine.reclaim))
+        engine.space.on_garbage = partial(on_garbage, engine.reclaim)
+
+
+def _soon(runtime: Runtime, callback: Callable[[], None]) -> None:
+    with suppress(RuntimeError):  # the loop has ended
+        runtime.loop.call_soon_threadsafe(callback)
 
 
 async def _listen(transport: ZeroMQTransport, address: str, timeout: float) -> str:
