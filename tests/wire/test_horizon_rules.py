@@ -134,7 +134,6 @@ def test_later_writes_leave_the_part_below_as_it_is() -> None:
     one, other = (record(value(A, time), value(B, 2)) for time in (5, 9))
     assert part_below(one, 5) == part_below(other, 5)
     assert part_below(one, 6) != part_below(other, 6)
-    assert part_below(None, 5) == records.ABSENT
 
 
 def test_only_old_versions_and_extended_dead_ones_are_gains() -> None:

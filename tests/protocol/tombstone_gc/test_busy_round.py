@@ -16,7 +16,9 @@ from dynamokv.protocol.tombstone_gc.collector import Collector
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire import messages as m
 from dynamokv.wire.blocks import BlockSummary
+from dynamokv.wire.horizon_rules import part_below
 from dynamokv.wire.keys import name_of, partition_of
+from dynamokv.wire.record import ABSENT
 from dynamokv.wire.rounds import BUSY_LEVEL, BusyRound, RoundStep
 from tests.protocol.single_node import SingleNode
 from tests.protocol.tombstone_gc.collecting_members import (
@@ -375,3 +377,7 @@ def test_partitions_take_turns_if_there_is_no_room_for_all(
         council.write(keys[1][1], record(value(X, LATE + number + 2)), driver)
         council.step()
     assert driver.state.horizons.collected.keys() >= set(driven[:2])
+
+
+def test_a_busy_key_that_an_owner_lacks_has_no_part_below():
+    assert part_below(None, 5) == ABSENT
