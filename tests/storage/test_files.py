@@ -15,6 +15,7 @@ from dynamokv.ports import AppendFile, FileSystem
 from dynamokv.storage import files as files_module
 from dynamokv.storage.files import LOCK_NAME, DirectoryLock, RealFiles
 from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.storage.lsm.file_names import SYNCED
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing.disk import SimulatedDisk
 
@@ -235,6 +236,10 @@ sys.stdin.read()
 
 @pytest.mark.slow
 def test_a_store_held_by_another_process_is_refused(tmp_path: Path) -> None:
+    def contents() -> dict[str, bytes]:
+        """Without the synced mark, which the holder writes in the background."""
+        return {path.name: path.read_bytes() for path in tmp_path.iterdir() if path.name != SYNCED}
+
     with subprocess.Popen(
         [sys.executable, "-c", HOLDER, str(tmp_path)],
         stdin=subprocess.PIPE,
@@ -243,11 +248,11 @@ def test_a_store_held_by_another_process_is_refused(tmp_path: Path) -> None:
     ) as holder:
         assert holder.stdout is not None
         assert holder.stdout.readline() == "ready\n"
-        before = {path.name: path.read_bytes() for path in tmp_path.iterdir()}
+        before = contents()
         for _ in range(2):
             with pytest.raises(DataDirLocked, match=f"{tmp_path} .* process {holder.pid};"):
                 LSMEngine(tmp_path)
-        assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == before
+        assert contents() == before
         # It ends without closing its engine: the kernel lets go.
         holder.communicate("")
     assert holder.returncode == 0
