@@ -20,6 +20,7 @@ from dynamokv.runtime.commit_queue import ERROR_TEXT_MAX
 from dynamokv.runtime.committer import Committer
 from dynamokv.storage.files import RealAppendFile, RealFiles
 from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.storage.lsm.file_names import SYNCED
 from dynamokv.storage.lsm.write_stall import SYNC_AHEAD_BYTES
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
@@ -426,7 +427,8 @@ class Disk(RealFiles):
         self.held: list[tuple[str, str]] = []
 
     def open_append(self, path: Path) -> RealAppendFile:
-        return _File(path, self)
+        # The synced mark is written at any time, and no write waits for it.
+        return RealAppendFile(path) if path.name == SYNCED else _File(path, self)
 
     def call(self, name: str) -> None:
         if name in self.stuck:
