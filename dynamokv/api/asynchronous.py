@@ -415,6 +415,7 @@ class AsyncStore(Handle, Generic[V]):
         consistency: Level | None = None,
         timeout: Duration | None = None,
         max_stale: Duration | None = None,
+        evict: bool = False,
     ) -> AsyncBucket[Any]: ...
     @overload
     def bucket(
@@ -427,6 +428,7 @@ class AsyncStore(Handle, Generic[V]):
         consistency: Level | None = None,
         timeout: Duration | None = None,
         max_stale: Duration | None = None,
+        evict: bool = False,
     ) -> AsyncBucket[T]: ...
 
     def bucket(
@@ -439,6 +441,7 @@ class AsyncStore(Handle, Generic[V]):
         consistency: Level | None = None,
         timeout: Duration | None = None,
         max_stale: Duration | None = None,
+        evict: bool = False,
     ) -> AsyncBucket:
         """Return the bucket ``name``: a separate namespace of keys, with its own default settings.
         This call sends no request, so you can repeat it for each use.
@@ -453,8 +456,12 @@ class AsyncStore(Handle, Generic[V]):
             max_stale: seconds, at least 0.05. With it, ``get`` answers from a local copy of each
                 key that was read before. It sees this process's writes at once, and all others
                 after this time at the latest. It is not inherited.
+            evict: True lets the ring delete what this bucket object writes when it needs room,
+                the least used values first. Reading them needs no option. It is not inherited.
         """
         scope = self._scope.within(name, resolver, ttl, consistency, timeout)
+        if evict is not False:
+            scope = scope.evicting(evict)
         if type is not None:
             scope = scope.typed(type)
         if max_stale is None:

@@ -20,7 +20,7 @@ from dynamokv.api.calls import Call, Items, Key, Level, Scope, Session, Writing
 from dynamokv.api.receipts import BatchResult, Receipt
 from dynamokv.api.replies import error_of, put_error, receipt_of
 from dynamokv.api.resolvers import keep_all
-from dynamokv.api.values import encode_value
+from dynamokv.api.values import encode_value, evictable_value
 from dynamokv.durations import Duration
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
@@ -158,7 +158,8 @@ def _encoded(
     size = 0
     for key in names:
         try:
-            part[key] = value = encode_value(given[key], scope.serializer)
+            value = encode_value(given[key], scope.serializer)
+            part[key] = evictable_value(value) if scope.evict else value
         except errors.UsageError as error:
             result.errors[key] = error
             continue

@@ -404,6 +404,7 @@ class BlockingStore(Handle, Generic[V]):
         consistency: Level | None = None,
         timeout: Duration | None = None,
         max_stale: Duration | None = None,
+        evict: bool = False,
     ) -> Bucket[Any]: ...
     @overload
     def bucket(
@@ -416,6 +417,7 @@ class BlockingStore(Handle, Generic[V]):
         consistency: Level | None = None,
         timeout: Duration | None = None,
         max_stale: Duration | None = None,
+        evict: bool = False,
     ) -> Bucket[T]: ...
 
     def bucket(
@@ -428,6 +430,7 @@ class BlockingStore(Handle, Generic[V]):
         consistency: Level | None = None,
         timeout: Duration | None = None,
         max_stale: Duration | None = None,
+        evict: bool = False,
     ) -> Bucket:
         """Return the bucket ``name``: a separate namespace of keys, with its own default settings.
         This call sends no request, so you can repeat it for each use.
@@ -442,8 +445,12 @@ class BlockingStore(Handle, Generic[V]):
             max_stale: seconds, at least 0.05. With it, ``get`` answers from a local copy of each
                 key that was read before. It sees this process's writes at once, and all others
                 after this time at the latest. It is not inherited.
+            evict: True lets the ring delete what this bucket object writes when it needs room,
+                the least used values first. Reading them needs no option. It is not inherited.
         """
         scope = self._scope.within(name, resolver, ttl, consistency, timeout)
+        if evict is not False:
+            scope = scope.evicting(evict)
         if type is not None:
             scope = scope.typed(type)
         if max_stale is None:

@@ -26,7 +26,7 @@ from dynamokv.api.resolvers import (
     resolver_of,
     union,
 )
-from dynamokv.api.values import CBOR, TypedSerializer, decode_value, encode_value
+from dynamokv.api.values import CBOR, TypedSerializer, decode_value, encode_value, evictable_value
 from dynamokv.classes import NamedTuple
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.durations import Duration, timedelta
@@ -97,6 +97,7 @@ class Scope(NamedTuple):
     which values have expired.
 
     Attributes:
+        evict: its writes are marked as values that the ring may evict.
         copies: the local copies of all handles of the process, which its writes must not leave
             behind. Empty until a bucket with ``max_stale`` is read. Not a ``WeakSet``, whose
             test for emptiness would cost every put a call.
@@ -109,6 +110,7 @@ class Scope(NamedTuple):
     level: int = Consistency.QUORUM
     budget_ms: int = 5000
     serializer: Serializer = CBOR
+    evict: bool = False
     clock: Clock = SYSTEM_CLOCK
     copies: dict[ref[Copies], None] = _PROCESS_COPIES
     copy_limits: tuple[int, int] = (limits.LOCAL_COPIES_MAX, limits.LOCAL_COPIES_BYTES_MAX)
@@ -175,7 +177,8 @@ class Scope(NamedTuple):
         consistency: Level | None,
         timeout: Duration | None,
     ) -> Scope:
-        """The settings of a bucket. Values that are None are inherited; a type never is."""
+        """The settings of a bucket. Values that are None are inherited; a type and ``evict``
+        never are."""
         serializer = self.serializer
         # The first fields, without ``_replace``: that would cost more than a hit of a local copy.
         changed = (
@@ -185,6 +188,7 @@ class Scope(NamedTuple):
             self.level if consistency is None else self.level_of(consistency),
             self.budget_ms if timeout is None else self.budget_of(timeout),
             serializer.inner if type(serializer) is TypedSerializer else serializer,
+            False,
         )
         return _new(Scope, changed + self[len(changed) :])
 
@@ -194,7 +198,14 @@ class Scope(NamedTuple):
             prefix=row_keys.atomic_name(_bucket_bytes(name) if name else b"", b""),
             ttl_ms=self.ttl_ms if ttl is None else milliseconds("ttl", ttl),
             budget_ms=self.budget_of(timeout),
+            evict=False,
         )
+
+    def evicting(self, evict: bool) -> Scope:
+        """These settings, with this ``evict``. Raises ``UsageError`` if it is no bool."""
+        if type(evict) is not bool:
+            raise errors.UsageError(f"evict must be True or False, not {evict!r}")
+        return self._replace(evict=evict)
 
     def typed(self, annotation: object) -> Scope:
         """These settings, for values of this type. Raises ``UsageError`` if it is not supported."""
@@ -408,6 +419,8 @@ def put(options: Writing, key: Key, value: Any, context: bytes | None) -> Call[R
 def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -> m.PutRequest:
     scope = options.scope
     name, data = scope.name(key), encode_value(value, scope.serializer)
+    if scope.evict:
+        data = evictable_value(data)
     return options.request([name], [data], [] if context is None else [_checked_context(context)])
 
 

@@ -12,6 +12,7 @@ Layout of a stored value::
     ... with tuples in it   CBOR item | shape | length of the shape u32 | trailer 8 bytes
     application's own       header 8 bytes | what its ``dumps`` returned
     a set of ``kv.sets``    header 9 bytes | CBOR item (``sets/stored.py``) | trailer 8 bytes
+    one that may be evicted header 8 bytes (``wire/evictable.py``) | one of the first three
 
 Rules:
     - A mark (the trailer or the header) identifies the serializer that wrote a value. Without it
@@ -21,7 +22,8 @@ Rules:
       item. So they can read the values of this version.
     - Values without a mark come from earlier versions and stay readable. Their CBOR item must end
       where the value ends, which is the only evidence that they are CBOR.
-    - If a mark would take a value over the size limit, it is left out.
+    - If a mark would take a value over the size limit, it is left out. The header of a value that
+      may be evicted never is, because the value would stay for ever.
     - CBOR has one kind of array. The shape has one bit for each array outside of sets, in the order
       of the encoding: whether it was a tuple. (In sets, all arrays are tuples.)
 """
@@ -39,6 +41,7 @@ from dynamokv import limits
 from dynamokv.errors import SerializationError, ValueTooLarge
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.ports import Serializer
+from dynamokv.wire.evictable import HEADER as EVICTABLE
 from dynamokv.wire.set_values import SET_HEADER
 
 if TYPE_CHECKING:
@@ -257,6 +260,16 @@ def encode_value(
     return data
 
 
+def evictable_value(data: bytes) -> bytes:
+    """A stored value, as one that may be evicted. Raises ``ValueTooLarge``."""
+    if len(data) > _MARKED_BYTES_MAX:
+        raise ValueTooLarge(
+            f"the value has {len(data):,} bytes encoded, the limit is {_MARKED_BYTES_MAX:,} with "
+            "evict=True: keep it in a blob store (files, S3), and store only its location"
+        )
+    return EVICTABLE + data
+
+
 def _encode_any_size(value: object, serializer: Serializer) -> bytes:
     """For ``TypedSerializer``, whose caller has the limit."""
     return encode_value(value, serializer, math.inf)
@@ -265,6 +278,8 @@ def _encode_any_size(value: object, serializer: Serializer) -> bytes:
 def decode_value(data: bytes, serializer: Serializer) -> Any:
     """The value of its stored form. Raises ``SerializationError`` if the serializer cannot read
     it."""
+    if data > EVICTABLE:  # the cheapest test that nearly all other values fail
+        data = data.removeprefix(EVICTABLE)
     try:
         if serializer is CBOR:
             # The usual value, inlined: a local read takes only some microseconds in total.

@@ -15,7 +15,7 @@ import pytest
 
 import dynamokv
 from dynamokv import limits
-from dynamokv.api.values import CBOR, decode_value, encode_value
+from dynamokv.api.values import CBOR, decode_value, encode_value, evictable_value
 from dynamokv.errors import SerializationError
 from dynamokv.ports import Serializer
 
@@ -134,7 +134,6 @@ def test_readers_of_a_ring_are_told_about_the_other_serializer() -> None:
 
 NAMES = {"UTC": UTC, "date": date, "datetime": datetime, "Decimal": Decimal, "UUID": UUID}
 LINES = (Path(__file__).parent.parent / "golden" / "values.txt").read_text("utf-8").splitlines()[1:]
-LATEST = max(line.split()[0] for line in LINES)
 
 
 @pytest.mark.parametrize("line", LINES)
@@ -143,5 +142,7 @@ def test_a_stored_value_is_read(line: str) -> None:
     value = eval(source, NAMES)  # noqa: S307 of a file of this repository
     found = decode_value(bytes.fromhex(stored), CBOR)
     assert (found, type(found)) == (value, type(value))
-    if version == LATEST:
+    if version == "2":
         assert encode_value(value, CBOR).hex() == stored
+    if version == "4":
+        assert evictable_value(encode_value(value, CBOR)).hex() == stored

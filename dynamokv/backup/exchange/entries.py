@@ -5,8 +5,9 @@
     {"bucket": "carts", "key": "ada", "value": ["tea"], "expires": "2026-12-20T12:00:00.000+00:00"}
 
 ``bucket`` and ``expires`` are left out if there is none; ``"atomic": true`` marks an atomic key,
-and ``"set": true`` a set of ``kv.sets``. An import also takes ``ttl``, in seconds. Values have
-their ``plain_values``. One that another serializer has made is ``{"$stored": base64}``.
+``"set": true`` a set of ``kv.sets``, and ``"evict": true`` a value that may be evicted. An import
+also takes ``ttl``, in seconds. Values have their ``plain_values``. One that another serializer has
+made is ``{"$stored": base64}``.
 
 Rules:
     - An entry has the newest value of a key. Only a backup keeps its siblings. Those of a set
@@ -26,18 +27,20 @@ from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Key, Scope, milliseconds
 from dynamokv.api.listing import shown
-from dynamokv.api.values import decode_value, encode_value
+from dynamokv.api.values import decode_value, encode_value, evictable_value
 from dynamokv.backup import sets
 from dynamokv.backup.plain_values import plain, stored, stored_in, value_of
 from dynamokv.backup.ring_rows import single_version, split_name
 from dynamokv.backup.ring_writes import check_limits
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import SerializationError
+from dynamokv.wire import evictable
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import VALUE
 from dynamokv.wire.keys import is_atomic_name
 
 FIELDS: Final = ("bucket", "key", "value", "expires", "ttl", "atomic", "set")
+"""What an entry may have in any format. Those of JSON and CBOR may have ``evict`` too."""
 
 NO_TTL: Final = -1
 """What Redis reports as the ``ttl`` of a key without an expiry."""
@@ -86,8 +89,10 @@ def entry_of(
     try:
         value = plain((atomic_calls.decode if atomic else _decoded)(scope, newest.value), types)
     except (SerializationError, TypeError):
-        value = stored(newest.value)
+        value = stored(newest.value.removeprefix(evictable.HEADER))
     found = _place_of(name, types) | {"value": value} | _expiry(newest.expires_ms)
+    if newest.value.startswith(evictable.HEADER):
+        found["evict"] = True
     return found | {"atomic": True} if atomic else found
 
 
@@ -121,7 +126,7 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         ValueError, TypeError, ArithmeticError, RecursionError: it is faulty.
     """
     _check_fields(found)
-    is_set = _flag(found, "set")
+    is_set, evict = _flag(found, "set"), _flag(found, "evict")
     # Nothing but an ordinary key can be made atomic by the default.
     is_made_atomic = "atomic" not in found and not is_set and defaults.get("atomic", False)
     named = found.get("bucket")
@@ -129,6 +134,8 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
     atomic = is_made_atomic or _flag(found, "atomic")
     if is_set and atomic:
         raise ValueError("a set cannot be atomic: remove the field 'atomic' or the field 'set'")
+    if is_set and evict:
+        raise ValueError("a set is never evicted: remove the field 'evict' or the field 'set'")
     if is_set and not bucket:
         raise ValueError("a set must have a 'bucket': add that field, or give the import a bucket")
     scope = bucket_scope(scope, bucket, atomic)
@@ -143,6 +150,8 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         data = (atomic_calls.encode if atomic else _encoded)(scope, value)
     elif is_made_atomic:
         data = VALUE + data  # the stored value of an ordinary key lacks the byte for its kind
+    if evict and not atomic:
+        data = evictable_value(data)
     wall_ms = scope.clock.wall_ms()
     record = single_version(1, data, _expires_ms(found.get("expires"), found.get("ttl"), wall_ms))
     check_limits(name, record, wall_ms)
@@ -159,9 +168,10 @@ def _check_fields(found: Any) -> None:
             f"the entry has no {missing[0]!r} field; each record must have the form "
             '{"key": ..., "value": ...}'
         )
-    if unknown := [name for name in found if name not in FIELDS]:
+    if unknown := [name for name in found if name not in FIELDS and name != "evict"]:
         raise ValueError(
-            f"unknown field {reprlib.repr(unknown[0])}: an entry may have {', '.join(FIELDS)}"
+            f"unknown field {reprlib.repr(unknown[0])}: an entry may have {', '.join(FIELDS)}, "
+            "evict"
         )
     if type(found["key"]) in (int, float):
         raise ValueError("a key must be str or bytes, not a number: put it in quotes")

@@ -1,0 +1,118 @@
+"""Buckets with ``evict=True`` mark what they write, and every reader reads that."""
+
+import io
+import json
+from dataclasses import dataclass
+
+import pytest
+
+import dynamokv
+from dynamokv import backup, limits
+from dynamokv.testing import Ring
+from dynamokv.wire import evictable
+from dynamokv.wire import record as records
+from tests.api.conftest import siblings
+from tests.api.simulated_stores import FACES, face_of
+
+
+@dataclass
+class Page:
+    text: str
+
+
+class Json:
+    def dumps(self, value):
+        return json.dumps(value).encode()
+
+    def loads(self, data):
+        return json.loads(data)
+
+
+@pytest.fixture
+def ring():
+    with Ring(3) as ring:
+        yield ring
+
+
+def marks(ring, bucket, key):
+    """For each version of an ordinary key, whether it is marked."""
+    ring.advance(0.1)
+    record = ring[0]._session.read_here(ring[0].bucket(bucket)._scope.name(key))
+    return [it.value.startswith(evictable.HEADER) for it in records.newest_first(record)]
+
+
+@pytest.mark.parametrize("face", FACES)
+def test_every_write_of_an_ordinary_bucket_is_marked(ring, face):
+    kv = face_of(ring, face)
+    pages = kv.bucket("b", evict=True)
+    pages.put("put", 1)
+    pages.batch_put({"batch": (2, "two")})
+    pages.update("update", lambda found: [*found, 3], default=[])
+    kv.bucket("b", evict=True, max_stale=1).put("copied", b"4" * 70_000)
+    kv.bucket("b", evict=True, type=Page).put("typed", Page("5"))
+    values = {"put": 1, "batch": (2, "two"), "update": [3], "copied": b"4" * 70_000}
+    assert dict(ring[0].bucket("b").items()) == values | {"typed": {"text": "5"}}
+    assert ring[0].bucket("b", type=Page)["typed"] == Page("5")
+    assert [marks(ring, "b", key) for key in (*values, "typed")] == [[True]] * 5
+
+
+@pytest.mark.parametrize("serializer", [None, Json()])
+def test_every_reader_reads_a_marked_value(ring, serializer):
+    kv = ring.client(serializer=serializer)
+    siblings(kv.bucket("b", evict=True), "k", [1], [2])
+    plain, copied = kv.bucket("b"), kv.bucket("b", max_stale=1)
+    assert (plain["k"], copied["k"], plain.batch_get(["k"])["k"]) == ([2], [2], [2])
+    assert (marks(ring, "b", "k"), copied["k"]) == ([True, True], [2])
+    assert plain.read("k").values == plain.wait("k", None).values == [[2], [1]]
+    assert sorted(kv.bucket("b", resolver="union")["k"]) == [1, 2]
+
+
+def test_nothing_inherits_the_mark(ring):
+    pages = ring[0].bucket("b", evict=True)
+    pages.bucket("inner").put("k", 1)
+    pages.sets("sets").add("k", 1)
+    assert marks(ring, "inner", "k") == marks(ring, "sets", "k") == [False]
+    assert not pages.atomic("a")._scope.evict
+
+
+def test_the_header_counts_towards_the_limit(ring):
+    pages, fits = ring[0].bucket("b", evict=True), bytes(limits.VALUE_BYTES_MAX - 21)
+    pages.put("k", fits)
+    assert (pages["k"] == fits, marks(ring, "b", "k")) == (True, [True])
+    with pytest.raises(dynamokv.ValueTooLarge, match="evict=True"):
+        pages.put("k", fits + b"0")
+    assert list(pages.batch_put({"k": fits + b"0", "small": 1}).errors) == ["k"]
+
+
+@pytest.mark.parametrize("wrong", [None, 0, 1, "lru"])
+def test_evict_is_a_bool(ring, wrong):
+    with pytest.raises(dynamokv.UsageError, match="evict must be True or False"):
+        ring[0].bucket("b", evict=wrong)
+
+
+@pytest.mark.parametrize("way", ["backup", "export"])
+def test_a_copy_of_the_ring_keeps_the_marks(ring, tmp_path, way):
+    ring[0].bucket("b", evict=True).put("marked", 1)
+    ring.client(serializer=Json()).bucket("b", evict=True).put("foreign", 2)
+    ring[0].bucket("b").put("plain", 3)
+    with Ring(1) as other:
+        copy(ring[0], other[0], way, tmp_path)
+        found = [marks(other, "b", key) for key in ("marked", "foreign", "plain")]
+        assert found == [[True], [True], [False]]
+        assert other.client(serializer=Json()).bucket("b")["foreign"] == 2
+        assert other[0].bucket("b")["marked"] == 1
+
+
+def copy(source, target, way, folder):
+    if way == "backup":
+        backup.create(source, folder)
+        backup.restore(target, folder)
+    else:
+        backup.export_to(source, file := io.BytesIO())
+        backup.import_from(target, io.BytesIO(file.getvalue()))
+
+
+def test_an_import_marks_no_set(ring):
+    entry = b'{"bucket": "b", "key": "k", "value": {"$set": [1]}, "set": true, "evict": true}'
+    with pytest.raises(dynamokv.UsageError, match="a set is never evicted"):
+        backup.import_from(ring[0], io.BytesIO(entry))
