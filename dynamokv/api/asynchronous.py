@@ -477,6 +477,7 @@ class AsyncStore(Handle, Generic[V]):
         ttl: Duration | None = None,
         timeout: Duration | None = None,
         max_stale: None = None,
+        evict: bool = False,
     ) -> AsyncAtomicBucket[Any]: ...
     @overload
     def atomic(
@@ -487,6 +488,7 @@ class AsyncStore(Handle, Generic[V]):
         ttl: Duration | None = None,
         timeout: Duration | None = None,
         max_stale: None = None,
+        evict: bool = False,
     ) -> AsyncAtomicBucket[T]: ...
 
     def atomic(
@@ -497,16 +499,20 @@ class AsyncStore(Handle, Generic[V]):
         ttl: Duration | None = None,
         timeout: Duration | None = None,
         max_stale: None = None,
+        evict: bool = False,
     ) -> AsyncAtomicBucket:
         """Return the atomic bucket ``name``: a separate namespace of linearizable keys, with
-        ``incr``, ``add`` and ``compare_and_set``. ``type``, ``ttl`` and ``timeout`` are those of
-        ``bucket``. Atomic keys have no local copies, so ``max_stale`` raises ``UsageError``."""
+        ``incr``, ``add`` and ``compare_and_set``. ``type``, ``ttl``, ``timeout`` and ``evict`` are
+        those of ``bucket``, but an integer of 64 bits is never evicted, because it may be a
+        counter. Atomic keys have no local copies, so ``max_stale`` raises ``UsageError``."""
         # Imported at the first use, because every application waits for its imports.
         from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
 
         if max_stale is not None:
             raise UsageError(calls.NO_ATOMIC_COPIES)
         scope = self._scope.atomic(name, ttl, timeout)
+        if evict is not False:
+            scope = scope.evicting(evict)
         if type is not None:
             scope = scope.typed(type)
         return AsyncAtomicBucket(self._run, scope, self._session)

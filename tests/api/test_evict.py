@@ -1,5 +1,6 @@
 """Buckets with ``evict=True`` mark what they write, and every reader reads that."""
 
+import asyncio
 import io
 import json
 from dataclasses import dataclass
@@ -8,11 +9,17 @@ import pytest
 
 import dynamokv
 from dynamokv import backup, limits
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.calls import Scope
+from dynamokv.api.large import heads
+from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.testing import Ring
 from dynamokv.wire import evictable
 from dynamokv.wire import record as records
 from tests.api.conftest import siblings
 from tests.api.simulated_stores import FACES, face_of
+from tests.documents import ROOT
+from tests.support.marks import marked_keys
 
 
 @dataclass
@@ -72,7 +79,9 @@ def test_nothing_inherits_the_mark(ring):
     pages.bucket("inner").put("k", 1)
     pages.sets("sets").add("k", 1)
     assert marks(ring, "inner", "k") == marks(ring, "sets", "k") == [False]
-    assert not pages.atomic("a")._scope.evict
+    pages.atomic("a").put("k", "text")
+    with pages.lock("lock"):
+        assert marked_keys(ring[0], "a") == marked_keys(ring[0], "dynamokv.locks") == set()
 
 
 def test_the_header_counts_towards_the_limit(ring):
@@ -86,8 +95,10 @@ def test_the_header_counts_towards_the_limit(ring):
 
 @pytest.mark.parametrize("wrong", [None, 0, 1, "lru"])
 def test_evict_is_a_bool(ring, wrong):
-    with pytest.raises(dynamokv.UsageError, match="evict must be True or False"):
-        ring[0].bucket("b", evict=wrong)
+    for kv in (ring[0], ring[0].asynchronous):
+        for opening in (kv.bucket, kv.atomic):
+            with pytest.raises(dynamokv.UsageError, match="evict must be True or False"):
+                opening("b", evict=wrong)
 
 
 @pytest.mark.parametrize("way", ["backup", "export"])
@@ -116,3 +127,72 @@ def test_an_import_marks_no_set(ring):
     entry = b'{"bucket": "b", "key": "k", "value": {"$set": [1]}, "set": true, "evict": true}'
     with pytest.raises(dynamokv.UsageError, match="a set is never evicted"):
         backup.import_from(ring[0], io.BytesIO(entry))
+
+
+# --- atomic keys ----------------------------------------------------------------------------------
+
+GOLDEN = ROOT / "tests" / "golden"
+LARGE = "page " * 300_000
+
+
+@pytest.mark.parametrize(
+    "line", (GOLDEN / "atomic-content.txt").read_text("utf-8").splitlines()[1:]
+)
+def test_the_content_of_an_atomic_key_keeps_its_bytes(line):
+    version, content, value = line.split()
+    assert atomic_calls.decode(Scope(), bytes.fromhex(content)) == json.loads(value)
+    assert atomic_calls.encode(Scope(evict=version == "2"), json.loads(value)).hex() == content
+
+
+def test_a_marked_head_keeps_its_bytes():
+    plain, marked = (
+        bytes.fromhex((GOLDEN / name).read_text("utf-8"))
+        for name in ("large-head-v1.txt", "large-head-evictable-v1.txt")
+    )
+    head = heads.head_in(plain)._replace(is_evictable=True)
+    assert (heads.head_in(marked), head.content(heads.NONE)) == (head, marked)
+
+
+@pytest.mark.parametrize("serializer", [None, Json()])
+def test_every_write_of_an_atomic_bucket_is_marked_except_for_integers(ring, serializer):
+    kv = ring.client(serializer=serializer)
+    pages = kv.atomic("a", evict=True)
+    pages.put("put", "1")
+    pages.add("add", "2")
+    pages.compare_and_set("cas", "3", 0)
+    pages.update("update", lambda _: "4")
+    pages.batch_put({"batch": "5", "integer": 6})
+    pages.incr("counter")
+    kv.atomic("a", evict=True, type=Page).put("typed", Page("7"))
+    asyncio.run(kv.asynchronous.atomic("a", evict=True).put("task", "8"))
+    values = {"put": "1", "add": "2", "cas": "3", "update": "4", "batch": "5", "task": "8"}
+    values["typed"] = {"text": "7"}
+    assert marked_keys(kv, "a") == values.keys()
+    assert dict(kv.atomic("a").items()) == values | {"integer": 6, "counter": 1}
+    assert kv.atomic("a").wait("put", None).value == "1"
+    kv.atomic("a").put("put", "kept")
+    assert "put" not in marked_keys(kv, "a")
+
+
+def test_a_large_entry_is_marked_in_all_its_keys_whoever_renews_it(ring):
+    kv = ring[0]
+    LargeBucket(kv.atomic("a", evict=True)).put("k", LARGE, ttl=10)
+    reader = LargeBucket(kv.atomic("a"))
+    assert (reader.touch("k", 100), reader.batch_get(["k"])["k"] == LARGE) == (True, True)
+    parts = set(kv.atomic(heads.PARTS_BUCKET))
+    assert (marked_keys(kv, "a"), marked_keys(kv, heads.PARTS_BUCKET)) == ({"k"}, parts)
+    assert len(parts) == 2
+    kv.atomic(heads.PARTS_BUCKET).delete(max(parts))
+    assert reader.get("k", "missing") == "missing"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("way", ["backup", "export"])
+def test_a_copy_of_the_ring_keeps_the_marks_of_atomic_keys(ring, tmp_path, way):
+    LargeBucket(ring[0].atomic("a", evict=True)).batch_put({"small": "1", "large": LARGE})
+    ring.client(serializer=Json()).atomic("a", evict=True).put("foreign", "2")
+    ring[0].atomic("a").put("plain", "3")
+    with Ring(1) as other:
+        copy(ring[0], other[0], way, tmp_path)
+        assert marked_keys(other[0], "a") == {"small", "large", "foreign"}
+        assert LargeBucket(other[0].atomic("a")).get("large") == LARGE

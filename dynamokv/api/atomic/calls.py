@@ -13,7 +13,7 @@ from dynamokv.api.generics import V
 from dynamokv.api.replies import error_of
 from dynamokv.api.values import TypedSerializer, decode_value, encode_value
 from dynamokv.durations import Duration
-from dynamokv.wire import atomic
+from dynamokv.wire import atomic, evictable
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import ANY_VERSION, INTEGER, INTEGER_MAX, NO_TOKEN, VALUE, Action
 
@@ -246,13 +246,13 @@ def required_version(version: int) -> int:
 
 
 def encode(scope: Scope, value: Any) -> bytes:
-    """What an atomic key holds for a value."""
+    """What an atomic key holds for a value. An integer is never marked for eviction."""
     serializer = scope.serializer
     if type(serializer) is TypedSerializer:
         value, serializer = serializer.to_plain(value), serializer.inner
     if type(value) is int and abs(value) <= INTEGER_MAX:
         return atomic.integer(value)
-    return VALUE + encode_value(value, serializer)
+    return (evictable.VALUE if scope.evict else VALUE) + encode_value(value, serializer)
 
 
 def decode(scope: Scope, content: bytes) -> Any:

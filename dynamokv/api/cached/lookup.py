@@ -37,6 +37,7 @@ from dynamokv.api.replies import lacks_room
 from dynamokv.api.values import decode_value, encode_value
 from dynamokv.api.waiting import Until
 from dynamokv.errors import Overloaded, QuorumError, SerializationError, ValueTooLarge
+from dynamokv.wire import evictable
 from dynamokv.wire.atomic import VALUE, Action
 
 NESTED_WAIT: Final = 6
@@ -48,6 +49,7 @@ CLAIMS_AWAITED_MAX: Final = 2
 and the callers of a function that keeps failing do not queue up to fail one after the other."""
 
 _MISSING: Final[Any] = object()
+_RESULTS: Final = (evictable.VALUE, VALUE)
 
 _own_claims: ContextVar[tuple[bytes, ...]] = ContextVar("own_claims", default=())
 """The claims of the computations that the present code is a part of."""
@@ -125,7 +127,7 @@ class Lookup:
         """Take the result from the table of copies, if it is there. ``_look`` does all the rest."""
         scope = self._scope
         content = content_here(self._session, scope, scope.name(self._key))
-        if content and content[:1] == VALUE:
+        if content and content[:1] in _RESULTS:
             try:
                 self._value = decode_value(content[1:], scope.serializer)
             except SerializationError:
@@ -178,7 +180,7 @@ class Lookup:
         found = yield from ask(self._scope, self._key, None, Action.READ)
         self._was_answered = True
         while not is_claim(found.content):
-            if found.content[:1] == heads.KIND:
+            if found.content[:1] in heads.KINDS:
                 found = yield from LargeEntries(self._session, self._scope).whole(self._key, found)
                 continue
             if found.content and self._accepts(found.content):

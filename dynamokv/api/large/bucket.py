@@ -19,7 +19,7 @@ from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.batches import pairs_of
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.large.calls import LargeEntries, log
-from dynamokv.api.large.heads import KIND, NONE, head_in
+from dynamokv.api.large.heads import KINDS, NONE, head_in
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.values import CBOR, encode_value
 from dynamokv.durations import Duration
@@ -54,13 +54,13 @@ class LargeBucket(AtomicBucket[Any]):
     def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         scope = self._scope
         content = calls.content_here(self._session, scope, scope.name(key))
-        if content is None or content[:1] == KIND:
+        if content is None or content[:1] in KINDS:
             content = self._run(self._content(key, timeout))
         return calls.decode(scope, content) if content else default
 
     def __contains__(self, key: Key) -> bool:
         content = calls.content_here(self._session, self._scope, self._scope.name(key))
-        if content is None or content[:1] == KIND:
+        if content is None or content[:1] in KINDS:
             content = self._run(self._content(key, None))
         return bool(content)
 
@@ -105,7 +105,7 @@ class LargeBucket(AtomicBucket[Any]):
         timeout: Duration | None = None,
     ) -> bool:
         done = self._run(self._write(key, value, 0, ttl, request, timeout))
-        if done.applied or done.content[:1] != KIND or key in self:
+        if done.applied or done.content[:1] not in KINDS or key in self:
             return done.applied
         # A part was missing, and the read has deleted the head.
         return self._run(self._write(key, value, 0, ttl, None, timeout)).applied
@@ -169,7 +169,7 @@ class LargeBucket(AtomicBucket[Any]):
 
     def _content(self, key: Key, timeout: Duration | None) -> Call[bytes]:
         found = yield from calls.ask(self._scope, key, timeout, Action.READ)
-        if found.content[:1] == KIND:
+        if found.content[:1] in KINDS:
             found = yield from self._large.whole(key, found)
         return found.content
 
@@ -205,4 +205,4 @@ class LargeBucket(AtomicBucket[Any]):
 
 
 def _decode(scope: Scope, content: bytes) -> Any:
-    return _HEAD if content[:1] == KIND else calls.decode(scope, content)
+    return _HEAD if content[:1] in KINDS else calls.decode(scope, content)

@@ -11,6 +11,8 @@ Rules:
       something else are garbage, whatever the clocks say, and a sweep deletes them.
     - A key is swept after each large write, and after a small write or a delete by a process that
       has seen it large. Small entries cost no request.
+    - Parts and labels may be evicted if their head may. A read uses all but the label, whose loss
+      only leaves the parts of a replaced entry to be evicted.
     - A sweep that fails does not fail its call, whose write has taken effect.
 """
 
@@ -30,7 +32,7 @@ from dynamokv.api.atomic.calls import ask
 from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.large import heads
-from dynamokv.api.large.heads import KIND, PARTS_BUCKET, Head, head_in, part_names
+from dynamokv.api.large.heads import KINDS, PARTS_BUCKET, Head, head_in, part_names
 from dynamokv.api.listing import Pages
 from dynamokv.api.replies import lacks_room
 from dynamokv.api.sessions.access import Access
@@ -83,7 +85,7 @@ class LargeEntries:
     def whole(self, key: Key, found: m.AtomicDone) -> Call[m.AtomicDone]:
         """What a read has found, with the whole value in place of a head. If a part is missing,
         it is what the key holds by then."""
-        while found.content[:1] == KIND:
+        while found.content[:1] in KINDS:
             self._note(key)
             head = head_in(found.content)
             if head and (data := (yield from self._read(key, head, found.expires_ms))):
@@ -108,14 +110,15 @@ class LargeEntries:
         """Store an encoded value. ``commit`` writes the head to the key, or finds that it may not.
         Returns its result. Raises ``ValueTooLarge``, and the errors of a write."""
         head, parts = heads.split(data, gil.urandom(heads.TOKEN_BYTES), is_lasting=is_lasting)
-        names = part_names(head.token, head.parts)
+        head = head._replace(is_evictable=self._scope.evict)
+        names, scope = part_names(head.token, head.parts), self._parts.evicting(head.is_evictable)
         seconds = min(ttl + MARGIN_SECONDS, UNCOMMITTED_SECONDS) if ttl else UNCOMMITTED_SECONDS
         until_ms = self._scope.clock.wall_ms() + seconds * 1000
         self._note(key)
         has_parts = False
         try:
             for group in _groups(list(zip(names, parts, strict=True))):
-                (yield from batches.batch_put(self._parts, group, seconds, None)).raise_for_errors()
+                (yield from batches.batch_put(scope, group, seconds, None)).raise_for_errors()
             has_parts = True
             outcome = yield from commit(head.content(stand_in))
         except DynamoKVError as error:
@@ -190,7 +193,8 @@ class LargeEntries:
 
     def _label(self, key: Key, head: Head, seconds: float | None) -> Call[Any]:
         name = self._label_prefix(key) + head.token.hex()
-        return atomic_calls.write(self._parts, name, [key, head.token, head.parts], ttl=seconds)
+        scope = self._parts.evicting(head.is_evictable)
+        return atomic_calls.write(scope, name, [key, head.token, head.parts], ttl=seconds)
 
     def _label_prefix(self, key: Key | None) -> str:
         of_key = "" if key is None else f"{xxh3_64_hexdigest(self._scope.name(key))}:"

@@ -19,6 +19,7 @@ from xxhash import xxh3_128_digest
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import ValueTooLarge
+from dynamokv.wire import evictable
 
 BYTES_MAX: Final = 32 * limits.MiB + 4096
 """An encoded value: 32 MiB, and room for what a serializer adds. A reader holds it in memory."""
@@ -28,6 +29,9 @@ PART_BYTES: Final = limits.MiB // 2
 
 KIND: Final = b"\2"
 """Begins the content of an atomic key with a head, as ``VALUE`` begins that with a value."""
+
+KINDS: Final = (KIND, evictable.HEAD)
+"""The first bytes of all heads, also of those that may be evicted."""
 
 PARTS_BUCKET: Final = "dynamokv.parts"
 """The atomic bucket of all parts and labels."""
@@ -59,6 +63,7 @@ class Head(NamedTuple):
         parts: their number.
         is_lasting: without an expiry, the parts stay even if nobody reads them.
         size: of the encoded value, before compression.
+        is_evictable: the ring may evict the head, its parts and its label, each by itself.
     """
 
     token: bytes
@@ -67,10 +72,12 @@ class Head(NamedTuple):
     is_lasting: bool
     size: int
     checksum: bytes
+    is_evictable: bool = False
 
     def content(self, stand_in: bytes) -> bytes:
         """The content of the key. ``stand_in`` is a CBOR item, or a byte that begins none."""
-        return KIND + stand_in + _FIELDS.pack(_FORMAT, *self) + _TRAILER
+        kind = evictable.HEAD if self.is_evictable else KIND
+        return kind + stand_in + _FIELDS.pack(_FORMAT, *self[:-1]) + _TRAILER
 
     def joined(self, parts: list[bytes]) -> bytes | None:
         """The encoded value, or None if these are not its parts."""
@@ -86,10 +93,10 @@ class Head(NamedTuple):
 def head_in(content: bytes) -> Head | None:
     """The head that a key holds. None for other content, and for a head that is not valid."""
     start = len(content) - len(_TRAILER) - _FIELDS.size
-    if content[:1] != KIND or start < len(KIND):
+    if content[:1] not in KINDS or start < len(KIND):
         return None
     version, *fields = _FIELDS.unpack_from(content, start)
-    head = Head(*fields)
+    head = Head(*fields)._replace(is_evictable=content[:1] == evictable.HEAD)
     is_valid = version == _FORMAT and (head.parts - 1) * PART_BYTES < head.size <= BYTES_MAX
     return head if is_valid else None
 

@@ -26,6 +26,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Key, Scope, milliseconds
+from dynamokv.api.large import heads
 from dynamokv.api.listing import shown
 from dynamokv.api.values import decode_value, encode_value, evictable_value
 from dynamokv.backup import sets
@@ -87,11 +88,11 @@ def entry_of(
     if not newest.alive(wall_ms):
         return None
     try:
-        value = plain((atomic_calls.decode if atomic else _decoded)(scope, newest.value), types)
+        value = plain(_decoded(scope, newest.value, atomic), types)
     except (SerializationError, TypeError):
         value = stored(newest.value.removeprefix(evictable.HEADER))
     found = _place_of(name, types) | {"value": value} | _expiry(newest.expires_ms)
-    if newest.value.startswith(evictable.HEADER):
+    if newest.value.startswith(evictable.KINDS if atomic else evictable.HEADER):
         found["evict"] = True
     return found | {"atomic": True} if atomic else found
 
@@ -111,8 +112,10 @@ def _expiry(expires_ms: int) -> dict[str, Any]:
     return {"expires": moment.isoformat(timespec="milliseconds")}
 
 
-def _decoded(scope: Scope, data: bytes) -> Any:
-    return decode_value(data, scope.serializer)
+def _decoded(scope: Scope, data: bytes, atomic: bool) -> Any:
+    if atomic and data[:1] in heads.KINDS:
+        raise SerializationError("the head of a large entry would be decoded as its stand-in")
+    return atomic_calls.decode(scope, data) if atomic else decode_value(data, scope.serializer)
 
 
 # --- into the ring --------------------------------------------------------------------------------
@@ -152,6 +155,8 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         data = VALUE + data  # the stored value of an ordinary key lacks the byte for its kind
     if evict and not atomic:
         data = evictable_value(data)
+    elif evict and data[:1] == VALUE:
+        data = evictable.VALUE + data[1:]
     wall_ms = scope.clock.wall_ms()
     record = single_version(1, data, _expires_ms(found.get("expires"), found.get("ttl"), wall_ms))
     check_limits(name, record, wall_ms)

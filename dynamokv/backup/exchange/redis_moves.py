@@ -287,7 +287,7 @@ def _strings(
             server.gone += 1
             continue
         try:
-            if version.value[:1] != heads.KIND:
+            if version.value[:1] not in heads.KINDS:
                 value = atomic_calls.decode(scope, version.value)
             elif (value := LargeBucket(_bucket(store, layout)).get(key)) is None:
                 server.gone += 1

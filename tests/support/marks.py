@@ -1,0 +1,12 @@
+"""Which atomic keys the ring may evict."""
+
+from dynamokv.api.atomic.calls import ask
+from dynamokv.wire import evictable
+from dynamokv.wire.atomic import Action
+
+
+def marked_keys(kv, name):
+    """The keys of an atomic bucket that have a mark."""
+    bucket = kv.atomic(name)
+    found = {key: kv._run(ask(bucket._scope, key, None, Action.READ)) for key in bucket}
+    return {key for key, done in found.items() if done.content[:1] in evictable.KINDS}
