@@ -558,6 +558,7 @@ class BlockingStore(Handle, Generic[V]):
         name: str | None = None,
         lock_ttl: Duration = 10.0,
         max_wait: Duration | None = None,
+        evict: bool = True,
     ) -> CacheDecorator:
         """Return a decorator that caches the results of a function, method or coroutine function.
         When many callers miss at once, one of them computes for the whole ring. If the ring is
@@ -572,13 +573,14 @@ class BlockingStore(Handle, Generic[V]):
             lock_ttl: seconds after which another caller takes over from one that has crashed.
             max_wait: seconds after which a caller stops waiting for another one, and runs the
                 function itself. None waits for as long as the other computes.
+            evict: whether the ring may evict results when it needs room.
 
         Raises:
             UsageError: an option is invalid, the function cannot be cached, or it needs a ``name``.
         """
         from dynamokv.api.cached.decorator import CacheDecorator
 
-        return CacheDecorator(self, ttl, key, name, lock_ttl, max_wait)
+        return CacheDecorator(self, ttl, key, name, lock_ttl, max_wait, evict)
 
     # --- written by hand --------------------------------------------------------------------------
 

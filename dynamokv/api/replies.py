@@ -36,7 +36,7 @@ def error_of(failed: m.Failed) -> errors.DynamoKVError:
     return quorum(failed.needed, failed.got, failed.failed, failed.detail)
 
 
-def lacks_room(error: errors.DynamoKVError) -> bool:
+def lacks_room(error: Exception) -> bool:
     """Whether a write failed because a member is full. Unlike a queue, that does not pass by
     itself, so a retry is of no use."""
     return isinstance(error, errors.DiskFull) or bool(_NO_ROOM.search(str(error)))

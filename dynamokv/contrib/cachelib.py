@@ -9,6 +9,8 @@ Rules:
     - Errors of the store are raised, as by ``RedisCache``. A hidden error would log a user out.
     - A value over 1 MiB is a large entry (``api/large``). One over 32 MiB is not cached. A session
       raises instead, because Flask-Session ignores the result of ``set``.
+    - What ``set`` stores may be evicted, except for integers and sessions. If it finds no room, it
+      is not cached. What ``add`` stores may be a lock, and stays.
 """
 
 from __future__ import annotations
@@ -20,16 +22,13 @@ from math import ceil
 from typing import Any, Final
 
 import dynamokv
-from dynamokv.api.large.bucket import LargeBucket
+from dynamokv.api.large.bucket import LargeBucket, set_all, warn_uncached
 from dynamokv.contrib.boot import start, store_of
 from dynamokv.contrib.extras import extra
-from dynamokv.logs import get_logger
 
 with extra("cachelib"):
     from cachelib import BaseCache
     from cachelib.serializers import BaseSerializer, RedisSerializer
-
-log = get_logger("dynamokv.large")
 
 BUCKET: Final = "cachelib"
 
@@ -48,6 +47,8 @@ class DynamoKVCache(BaseCache):
         key_prefix: text, or a function that returns it. Caches with different prefixes share no
             keys.
         ignore_delete_many_errors: has no effect, because ``delete_many`` raises the store's error.
+        evict: whether the ring may evict what ``set`` stores, when it needs room. It never evicts
+            integers, and sessions that the cache recognises.
         settings: further settings of ``dynamokv.from_url``, if ``store`` is a URL.
 
     Attributes:
@@ -67,10 +68,15 @@ class DynamoKVCache(BaseCache):
         default_timeout: int | timedelta = 300,
         key_prefix: str | Callable[[], str] | None = None,
         ignore_delete_many_errors: bool = True,
+        *,
+        evict: bool = True,
         **settings: Any,
     ) -> None:
         super().__init__(_seconds(default_timeout))
         self.ignore_delete_many_errors = ignore_delete_many_errors
+        if type(evict) is not bool:
+            raise dynamokv.ConfigError(f"evict of a cache must be True or False, not {evict!r}")
+        self._evicts = evict
         if isinstance(store, str):
             store = store_of(store, **settings)
         elif not isinstance(store, dynamokv.BlockingStore):
@@ -111,15 +117,17 @@ class DynamoKVCache(BaseCache):
     def _load(self, data: Any) -> Any:
         return data if data is None or type(data) in (int, dict) else self.serializer.loads(data)
 
-    def _refuse_session(self, key: str, error: dynamokv.ValueTooLarge) -> None:
-        """Flask-Session's keys begin with ``session:``, unless the application has changed that."""
+    def _is_session(self, key: str, value: Any) -> bool:
+        """Flask-Session's keys begin with ``session:``, and its values have ``_permanent``, unless
+        the application has changed that."""
         prefix = self.key_prefix() if callable(self.key_prefix) else self.key_prefix
-        if f"{key}".startswith("session:") or "session" in f"{prefix}".lower():
-            raise error
+        is_named = f"{key}".startswith("session:") or "session" in f"{prefix}".lower()
+        return is_named or (isinstance(value, dict) and "_permanent" in value)
 
-    def _skip(self, key: str, error: dynamokv.ValueTooLarge) -> None:
-        self._refuse_session(key, error)
-        self._bucket.skip(_key(key), error)
+    def _bucket_for(self, key: str, value: Any) -> LargeBucket:
+        """The bucket to which ``set`` writes this entry."""
+        is_kept = not self._evicts or type(value) is int or self._is_session(key, value)
+        return self._bucket if is_kept else self._bucket.evicting
 
     def get(self, key: str) -> Any:
         """Return the value of a key, or None."""
@@ -138,46 +146,52 @@ class DynamoKVCache(BaseCache):
 
     def set(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
         """Store a value, and return True. One over 32 MiB deletes the key, and returns False; as a
-        session, it raises ``ValueTooLarge``."""
+        session, it raises ``ValueTooLarge``. An entry that may be evicted and finds no room deletes
+        the key too, and returns False."""
         seconds = self._normalize_timeout(timeout)
         if seconds < 0:
             self.delete(key)
             return True
+        bucket = self._bucket_for(key, value)
         try:
-            self._bucket.put(_key(key), self._dump(value), ttl=seconds or None)
-        except dynamokv.ValueTooLarge as error:
-            self._skip(key, error)
+            bucket.put(_key(key), self._dump(value), ttl=seconds or None)
+        except dynamokv.DynamoKVError as error:
+            if not bucket.may_skip(error) or self._is_session(key, value):
+                raise
+            bucket.skip(_key(key), error)
             return False
         return True
 
     def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
-        """Store a value if the key does not exist, and return whether it was stored."""
+        """Store a value if the key does not exist, and return whether it was stored. It is never
+        evicted."""
         seconds = self._normalize_timeout(timeout)
         if seconds < 0:
             return not self.has(key)
         try:
             return self._bucket.add(_key(key), self._dump(value), ttl=seconds or None)
         except dynamokv.ValueTooLarge as error:
-            self._refuse_session(key, error)
-            log.warning("the entry %.100r is not cached: %s", key, error)
+            if self._is_session(key, value):
+                raise
+            warn_uncached(key, error)
             return False
 
     def set_many(
         self, mapping: dict[str, Any], timeout: int | timedelta | None = None
     ) -> list[Any]:
-        """Store many values, and return the keys of those that were not too large. After an error,
-        some may be stored."""
+        """Store many values, and return the keys of those that were cached. After an error, some
+        may be stored."""
         seconds = self._normalize_timeout(timeout)
         if seconds < 0:
             return self.delete_many(*mapping)
-        items = {_key(key): self._dump(value) for key, value in mapping.items()}
-        result = self._bucket.batch_put(items, ttl=seconds or None)
-        for key in mapping if result.errors else ():
-            if isinstance(error := result.errors.get(_key(key)), dynamokv.ValueTooLarge):
-                self._skip(key, error)
-                del result.errors[_key(key)]
+        sessions = [key for key, value in mapping.items() if self._is_session(key, value)]
+        entries: dict[str | bytes, tuple[str, Any]] = {_key(it[0]): it for it in mapping.items()}
+        items = {name: self._dump(value) for name, (_, value) in entries.items()}
+        kept = {name: items.pop(name) for name in set(map(_key, sessions))}
+        result = set_all(items, lambda name: self._bucket_for(*entries[name]), seconds or None)
+        self._bucket.batch_put(kept, ttl=seconds or None).raise_for_errors()
         result.raise_for_errors()
-        return [key for key in mapping if _key(key) in result]
+        return [key for key in mapping if _key(key) in result or _key(key) in kept]
 
     def delete(self, key: str) -> bool:
         """Delete a key, and return whether it existed."""

@@ -20,7 +20,8 @@ with extra("flask-caching"):
 class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
     """``CACHE_TYPE = "dynamokv.contrib.flask_caching.DynamoKVCache"``. The setting
     ``CACHE_DYNAMOKV_URL`` names the ring, and ``CACHE_OPTIONS`` may hold further settings of
-    ``dynamokv.from_url``, or an open ``store`` instead of the URL."""
+    ``dynamokv.from_url``, or an open ``store`` instead of the URL. ``CACHE_DYNAMOKV_EVICT = False``
+    keeps the ring from evicting entries."""
 
     @classmethod
     def factory(
@@ -28,6 +29,7 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
     ) -> Self:
         """Return the cache of an application. Raises ``ConfigError`` if no setting names a ring."""
         options = {"key_prefix": config.get("CACHE_KEY_PREFIX"), **kwargs}
+        options.setdefault("evict", config.get("CACHE_DYNAMOKV_EVICT", True))
         if not args and options.setdefault("store", config.get("CACHE_DYNAMOKV_URL")) is None:
             raise dynamokv.ConfigError(
                 "the cache has no ring: set CACHE_DYNAMOKV_URL, for example to dynamokv://host:7401"

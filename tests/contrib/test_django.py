@@ -100,7 +100,7 @@ def test_a_url_or_options_name_the_member_of_a_directory(tmp_path):
         ("host:1", {"SERIALIZER": "missing.Serializer"}, "SERIALIZER cannot be loaded"),
         ("host:1", {"SERIALIZER": lambda options: None}, "takes no arguments"),
         ("host:1", {"request_timeuot": 1}, "unknown option request_timeuot; did you mean request"),
-        ("host:1", {"MAX_ENTRIES": 9}, "unknown option MAX_ENTRIES; remove it: nothing is evicted"),
+        ("host:1", {"MAX_ENTRIES": 9}, "unknown option MAX_ENTRIES; remove it: the members' '"),
         ("host:1", {"request_timeout": "soon"}, "request_timeout must be"),
         ("host:1", {"timeout": "soon"}, "timeout must be"),
         ("host:1", {"timeout": -1}, "timeout must be"),

@@ -93,6 +93,7 @@ class CacheDecorator:
         name: str | None,
         lock_ttl: Duration,
         max_wait: Duration | None,
+        evict: bool,
     ) -> None:
         if callable(ttl):
             raise UsageError("cached needs parentheses: write @kv.cached(ttl=60)")
@@ -101,9 +102,8 @@ class CacheDecorator:
         if name is not None and not (isinstance(name, str) and name):
             raise UsageError(f"name must be text that is not empty, not {name!r}")
         self._store = store
-        self._scope = store._scope.atomic(BUCKET, ttl, None)._replace(
-            serializer=store._scope.serializer  # with the bucket's type
-        )
+        scope = store._scope.atomic(BUCKET, ttl, None).evicting(evict)
+        self._scope = scope._replace(serializer=store._scope.serializer)  # with the bucket's type
         self._key = key
         self._name = name
         self._claim_ttl_ms = milliseconds("lock_ttl", lock_ttl)

@@ -12,6 +12,8 @@ Rules:
     - A ring that sheds load, or has answered this call before, is asked again after a failure. The
       stampede may be the cause, and every caller that gave up would compute. A full ring is not.
     - A result over 1 MiB is a large entry. One that is too large for that is only returned.
+    - Only a result may be evicted, which is as if it had expired. A claim is an integer, and an
+      invalidation is a delete. So nothing that keeps a stale result away can be evicted.
 """
 
 from __future__ import annotations
@@ -215,7 +217,7 @@ class Lookup:
         if len(data) > limits.VALUE_BYTES_MAX:
             storing = self._store_large(self._claim, data)
         else:
-            storing = self._claim.fulfil(VALUE + data)
+            storing = self._claim.fulfil((evictable.VALUE if self._scope.evict else VALUE) + data)
         return storing if self._breaker.admits(self._session) else None
 
     def _store_large(self, claim: Claim, data: bytes) -> Call[None]:

@@ -9,9 +9,10 @@ Its reads return whole values, except for ``read``, ``wait``, ``watch``, ``items
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
-from functools import partial
-from typing import Any
+import time
+from collections.abc import Callable, Iterable
+from functools import cached_property, partial
+from typing import Any, Final
 
 from dynamokv.api.atomic import calls
 from dynamokv.api.atomic.batches import batch_get
@@ -21,13 +22,19 @@ from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.large.calls import LargeEntries, log
 from dynamokv.api.large.heads import KINDS, NONE, head_in
 from dynamokv.api.receipts import BatchResult
+from dynamokv.api.replies import lacks_room
 from dynamokv.api.values import CBOR, encode_value
 from dynamokv.durations import Duration
 from dynamokv.errors import DynamoKVError, ValueTooLarge
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import ANY_VERSION, Action
 
+WARNING_SECONDS: Final = 30.0
+"""The least time between two warnings that the ring has no room. A full ring refuses every set."""
+
 _HEAD: Any = object()
+
+_next_warning = -math.inf
 
 
 class LargeBucket(AtomicBucket[Any]):
@@ -50,6 +57,12 @@ class LargeBucket(AtomicBucket[Any]):
         self._large = LargeEntries(self._session, self._scope)
         self._stand_in = stand_in if self._scope.serializer is CBOR else None
         self._is_lasting = is_lasting
+
+    @cached_property
+    def evicting(self) -> LargeBucket:
+        """The same keys, for writes that the ring may evict."""
+        bucket = AtomicBucket[Any](self._run, self._scope.evicting(True), self._session)
+        return LargeBucket(bucket, self._stand_in)
 
     def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         scope = self._scope
@@ -162,9 +175,14 @@ class LargeBucket(AtomicBucket[Any]):
         """Delete the parts that this key no longer uses. Default: those of all keys."""
         self._run(self._large.sweep(key))
 
-    def skip(self, key: Key, error: ValueTooLarge) -> None:
-        """Do without a cache entry that is too large. The older value goes, because it is stale."""
-        log.warning("the entry %.100r is not cached: %s", key, error)
+    def may_skip(self, error: Exception) -> bool:
+        """Whether a cache does without an entry whose write has failed so: it is too large, or it
+        might have been evicted anyway and has found no room."""
+        return isinstance(error, ValueTooLarge) or (self._scope.evict and lacks_room(error))
+
+    def skip(self, key: Key, error: DynamoKVError) -> None:
+        """Do without such an entry. The older value goes, because it is stale."""
+        warn_uncached(key, error)
         self.delete(key)
 
     def _content(self, key: Key, timeout: Duration | None) -> Call[bytes]:
@@ -202,6 +220,37 @@ class LargeBucket(AtomicBucket[Any]):
     def _sweep_seen(self, keys: Iterable[Key]) -> None:
         if self._large.seen:
             self._run(self._large.sweep_seen(keys))
+
+
+def set_all(
+    items: dict[Key, Any], bucket_for: Callable[[Key], LargeBucket], ttl: Duration | None
+) -> BatchResult[int]:
+    """Write cache entries, each by its bucket. One that is skipped is neither among the results nor
+    among the errors."""
+    batches: dict[LargeBucket, dict[Key, Any]] = {}
+    for key, value in items.items():
+        batches.setdefault(bucket_for(key), {})[key] = value
+    result: BatchResult[int] = BatchResult()
+    for bucket, batch in batches.items():
+        written = bucket.batch_put(batch, ttl=ttl)
+        result.update(written)
+        result.errors |= written.errors
+        skipped = [key for key, error in written.errors.items() if bucket.may_skip(error)]
+        for key in skipped:
+            warn_uncached(key, result.errors.pop(key))
+        if skipped:
+            result.errors |= bucket.batch_delete(skipped).errors
+    return result
+
+
+def warn_uncached(key: Key, error: Exception) -> None:
+    """Log an error of ``may_skip``."""
+    global _next_warning
+    if isinstance(error, ValueTooLarge):
+        log.warning("the entry %.100r is not cached: %s", key, error)
+    elif (now := time.monotonic()) >= _next_warning:
+        _next_warning = now + WARNING_SECONDS
+        log.warning("entries are not cached, because the ring has no room: %s", error)
 
 
 def _decode(scope: Scope, content: bytes) -> Any:

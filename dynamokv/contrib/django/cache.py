@@ -15,8 +15,11 @@ Rules:
       way. Sessions have rules of their own, in ``sessions.py``.
     - A value over 1 MiB is a large entry (``api/large``), under ``OPTIONS["LARGE_ENTRIES"]``. That
       is not the default, because earlier versions take no stored value for a miss.
-    - A value that is too large is not cached, and deletes the older one, which would be stale. Only
-      a session raises.
+    - What ``set`` and ``get_or_set`` store may be evicted, unless ``OPTIONS["EVICT"]`` is false.
+      Never so an integer, which may be a counter, a session that has no other copy, or what ``add``
+      stores, which may be a lock.
+    - A value that is too large, or that may be evicted and finds no room, is not cached. It deletes
+      the older one, which would be stale. Only a session raises.
 """
 
 from __future__ import annotations
@@ -42,7 +45,8 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key
 from dynamokv.api.host import HostNode
 from dynamokv.api.large import heads
-from dynamokv.api.large.bucket import LargeBucket
+from dynamokv.api.large.bucket import LargeBucket, set_all, warn_uncached
+from dynamokv.api.receipts import BatchResult
 from dynamokv.api.values import CBOR
 from dynamokv.config.parsing import flag
 from dynamokv.contrib.django import mistakes, patterns, process, sessions
@@ -74,7 +78,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     Args:
         location: a URL as for ``dynamokv.from_url``, or addresses of members, as a list or as text.
             Default: ``DYNAMOKV_NODES``.
-        params: the other settings of the cache. Its ``OPTIONS`` are ``SERIALIZER``,
+        params: the other settings of the cache. Its ``OPTIONS`` are ``SERIALIZER``, ``EVICT``,
             ``IGNORE_EXCEPTIONS``, ``LARGE_ENTRIES``, ``LIVE_IN_TESTS``, and the settings of
             ``dynamokv.connect`` or, with ``shared``, of ``dynamokv.join``. Instead of those and a
             location, ``store`` names an open handle.
@@ -90,6 +94,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         serializers = [options.pop(name, None) for name in ("SERIALIZER", "serializer")]
         self._encoding = _Encoding(serializers[0] or serializers[1])
         self._ignores_errors = _pop_flag(options, "IGNORE_EXCEPTIONS")
+        self._evicts = _pop_flag(options, "EVICT", default=True)
         self._stand_in = heads.NONE if _pop_flag(options, "LARGE_ENTRIES") else None
         live_in_tests = _pop_flag(options, "LIVE_IN_TESTS")
         self._source = source_of(location, options, live_in_tests=live_in_tests)
@@ -111,6 +116,11 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         if self._opened is None or self._opened[0] is not store:
             self._opened = store, _bucket_of(store, self.key_prefix, self._stand_in)
         return self._opened[1]
+
+    def _bucket_for(self, key: str, value: Any) -> LargeBucket:
+        """The bucket to which ``set`` writes this entry."""
+        is_kept = type(value) is int or (sessions.is_session(key) and not sessions.is_copy(key))
+        return self._bucket.evicting if self._evicts and not is_kept else self._bucket
 
     def _ignores_all(self) -> bool:
         return self._ignores_errors or process.migrates()
@@ -155,7 +165,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def add(
         self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool | None:
-        """Write a value if the key does not exist. Returns whether the value was written."""
+        """Write a value that is never evicted, if the key does not exist. Returns whether the value
+        was written."""
         name, data = self._key(key, version), self._dump(value)
         ttl = self.get_backend_timeout(timeout)
         with self._ignoring(key):
@@ -181,19 +192,41 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     ) -> None:
         """Write a value."""
         name, data = self._key(key, version), self._dump(value)
+        ttl = self.get_backend_timeout(timeout)
         with self._ignoring(key):
-            self._put(key, name, data, self.get_backend_timeout(timeout))
+            bucket = self._bucket_for(key, value)
+            try:
+                bucket.delete(name) if ttl == 0 else bucket.put(name, data, ttl=ttl)
+            except DynamoKVError as error:
+                if not bucket.may_skip(error):
+                    raise
+                self._skip(key, name, error)
 
-    def _put(self, key: str, name: str, data: Any, ttl: float | None) -> None:
-        if ttl == 0:
-            self._bucket.delete(name)
-            return
-        try:
-            self._bucket.put(name, data, ttl=ttl)
-        except ValueTooLarge as error:
-            self._skip(key, name, error)
+    def get_or_set(
+        self, key: str, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> Any:
+        """The value of a key. A missing key gets ``default``, or its result if it is callable."""
+        value = self.get(key, _MISSING, version)
+        if value is not _MISSING:
+            return value
+        return self._fill(key, default() if callable(default) else default, timeout, version)
 
-    def _skip(self, key: str, name: Key, error: ValueTooLarge) -> None:
+    def _fill(self, key: str, value: Any, timeout: Any, version: int | None) -> Any:
+        """``add``, for a value that may be evicted. Returns what the key holds then."""
+        name, data = self._key(key, version), self._dump(value)
+        ttl = self.get_backend_timeout(timeout)
+        with self._ignoring(key):
+            bucket = self._bucket_for(key, value)
+            try:
+                if ttl == 0 or not bucket.add(name, data, ttl=ttl):
+                    data = bucket.get(name, data)
+            except DynamoKVError as error:
+                if not bucket.may_skip(error) or sessions.is_session(key):
+                    raise
+                warn_uncached(name, error)
+        return self._encoding.load(data)
+
+    def _skip(self, key: str, name: Key, error: DynamoKVError) -> None:
         if not sessions.is_session(key):
             self._bucket.skip(name, error)
             return
@@ -271,18 +304,18 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def set_many(
         self, data: Mapping[str, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[str]:
-        """Write many values. Returns the keys that were too large, or whose errors were ignored."""
+        """Write many values. Returns the keys that were skipped, or whose errors were ignored."""
         names: dict[Key, str] = {self._key(key, version): key for key in data}
         items = {name: self._encoding.dump(data[key]) for name, key in names.items()}
         ttl, failed = self.get_backend_timeout(timeout), list(data)
         with self._ignoring():
-            bucket = self._bucket
-            result = bucket.batch_delete(items) if ttl == 0 else bucket.batch_put(items, ttl=ttl)
-            failed = [names[name] for name in result.errors]
-            for name, error in list(result.errors.items()):
-                if isinstance(error, ValueTooLarge):
-                    bucket.skip(name, error)
-                    del result.errors[name]
+            if ttl == 0:
+                result: BatchResult[Any] = self._bucket.batch_delete(items)
+            else:
+                result = set_all(
+                    items, lambda it: self._bucket_for(names[it], data[names[it]]), ttl
+                )
+            failed = [key for name, key in names.items() if name not in result]
             result.raise_for_errors()
         return failed
 
@@ -385,6 +418,16 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         """Async version of ``incr``."""
         return await sync_to_async(self.incr)(key, delta, version)
 
+    async def aget_or_set(
+        self, key: str, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> Any:
+        """Async version of ``get_or_set``."""
+        value = await self.aget(key, _MISSING, version)
+        if value is not _MISSING:
+            return value
+        value = default() if callable(default) else default
+        return await sync_to_async(self._fill)(key, value, timeout, version)
+
     async def aget_many(self, keys: Iterable[str], version: int | None = None) -> dict[str, Any]:
         """Async version of ``get_many``."""
         return await sync_to_async(self.get_many)(keys, version)
@@ -448,9 +491,9 @@ def _bucket_of(store: BlockingStore, key_prefix: str, stand_in: bytes | None = N
     return LargeBucket(AtomicBucket(store._run, scope, store._session), stand_in)
 
 
-def _pop_flag(options: dict[str, Any], name: str) -> bool:
+def _pop_flag(options: dict[str, Any], name: str, *, default: bool = False) -> bool:
     try:
-        return flag(options.pop(name, False))
+        return flag(options.pop(name, default))
     except ValueError as error:
         raise_interrupt(error)
         raise ConfigError(f"OPTIONS of a cache: {name} {error}") from None

@@ -19,15 +19,21 @@ from dynamokv.logs import get_logger
 log = get_logger("dynamokv.django")
 
 OF_DJANGO: Final = ("BACKEND", "LOCATION", "TIMEOUT", "KEY_PREFIX", "KEY_FUNCTION", "VERSION")
-OF_THE_BACKEND: Final = ("IGNORE_EXCEPTIONS", "LARGE_ENTRIES", "LIVE_IN_TESTS", "SERIALIZER")
+OF_THE_BACKEND: Final = (
+    "EVICT",
+    "IGNORE_EXCEPTIONS",
+    "LARGE_ENTRIES",
+    "LIVE_IN_TESTS",
+    "SERIALIZER",
+)
 OF_THE_RING: Final = frozenset(
     {"store", "config", "timeout"}
     | {field.name for kind in (ClientConfig, NodeConfig) for field in fields(kind)}
 )
 
 REPLACEMENTS: Final = {
-    "MAX_ENTRIES": "nothing is evicted, and entries stay until their TIMEOUT",
-    "CULL_FREQUENCY": "nothing is evicted, and entries stay until their TIMEOUT",
+    "MAX_ENTRIES": "the members' 'memory_bytes_max' or 'data_bytes_max' bounds the cache",
+    "CULL_FREQUENCY": "a member near its bound evicts as many entries as it has to",
     "PASSWORD": "a ring is protected by 'secret_file'",
     "SOCKET_TIMEOUT": "'request_timeout' limits a call",
     "SOCKET_CONNECT_TIMEOUT": "'timeout' limits the wait for the ring",
