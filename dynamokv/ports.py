@@ -227,7 +227,8 @@ class StorageEngine(Protocol):
         """Delete all rows with start <= key < end. On return, the deletion is on the disk. It is
         not atomic, because there may be many rows: after a crash or an error some may be deleted,
         and the caller repeats the call. Earlier scans still return the rows. Raises as ``apply``
-        does."""
+        does. The node drops the partitions that it has given away, and deletes what is left of
+        them by ``apply``."""
         ...
 
     def flush(self) -> None:

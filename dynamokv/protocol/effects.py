@@ -408,6 +408,14 @@ class LossAcknowledged(NamedTuple):
     need not report it again."""
 
 
+class DropRange(NamedTuple):
+    """Delete the rows with start <= key < end in one operation of the store, before any write that
+    is staged later. Until that has ended, the range ``is_changing``. Some rows may be left."""
+
+    start: bytes
+    end: bytes
+
+
 class ReadBlock(NamedTuple):
     """Encode the first visible rows with start <= key < end as a block, for this request."""
 
@@ -459,6 +467,7 @@ Effect: TypeAlias = (
     | Report
     | LiftQuarantine
     | LossAcknowledged
+    | DropRange
     | ReadBlock
     | BuildTable
     | InstallTable

@@ -15,6 +15,8 @@ Rules:
       the engine refused it.
     - Only one job runs at a time. A batch that needs no fsync is applied directly, if no job is
       running and the engine is not congested.
+    - A task, such as the drop of a range, runs before the next batch. So a drop deletes no row that
+      was staged after it.
     - If the engine raises anything, the write has failed, but the node keeps running.
     - The change listener gets the changes of a batch when it was applied, before any effect is
       released. It never gets the changes of a refused batch.
@@ -26,6 +28,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import chain
 from operator import itemgetter
@@ -113,6 +116,7 @@ class CommitQueue:
         self.stream_jobs = StreamJobs(self, engine.streams) if type(engine) is LSMEngine else None
         self.can_stream = self.stream_jobs is not None
         self._ingesting: Sequence[Range] = ()
+        self._dropping: list[Range] = []
         self._tasks: list[Job] = []
         self._at_rest: list[Callable[[], object]] = []
         self._busy = False
@@ -175,7 +179,8 @@ class CommitQueue:
 
     def is_changing(self, start: bytes, end: bytes) -> bool:
         """Whether a write of a row in this range is queued or under way."""
-        if any(start < following and first < end for first, following in self._ingesting):
+        ranges = chain(self._ingesting, self._dropping)
+        if any(start < following and first < end for first, following in ranges):
             return True
         return any(start <= key < end for key in self._newest)
 
@@ -244,6 +249,27 @@ class CommitQueue:
         """Tell the engine that its reported data loss is handled, so that it stops reporting it."""
         if isinstance(self.engine, ReportsLoss):
             self.add_task(self.engine.taken_in)
+
+    def drop_range(self, start: bytes, end: bytes) -> None:
+        """Delete the rows of a range, after the earlier batches are on the disk. The change
+        listener loses track of them. A failure is no failed write: the core deletes the rest."""
+
+        def drop() -> None:
+            self.engine.flush()
+            with suppress(NotImplementedError):
+                getattr(self.engine, "drop", lambda *_: None)(start, end)
+
+        def finish(error: str) -> None:
+            if error:
+                log.warning("cannot drop a key range, so its rows go one by one: %s", error)
+            self._dropping.remove((start, end))
+            if self.change_listener is not None:
+                self.change_listener.lost_track(start)
+            self._committed([], "")
+
+        self._dropping.append((start, end))
+        self._tasks.append((partial(_failure, drop), finish))
+        self._run_task()
 
     def run_aside(self, work: Callable[[], None], result: Callable[[str], After]) -> None:
         """Run blocking work beside the writes. Then release ``result`` of its error text."""
@@ -314,7 +340,7 @@ class CommitQueue:
         self._busy = False
         self._newest.clear()
         if not batch:
-            # To lift a quarantine deletes rows.
+            # A task may have deleted rows.
             self._stored.clear()
         self._newest.update(self._rows)
         released = self._done(batch, error)
@@ -322,8 +348,8 @@ class CommitQueue:
         actions, self._at_rest = self._at_rest, []
         for action in actions:
             action()
-        self.release(released)
         self._run_task()
+        self.release(released)
         self.commit()
         if self._flush_wanted:
             self.flush_soon()

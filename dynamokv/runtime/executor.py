@@ -92,6 +92,10 @@ class Writes(Protocol):
         """Tell the engine that its reported data loss is handled."""
         ...
 
+    def drop_range(self, start: bytes, end: bytes) -> None:
+        """Delete the rows of a range."""
+        ...
+
 
 class Listener(Protocol):
     """The owner of the executor, which gets the replies and the progress of the join."""
@@ -184,6 +188,7 @@ class Executor:
                 e.Write: committer.write,
                 e.LiftQuarantine: lambda effect: committer.lift_quarantine(effect.lost),
                 e.LossAcknowledged: lambda _: committer.acknowledge_loss(),
+                e.DropRange: lambda effect: committer.drop_range(*effect),
             }
             if committer.stream_jobs is not None:
                 self._handlers |= committer.stream_jobs.handlers

@@ -86,7 +86,7 @@ class MemoryEngine:
 
     def drop(self, start: bytes, end: bytes) -> None:
         """Delete all rows with start <= key < end."""
-        self.apply([(key, None) for key in self.rows if start <= key < end], sync=False)
+        self.apply([(key, None) for key, _ in self.scan(start, end)], sync=True)
 
     def flush(self) -> None:
         """No effect: there is no disk to sync to."""

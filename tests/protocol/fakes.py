@@ -19,16 +19,22 @@ class Disk(MemoryDisk):
         damaged: their keys, but for those that were written since. A scan that reaches one of them
             raises an error, after the rows before it.
         quarantines: it says which they are.
+        drops: it can drop a range.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self.damaged: set[bytes] = set()
-        self.quarantines = True
+        self.quarantines = self.drops = True
 
     def apply(self, batch: Sequence[Row], *, sync: bool) -> None:
         super().apply(batch, sync=sync)
         self.damaged -= {key for key, _ in batch}
+
+    def drop(self, start: bytes, end: bytes) -> None:
+        if not self.drops:
+            raise NotImplementedError
+        super().drop(start, end)
 
     def get(self, key: bytes) -> bytes | None:
         if key in self.damaged:

@@ -139,6 +139,8 @@ class Bench:
         for effect in effects:
             if type(effect) is e.Write:
                 self.store.write(effect)
+            elif type(effect) is e.DropRange:
+                self.store.drop_range(*effect)
             elif type(effect) is e.Requeue:
                 done += self.step(effect.event)
         self.last = done

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -285,3 +286,39 @@ def test_an_engine_that_reports_no_loss_needs_no_acknowledgement() -> None:
     assert queue.idle
     assert issubclass(LSMEngine, ReportsLoss)
     assert not issubclass(MemoryEngine, ReportsLoss)
+
+
+def test_a_drop_deletes_the_rows_before_it_and_none_that_is_staged_later() -> None:
+    queue, later = Queue(), KEY + b"2"
+    queue.put(b"1")
+    queue.drop_range(b"", b"\xff")
+    queue.write(Write([(later, b"2")]))
+    queue.release = lambda _: queue.commit()
+    while queue.jobs:
+        assert queue.is_changing(b"\x00\x00\x01", b"\x00\x00\x02")
+        queue.finish()
+    assert queue.rows() == [(later, b"2")]
+    assert not queue.is_changing(b"", b"\xff")
+
+
+def test_a_drop_follows_a_flush_and_the_listener_loses_track_of_its_range() -> None:
+    """A crash must not keep the drop, and lose the earlier write that allowed it."""
+    calls = Mock()
+    queue = ImmediateQueue(calls.engine, Durability.OS)
+    queue.change_listener = calls.listener
+    queue.drop_range(b"a", b"b")
+    assert calls.mock_calls == [
+        call.engine.flush(),
+        call.engine.drop(b"a", b"b"),
+        call.listener.lost_track(b"a"),
+    ]
+
+
+@pytest.mark.parametrize("error", [None, NotImplementedError, DiskFull("no room")])
+def test_a_drop_that_is_missing_or_fails_is_no_failed_write(error: Exception | None) -> None:
+    engine = Mock(["get", "flush", "drop"] if error else ["get", "flush"])
+    if error:
+        engine.drop.side_effect = error
+    queue = ImmediateQueue(engine, Durability.OS)
+    queue.drop_range(b"a", b"b")
+    assert (queue.failures, queue.idle, queue.is_changing(b"a", b"b")) == (0, True, False)

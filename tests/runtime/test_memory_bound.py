@@ -166,3 +166,24 @@ def test_a_bound_on_files_needs_a_directory_and_the_built_in_engine(tmp_path):
 def test_the_bound_is_refused_with_a_data_directory(tmp_path, shared):
     with pytest.raises(dynamokv.ConfigError, match="memory_bytes_max is for a member without"):
         dynamokv.join(memory_bytes_max=MiB, data_dir=tmp_path, shared=shared)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("where", ["memory", "disk"])
+def test_a_full_member_drops_the_partitions_that_it_gives_away(tmp_path, monkeypatch, where):
+    settings, engine = {
+        "memory": ({"memory_bytes_max": "6MiB"}, BoundedMemoryEngine),
+        "disk": ({"data_bytes_max": "8MiB", "data_dir": tmp_path / "first"}, LSMEngine),
+    }[where]
+    drops, drop = [], engine.drop
+    monkeypatch.setattr(engine, "drop", lambda *given: drops.append(drop(*given)))
+    ring = {"n": 1, "partitions": 16, "durability": "os", "request_timeout": 60}
+    with dynamokv.join(**ring, **settings) as first:
+        written = fill(first)
+        before = first.metrics()["storage_used"]
+        directory = {"data_dir": tmp_path / "second"} if where == "disk" else {}
+        with dynamokv.join(seeds=[first.address], **ring, **directory) as second:
+            until(lambda: first.metrics()["storage_used"] < 0.8 * before, "space has returned")
+            until(lambda: not first.status()["memory_full"], "it has room again")
+            assert drops
+            assert [key for key in written if second[key] != VALUE] == []

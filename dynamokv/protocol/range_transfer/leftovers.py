@@ -14,9 +14,12 @@ Rules:
       crash, this node could otherwise be an owner without its rows.
     - A partition is empty when the disk has deleted its rows, and no write of it is under way. The
       disk may still refuse a deletion, also that of a row which it has not even stored yet.
+    - A partition is dropped as one range. That frees its space without a deletion marker for each
+      row, for which a full member has no room. Rows that are left, because the drop failed or the
+      engine has none, are deleted one by one.
     - Deletions count against the background rate, because a move leaves as many rows as it copies.
     - The horizon goes first. Without the rows, it would refuse the same rows as deleted when they
-      come back.
+      come back. A drop is in no batch, so it waits until the store has deleted the horizon.
     - A node that takes a partition again has a new actor id. It may have forgotten writes of its
       own, and under the old id its next write would cover them.
 """
@@ -30,12 +33,15 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
-from dynamokv.protocol.effects import Effect, Write
+from dynamokv.protocol.effects import NO_ROWS, DropRange, Effect, Write
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import keys as row_keys
 
 COPY_VERSION: Final = 1
 _COPY: Final = Struct(">BQ")
+
+DROP_ROWS: Final = limits.COLLECT_STEP_ROWS
+"""What a drop costs of the background rate, in rows. Writes wait for its syncs."""
 
 
 class Leftovers:
@@ -49,6 +55,7 @@ class Leftovers:
         self.state = state
         self.partitions: dict[int, None] = {}
         self._left: set[int] = set()
+        self._dropped: set[int] = set()
         self._cursor = b""
 
     def load(self) -> None:
@@ -85,12 +92,13 @@ class Leftovers:
         if state.stored_epoch < state.epoch:
             return []
         rows: list[Row] = []
+        deletions: list[Effect] = []
         # Deletions are applied after this step, so each partition is read once in it.
         for partition in sorted(self.partitions, key=lambda partition: partition not in began):
-            if left <= 0:
+            if left <= 0 or state.reader.is_changing(*row_keys.partition_range(partition)):
                 break
             try:
-                page = self._page(partition, left)
+                page = self._page(partition, left if partition in self._dropped else 1)
             except StorageError:
                 # Try again after the others. Its quarantine is lifted (``own_rows.py``).
                 state.counters["damaged_reads"] += 1
@@ -98,18 +106,13 @@ class Leftovers:
                 left -= limits.TREE_BEGIN_ROWS
                 continue
             state.horizons.doubt(partition)
-            rows += [(key, None) for key in page]
-            left -= len(page) + limits.TREE_BEGIN_ROWS
-            if partition in self._left:
-                # The store has passed over an unknown number of deleted rows.
-                left = 0
             if page:
-                self._left.add(partition)
-                state.load.background_rate.spend(state.clock.monotonic(), 0, len(page))
-                continue
-            if state.reader.is_changing(*row_keys.partition_range(partition)):
+                deletions = self._delete(partition, page)
                 break
+            # In a partition that was here, the store has passed over many deleted rows.
+            left = 0 if partition in self._left else left - limits.TREE_BEGIN_ROWS
             del self.partitions[partition]
+            self._dropped.discard(partition)
             if partition in began:
                 if partition in self._left:
                     state.take_new_actor(regained=True)
@@ -123,7 +126,20 @@ class Leftovers:
             self._left.add(partition)
             number = _COPY.pack(COPY_VERSION, began.get(partition, 0))
             rows.append((row_keys.copy_row(partition), number))
-        return [Write(self.state.reader.stage(rows))] if rows else []
+        return [Write(state.reader.stage(rows)), *deletions] if rows else deletions
+
+    def _delete(self, partition: int, page: list[bytes]) -> list[Effect]:
+        """Drop a partition, or delete these rows that its drop has left."""
+        state, now = self.state, self.state.clock.monotonic()
+        self._left.add(partition)
+        if partition in self._dropped:
+            state.load.background_rate.spend(now, 0, len(page))
+            return [Write(state.reader.stage((key, None) for key in page))]
+        if partition in state.horizons.doubtful:
+            return [Write(NO_ROWS)]  # Each write repeats a refused deletion of the horizon.
+        self._dropped.add(partition)
+        state.load.background_rate.spend(now, 0, DROP_ROWS)
+        return [DropRange(*row_keys.partition_range(partition))]
 
     def _page(self, partition: int, count: int) -> list[bytes]:
         """The next keys to delete; none only if the whole partition is empty."""

@@ -10,10 +10,11 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Write
 from dynamokv.ring.record import RingRecord
 from dynamokv.testing.simulation.cluster import Cluster
+from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.wire import keys as row_keys
 from tests.protocol.fakes import Store
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
-from tests.protocol.single_node import ACTOR, ELSE, NOW, record
+from tests.protocol.single_node import ACTOR, ELSE, NOW, of, record
 from tests.ring.records import ring_record, with_all_voters
 from tests.testing.simulation.clusters import put
 
@@ -120,10 +121,15 @@ def test_nothing_is_deleted_before_the_topology_is_on_the_disk() -> None:
     assert left(copying) == []
 
 
-def test_a_refused_deletion_is_repeated_before_the_copy_begins() -> None:
+@pytest.mark.parametrize("drops", [True, False])
+def test_a_refused_deletion_is_repeated_before_the_copy_begins(*, drops: bool) -> None:
     """The rows counted as deleted while the disk had not answered yet."""
     copying = Copying(store=with_leftovers())
+    copying.store.disk.drops = drops
     copying.after(0.02)
+    if not drops:
+        copying.durable()
+        copying.after(0.02)
     copying.store.begin()
     for _ in range(5):
         copying.after(0.02)
@@ -199,13 +205,35 @@ def test_copies_whose_notes_cannot_be_read_begin_anew() -> None:
     assert left(again) == []
 
 
-def test_many_rows_are_deleted_in_steps() -> None:
+def test_a_partition_goes_in_one_drop_without_a_write_for_each_row() -> None:
     store = Store()
+    keys = [row_keys.row_key(PARTITION, b"%05d" % number) for number in range(2000)]
+    neighbours = [row_keys.row_key(PARTITION + side, b"kept") for side in (-1, 1)]
+    store.rows.update(dict.fromkeys(keys + neighbours, OLD))
+    former = moving_ring().owners[PARTITION][2]
+    effects = Copying(after_the_move(), node_id=former, store=store).settle()
+    assert set(of(e.DropRange, effects)) == {row_keys.partition_range(PARTITION)}
+    assert not {key for write in of(Write, effects) for key, _ in write.rows} & set(keys)
+    assert [key for key in keys + neighbours if key in store.rows] == neighbours
+
+
+def test_a_drop_waits_until_the_store_has_deleted_the_horizon() -> None:
+    copying = Copying(store=with_leftovers())
+    copying.state.horizons.adopted[PARTITION] = NOW
+    for _ in range(5):
+        assert not of(e.DropRange, copying.after(0.02))
+        copying.durable(failing="DiskFull")
+    assert of(e.DropRange, copying.settle())
+    assert left(copying) == []
+
+
+def test_without_a_drop_many_rows_are_deleted_in_steps() -> None:
+    store = Store()
+    store.disk.drops = False
     keys = [row_keys.row_key(PARTITION, b"%05d" % number) for number in range(2000)]
     store.rows.update(dict.fromkeys(keys, OLD))
     copying = Copying(store=store)
-    copying.after(0.02)
-    copying.durable()
+    copying.settle(0.04)
     assert 0 < len([key for key in keys if key in store.rows]) < 2000
     copying.settle(2.0)
     assert not any(key in store.rows for key in keys)
@@ -221,10 +249,11 @@ def test_a_member_without_moves_deletes_nothing() -> None:
 # --- The rows of a partition that a member does not own any more are deleted once.
 
 
-def test_a_step_deletes_each_row_once() -> None:
+def test_a_step_deletes_each_row_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """One batch deleted the same rows again and again, up to its limit."""
     cluster, deleted = Cluster(memory=True), list[bytes]()
     first = cluster.ring(1, n=1)[0]
+    monkeypatch.setattr(MemoryDisk, "drop", lambda *_: None)
     for number in range(20):
         put(cluster, first, f"k{number}", "value")
 

@@ -85,10 +85,11 @@ def leftovers(pages: int, partition: int) -> Store:
 
 def test_leftovers_are_deleted_at_the_background_rate_and_hold_up_no_copy() -> None:
     store = leftovers(4, PARTITION - 1)
+    store.disk.drops = False
     keys = set(store.rows)
     a_page = limits.COLLECT_STEP_ROWS * limits.BACKGROUND_ROW_BYTES
     copying = Copying(store=store, background_bytes_per_second=a_page)
-    copying.settle(0.5)
+    copying.settle(1.5)
     assert 0 < len(keys - store.rows.keys()) <= limits.COLLECT_STEP_ROWS
     assert copying.state.holds(PARTITION)
 
@@ -107,8 +108,10 @@ def test_leftovers_do_not_starve_the_tree_builder() -> None:
 
 def test_deleting_goes_on_behind_the_last_page_and_then_looks_at_all() -> None:
     store = leftovers(3, PARTITION)
+    store.disk.drops = False
     keys = sorted(store.rows)
     copying = Copying(store=store, background_bytes_per_second=10**9)
+    copying.settle(0.02)
     copying.after(0.02)
     copying.durable(failing="DiskFull")
     copying.settle(0.02)

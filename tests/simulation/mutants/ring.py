@@ -214,12 +214,12 @@ MOVES: Final = (
     Mutant(
         "a copy begins with leftovers",
         "a copy begins with nothing",
-        (Edit(Leftovers.delete_some, "rows += [(key, None) for key in page]", "page = []"),),
+        (Edit(Leftovers.delete_some, "if page:", "if False:"),),
     ),
     Mutant(
         "a copy begins while leftovers are written",
         "a partition is empty only when no write of it is under way",
-        (Edit(Leftovers.delete_some, "if state.reader.is_changing(", "if False and max("),),
+        (Edit(Leftovers.delete_some, "or state.reader.is_changing(", "or False and max("),),
         trial=shown_by(
             test_leftovers.test_a_copy_waits_for_a_leftover_that_is_still_on_its_way_to_the_disk
         ),
@@ -304,6 +304,12 @@ MOVES: Final = (
         "a horizon goes with its copy",
         (Edit(Leftovers.delete_some, "state.horizons.doubt(partition)", "pass"),),
         trial=shown_by(test_leftovers.test_the_horizon_goes_before_the_rows),
+    ),
+    Mutant(
+        "a drop overtakes the deletion of its horizon",
+        "a horizon goes before the rows of its copy",
+        (Edit(Leftovers._delete, "if partition in state.horizons.doubtful:", "if False:"),),
+        trial=shown_by(test_leftovers.test_a_drop_waits_until_the_store_has_deleted_the_horizon),
     ),
     Mutant(
         "who owns a partition again keeps its actor",

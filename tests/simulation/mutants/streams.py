@@ -62,7 +62,7 @@ STREAMS: Final = (
     Mutant(
         "a partition counts as empty while its table is installed",
         "a copy begins with nothing",
-        (Edit(CommitQueue.is_changing, "in self._ingesting", "in ()"),),
+        (Edit(CommitQueue.is_changing, "self._ingesting, ", ""),),
         trial=shown_by(tests.test_no_copy_begins_while_a_table_of_an_earlier_one_is_installed),
     ),
     Mutant(
