@@ -146,6 +146,14 @@ class CopyTable(CopyReader, Protocol):
         """Let copies be read while both clocks are before these times. They stay when it closes."""
         ...
 
+    def note_uses(self, slots: int) -> None:
+        """Let readers note when they get each copy, in at most this many slots."""
+        ...
+
+    def last_use(self, name: bytes) -> int:
+        """The stamp (``wire.uses``) of the last such read of a key; 0 for none."""
+        ...
+
 
 Range: TypeAlias = tuple[bytes, bytes]
 """A range of keys: the first key, and the first one after the range."""
@@ -324,6 +332,20 @@ class Bounded(Protocol):
     def used_share(self) -> float:
         """The share of the room for data that is used: at 1 the store is full. It is cheap, and any
         thread may read it."""
+        ...
+
+    @property
+    def limit_bytes(self) -> float:
+        """The room for data."""
+        ...
+
+    @property
+    def bound(self) -> Bound:
+        """What limits the room."""
+        ...
+
+    def measure(self) -> None:
+        """Bring ``used_share`` up to date with all deletions. It may take milliseconds."""
         ...
 
     def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:

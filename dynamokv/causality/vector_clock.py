@@ -55,8 +55,11 @@ class Version(NamedTuple):
         return not self.tombstone and (self.expires_ms == 0 or wall_ms < self.expires_ms)
 
     def lasting(self, other: Version) -> Version:
-        """The one of two copies of this write that expires later."""
-        if self.expires_ms == 0 or 0 < other.expires_ms <= self.expires_ms:
+        """The one of two copies of this write that expires later; of equal ones, that which an
+        eviction has turned into a tombstone."""
+        if self.expires_ms == other.expires_ms:
+            return other if other.tombstone else self
+        if self.expires_ms == 0 or 0 < other.expires_ms < self.expires_ms:
             return self
         return other
 

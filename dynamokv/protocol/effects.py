@@ -449,7 +449,7 @@ class Requeue(NamedTuple):
     """Process this event again after the effects before this one: what it waited for has
     arrived."""
 
-    event: Received
+    event: Received | Request
 
 
 Effect: TypeAlias = (

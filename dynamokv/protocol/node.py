@@ -35,6 +35,8 @@ from dynamokv.protocol.doubt.catching_up import CatchingUp
 from dynamokv.protocol.doubt.partitions import Cause
 from dynamokv.protocol.doubt.witnesses import Witnesses
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
+from dynamokv.protocol.eviction.dispatch import Eviction
+from dynamokv.protocol.eviction.removal import Remover
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.feed_server import FeedServer
 from dynamokv.protocol.hinted_handoff.delivery import HintDelivery, serve_hint
@@ -128,6 +130,8 @@ class Node:
         self._reads = read_leases.reads
         for listener in (self.catching_up, self.witnesses, read_leases):
             state.topology_listeners.append(listener.on_topology_changed)
+        remover = partial(Remover, state, pending, self._coordinate, self._may_write)
+        self.eviction = Eviction(state, pending, remover, self._reschedule)
         self._steady, self._next_upkeep = False, 0.0
         self.forwards = False
         self._background_due: float | None = None
@@ -150,6 +154,7 @@ class Node:
                 *state.answers.forget(event.ticket),
                 *life.manager.forget(event.ticket),
                 *self.scans.forget(event.ticket),
+                *self.eviction.forget(event.ticket),
                 *self.feeds.publisher.forget(event.ticket),
             ],
             e.PeerUp: self._on_peer_up,
@@ -177,9 +182,12 @@ class Node:
             e.WriteBarrier: self.collector.on_write_barrier,
             e.SeedResolved: lambda event: on_seed_resolved(state, life.seeker, event),
             e.Tick: self._on_tick,
-            e.Stop: lambda _: (
-                self.read_leases.close() + self.streams.stop() + shutdown.begin(state)
-            ),
+            e.Stop: lambda _: [
+                *self.read_leases.close(),
+                *self.streams.stop(),
+                *shutdown.begin(state),
+                *self.eviction.close(),
+            ],
             e.WriteCleanShutdown: life.identity.write_clean_shutdown,
         }
 
@@ -215,6 +223,7 @@ class Node:
                 self.witnesses.on_marked(peer, message) + self.read_leases.on_witness(NodeId(peer))
             ),
             **self.read_leases.handlers,
+            **self.eviction.handlers,
             m.Poll: serve(lambda _, peer, poll: self.feeds.on_poll(Origin(peer, poll.id), poll)),
             m.Publish: serve(lambda _, peer, it: self.feeds.on_publish(Origin(peer, it.id), it)),
             m.JoinRequest: life.on_join_request,
@@ -269,6 +278,7 @@ class Node:
         effects = state.horizons.before(self.life.start())
         self.witnesses.start()
         self.read_leases.start()
+        self.eviction.check_bound()
         return effects + self.catching_up.tick(state.clock.monotonic())
 
     def step(self, event: Event) -> list[Effect]:
@@ -288,6 +298,10 @@ class Node:
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """``step`` for a ``Request``, without the event object."""
         origin = _new(Origin, (e.LOCAL, ticket))
+        if self.state.uses is not None:
+            effects = self.eviction.see(self.state.uses, e.LOCAL, ticket, message)
+            if effects is not None:
+                return effects
         if type(message) in self._reads and (effects := self.read_leases.read(origin, message)):
             return effects
         effects = self.fast_path.begin(origin, message) if self._steady else None
@@ -303,6 +317,10 @@ class Node:
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
+        if self.state.uses is not None:
+            effects = self.eviction.see(self.state.uses, peer, None, message)
+            if effects is not None:
+                return effects
         if type(message) in self._reads:
             effects = self.read_leases.read(_new(Origin, (peer, message.id)), message)
             if effects:
@@ -379,6 +397,7 @@ class Node:
                 self.catching_up.due,
                 self.witnesses.due,
                 self.read_leases.due,
+                self.eviction.due,
             )
         return min(self._background_due, self.pending.next_deadline(), self.state.answers.due)
 
@@ -396,11 +415,12 @@ class Node:
         effects += self.collector.tick(now) + self.life.change(now) + self.scans.tick(now)
         effects += self.witnesses.end_grace(now) + self.catching_up.tick(now)
         effects += self.witnesses.announce_doubt() + self.read_leases.tick(now)
+        effects += self.eviction.tick(now)
         if now < self._next_upkeep:
             return effects
         self._next_upkeep = now + (limits.UPKEEP_SECONDS if self.ready else limits.SEEK_SECONDS)
         self.gate.expire(now)
-        return effects + self.life.tick(now) + self.witnesses.tick()
+        return effects + self.life.tick(now) + self.witnesses.tick() + self.eviction.upkeep(now)
 
     # --- requests of the application and of clients -----------------------------------------------
 
@@ -452,6 +472,12 @@ class Node:
                 return self.pending.pass_on(origin, request, full)
         return self.pending.start(kind(new_id(), origin, request, now, new_id), now)
 
+    def _may_write(self) -> bool:
+        """Whether this member may make versions of its own accord."""
+        if self.ready:
+            self.witnesses.distrust_actor()
+        return self.ready
+
     def _on_write_failed(self, event: e.WriteFailed) -> list[Effect]:
         counted = self.hint_delivery.on_write_failed()
         self.state.terms.end_own()
@@ -495,6 +521,7 @@ class Node:
     def _on_features(self, peer: bytes, message: m.Features) -> list[Effect]:
         self.feeds.features.on_answer(peer, message.level)
         self.collector.features.on_answer(peer, message.level)
+        self.eviction.features.on_answer(peer, message.level)
         effects = self.witnesses.on_features(NodeId(peer), message.level)
         return effects + self.read_leases.on_features(NodeId(peer), message.level)
 
@@ -556,6 +583,7 @@ class Node:
         self.feeds.on_peer_down(peer)
         self.collector.resync.on_peer_down(peer)
         self.collector.features.forget(peer)
+        self.eviction.on_peer_down(peer)
         self.witnesses.on_peer_down(peer)
         self.read_leases.on_peer_down(peer)
         return effects + self.pending.peer_down(peer)

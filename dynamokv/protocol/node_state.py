@@ -15,7 +15,7 @@ from dynamokv import limits
 from dynamokv.causality.hlc import HybridClock, wall_ms_of
 from dynamokv.causality.vector_clock import Context, dominates
 from dynamokv.errors import StorageError
-from dynamokv.ports import Clock, CopyTable, Reader, Rng
+from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng
 from dynamokv.protocol.anti_entropy.trees import MerkleTrees
 from dynamokv.protocol.atomic.late_attempts import LateAttempts
 from dynamokv.protocol.atomic.leases import LeaseTimers
@@ -23,6 +23,7 @@ from dynamokv.protocol.atomic.terms import Terms
 from dynamokv.protocol.doubt.marks import MarkTable
 from dynamokv.protocol.doubt.partitions import Cause, PartitionsInDoubt
 from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.eviction.use_times import UseTimes
 from dynamokv.protocol.failure_detector.detector import FailureDetector
 from dynamokv.protocol.hinted_handoff.hint_store import HintStore
 from dynamokv.protocol.identity import new_actor
@@ -55,6 +56,8 @@ class NodeState(ProcessState):
     they decide nothing else.
 
     Attributes:
+        bounded: the store, if it has a bound.
+        uses: when keys were read; ``None`` until some member is near its bound (``eviction/``).
         store_forgot: the store found data missing when it was opened, and that is not handled yet.
         store_damaged: it may have lost synced writes, and does not know of which keys.
         doubt: the partitions for which this member counts in no quorum (``doubt/``).
@@ -94,10 +97,13 @@ class NodeState(ProcessState):
         was_clean: bool = True,
         damaged: bool = False,
         table: CopyTable | None = None,
+        bounded: Bounded | None = None,
     ) -> None:
         super().__init__(settings, clock, rng, node_id)
         self.actor = actor
         self.reader = reader
+        self.bounded = bounded
+        self.uses: UseTimes | None = None
         self.hybrid = hybrid
         self.store_forgot, self.was_clean = forgot, was_clean
         self.store_damaged = damaged
@@ -196,6 +202,8 @@ class NodeState(ProcessState):
         # In this order, because a doubt begins before the grace period ends.
         if self.node_id not in owners or self.in_grace or self.doubt.partitions:
             return None
+        if self.uses is not None:
+            self.uses.note((name,))
         try:
             return self.reader.visible(key) or b""
         except StorageError:

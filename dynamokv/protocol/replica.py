@@ -53,7 +53,7 @@ COPY_BUDGET_MS: Final = round(
 )
 """The budget of anti-entropy's requests: enough for all attempts at the largest answer."""
 
-_BUDGETS_OF_COPIES: Final = frozenset({0, COPY_BUDGET_MS})
+BUDGETS_OF_COPIES: Final = frozenset({0, COPY_BUDGET_MS})
 """Hints and read repairs have no budget. The age of such a copy is that of old data, and does not
 count as replication lag."""
 
@@ -74,7 +74,7 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
 
 def _lack_of_room(state: NodeState, message: Replicate) -> Refusal | None:
     """The refusal of a new write that adds data. Repair may use the reserve of a full memory."""
-    full, is_new = state.memory_full, message.budget_ms not in _BUDGETS_OF_COPIES
+    full, is_new = state.memory_full, message.budget_ms not in BUDGETS_OF_COPIES
     return full if is_new and any_grows(message.keys, message.records, state.readable) else None
 
 
@@ -97,7 +97,7 @@ def _supersedes(state: NodeState, message: Replicate) -> bool:
     wall_ms, latest = state.clock.wall_ms(), int.from_bytes(max(dots))
     if not state.hybrid.observe(latest, wall_ms):
         return False
-    if message.budget_ms not in _BUDGETS_OF_COPIES:
+    if message.budget_ms not in BUDGETS_OF_COPIES:
         state.lags_ms.append(max(0, wall_ms - wall_ms_of(latest)))
     return True
 
@@ -113,7 +113,7 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
             if isinstance(joined, KeptOut):
                 kept_out.add(joined)
                 continue
-            if joined is not None and message.budget_ms not in _BUDGETS_OF_COPIES:
+            if joined is not None and message.budget_ms not in BUDGETS_OF_COPIES:
                 written_ms = wall_ms_of(max(theirs.values(), default=0))
                 state.lags_ms.append(max(0, state.clock.wall_ms() - written_ms))
             if joined is not incoming and message.id:

@@ -46,6 +46,7 @@ WATCHED = (
     "copied_bytes", "streamed_rows", "streams_retried", "streams_given_up",
     "rounds", "rounds_given_up", "collected", "below_horizon", "rebuilt_rows",
     "promises_recalled",
+    "evicted", "expired_freed", "waited_for_room",
     "puts_made_again",
     "atomic_outbid",
     "local_reads", "local_read_misses",

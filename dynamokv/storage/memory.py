@@ -123,8 +123,8 @@ class BoundedMemoryEngine(MemoryEngine):
 
     def __init__(self, bytes_max: int, is_essential: Callable[[bytes], bool]) -> None:
         super().__init__()
-        self.bytes_max = bytes_max
-        self._bound = Bound.of("memory", "memory_bytes_max", bytes_max)
+        self.limit_bytes = bytes_max
+        self.bound = Bound.of("memory", "memory_bytes_max", bytes_max)
         self._on_full: Callable[[Bound | None], None] = lambda _: None
         self._is_essential = is_essential
         self._is_full = False
@@ -137,12 +137,15 @@ class BoundedMemoryEngine(MemoryEngine):
     @property
     def used_share(self) -> float:
         """As for ``ports.Bounded``."""
-        return self.memory_bytes / self.bytes_max
+        return self.memory_bytes / self.limit_bytes
+
+    def measure(self) -> None:
+        """No effect: ``used_share`` is exact."""
 
     def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
         """As for ``ports.Bounded``."""
         self._on_full = listener
-        listener(self._bound if self._is_full else None)
+        listener(self.bound if self._is_full else None)
 
     def apply(self, batch: Sequence[Row], *, sync: bool) -> None:
         """As for ``MemoryEngine``.
@@ -153,9 +156,9 @@ class BoundedMemoryEngine(MemoryEngine):
         if self._is_full:
             self._admit(batch)
         super().apply(batch, sync=sync)
-        if self._is_full != (self.memory_bytes >= self.bytes_max):
+        if self._is_full != (self.memory_bytes >= self.limit_bytes):
             self._is_full = not self._is_full
-            self._on_full(self._bound if self._is_full else None)
+            self._on_full(self.bound if self._is_full else None)
 
     def _admit(self, batch: Sequence[Row]) -> None:
         """A batch that begins within the reserve is taken whole: its rows are in memory already. So
@@ -170,7 +173,7 @@ class BoundedMemoryEngine(MemoryEngine):
             held = self.rows.get(key)
             grows = len(value) - len(held or b"") > ROW_SLACK_BYTES
             if grows or (held is None and reserve_used >= 1):
-                raise DiskFull(self._bound.text())
+                raise DiskFull(self.bound.text())
 
     def _growth_bytes(self, batch: Sequence[Row]) -> int:
         def size(key: bytes, value: bytes | None) -> int:

@@ -396,6 +396,13 @@ def decode_call(name: bytes, call: bytes) -> AtomicRequest:
     return _new(AtomicRequest, (0, 0, 0, [name], *options))
 
 
+def calls_of(request: AtomicRequest | AtomicBatch) -> list[AtomicRequest]:
+    """The calls of a batch, or a request alone."""
+    if isinstance(request, AtomicRequest):
+        return [request]
+    return list(map(decode_call, request.names, request.calls))
+
+
 def encode_outcome(applied: bool, version: int, content: bytes, expires_ms: int) -> bytes:
     return _OUTCOME.pack(applied, version, expires_ms) + content
 

@@ -17,6 +17,7 @@ from dynamokv.wire.blocks import BlockFetched, ChangesFetched
 from dynamokv.wire.messages import Message
 from dynamokv.wire.read_leases import DropCopies, WritesSettled
 from dynamokv.wire.rounds import BusyRound, Horizons, Round
+from dynamokv.wire.uses import AskUses
 from dynamokv.wire.votes import Accept, Promise
 
 MESSAGE_BYTES: Final = 64
@@ -48,6 +49,7 @@ _LISTS: Final[dict[type[Any], tuple[str, str]]] = {
     DropCopies: ("keys", "keys"),
     WritesSettled: ("keys", "keys"),
     BusyRound: ("roots", "keys"),
+    AskUses: ("keys", "keys"),
 }
 """The two lists of byte strings in a message; a message with only one names it twice."""
 

@@ -47,6 +47,7 @@ from dynamokv.wire.polls import PollMessage
 from dynamokv.wire.probes import Probe, ProbeAck, ProbeFor, ProbeNack
 from dynamokv.wire.read_leases import LeaseMessage
 from dynamokv.wire.rounds import Agreed, BusyRound, Horizons, Round
+from dynamokv.wire.uses import AskUses, Uses
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
 
 VACANT: Final = "vacant:"
@@ -573,6 +574,8 @@ Message: TypeAlias = (
     | Identified
     | Round
     | BusyRound
+    | AskUses
+    | Uses
     | Agreed
     | Horizons
     | Scan

@@ -20,9 +20,9 @@ ASKS_FEATURES: Final = 1 << 63
 """The id of a ``TopologyRequest`` that asks for ``Features``. A member of an earlier release takes
 it for an ordinary id, and repeats it in a ``TopologyReply``."""
 
-FEATURE_LEVEL: Final = 4
+FEATURE_LEVEL: Final = 5
 """What this release understands. 0: no polls. 1: watches, channels, streams and pages.
-2: marks. 3: read leases. 4: busy rounds."""
+2: marks. 3: read leases. 4: busy rounds. 5: use times."""
 
 
 class Features(NamedTuple):

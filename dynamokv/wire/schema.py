@@ -45,6 +45,7 @@ from dynamokv.wire.keys import is_lease_name
 from dynamokv.wire.messages import Message
 from dynamokv.wire.probes import Probe, ProbeFor
 from dynamokv.wire.rounds import BusyRound, Round
+from dynamokv.wire.uses import AskUses, Uses
 from dynamokv.wire.votes import Accept, Prepare
 
 U64_MAX = (1 << 64) - 1
@@ -299,6 +300,8 @@ _TAGS: tuple[tuple[int, type[Any], tuple[Kind, ...]], ...] = (
     (91, read_leases.CopiesDropped, (NUMBER,)),
     (92, read_leases.WritesSettled, (NUMBER, NUMBER, ROWS, NUMBERS)),
     (93, rounds.BusyRound, (NUMBER, NUMBER, NUMBER, NUMBER, NUMBERS, BLOBS, ROWS)),
+    (94, AskUses, (NUMBER, ROWS)),
+    (95, Uses, (NUMBER, NUMBERS)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}
@@ -517,6 +520,8 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     ProbeFor: Trait.NONE,
     # Read leases. Without an answer, the lease runs out.
     read_leases.DropCopies: Trait.NONE,
+    # Eviction. It goes on without an answer.
+    AskUses: Trait.NONE,
 }
 
 CALL_ANSWERS: Final = frozenset(

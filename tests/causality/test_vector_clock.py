@@ -255,3 +255,11 @@ def test_the_later_expiry_stays_on_either_side() -> None:
     dot = Dot(b"an actor", 5)
     missed, touched = (KeyState((Version(dot, b"v", False, ms),), dict([dot])) for ms in (10, 20))
     assert join(missed, touched) == join(touched, missed) == touched
+
+
+@pytest.mark.parametrize("expires_ms", [0, 10])
+def test_an_evicted_copy_of_a_write_stays_on_either_side(expires_ms: int) -> None:
+    dot = Dot(b"an actor", 5)
+    held = KeyState((Version(dot, b"v", False, expires_ms),), {dot.actor: 5, A: 6})
+    evicted = KeyState((Version(dot, b"", True, expires_ms),), {dot.actor: 5, B: 6})
+    assert join(held, evicted).versions == join(evicted, held).versions == evicted.versions

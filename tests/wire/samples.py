@@ -11,7 +11,18 @@ from hypothesis import strategies as st
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.merkle import messages as trees
 from dynamokv.types import Actor
-from dynamokv.wire import atomic, blocks, codec, frame, marks, probes, read_leases, rounds, votes
+from dynamokv.wire import (
+    atomic,
+    blocks,
+    codec,
+    frame,
+    marks,
+    probes,
+    read_leases,
+    rounds,
+    uses,
+    votes,
+)
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import atomic_name, name_of, row_key
 from dynamokv.wire.messages import Message
@@ -133,6 +144,8 @@ MESSAGES: tuple[Message, ...] = (
     read_leases.CopiesDropped(164),
     read_leases.WritesSettled(165, 166, ROWS, [167, 168]),
     rounds.BusyRound(169, 170, rounds.RoundStep.CONFIRM, 171, [0, 172], [b"r" * 16] * 2, ROWS),
+    uses.AskUses(173, ROWS),
+    uses.Uses(174, [0, 175]),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -142,6 +142,8 @@ TAGS = [
     (91, "CopiesDropped", "id"),
     (92, "WritesSettled", "run stamp keys record_digests"),
     (93, "BusyRound", "id epoch step time partitions roots keys"),
+    (94, "AskUses", "id keys"),
+    (95, "Uses", "id ages_ms"),
 ]
 
 

@@ -429,7 +429,7 @@ OTHER_ANSWERS = {
     *("Promise", "Accepted", "Outvoted", "Superseded", "ProbeAck", "ProbeNack", "WrongCluster"),
     *("SameRoots", "Branches", "Differing", "Compared", "Features"),
     *("StreamsOffered", "BlockFetched", "ChangesFetched", "Marked"),
-    *("LeaseGranted", "LeaseRefused", "CopiesDropped"),
+    *("LeaseGranted", "LeaseRefused", "CopiesDropped", "Uses"),
 }
 NOTICES = {
     *("Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons", "Mark"),

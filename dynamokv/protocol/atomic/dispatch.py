@@ -98,11 +98,10 @@ class AtomicCoordinator:
         return self._pending.start(operation, now)
 
     def _lack_of_room(self, request: Any) -> Refusal | None:
-        """The refusal of a batch, or of a request that adds data."""
+        """The refusal of a request that adds data."""
         state = self._state
-        full, key = state.memory_full, state.locate(request.names[0])[0]
-        is_refused = type(request) is AtomicBatch or atomic_grows(request, state.readable(key))
-        return full if is_refused else None
+        full, keys = state.memory_full, state.locate_all(request.names)[0]
+        return full if atomic_grows(request, keys, state.readable) else None
 
     def _is_new(self, request: tuple[bytes, int, int]) -> bool:
         """Whether a request comes for the first time. If one that did nothing came again later, it

@@ -24,9 +24,9 @@ from dynamokv.causality.vector_clock import covers
 from dynamokv.ports import Bound
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import Action, AtomicRequest
+from dynamokv.wire.atomic import Action, AtomicBatch, AtomicRequest, calls_of
 from dynamokv.wire.context import open_token, own_dot
-from dynamokv.wire.keys import is_lease_name, is_lease_row
+from dynamokv.wire.keys import is_lease_row
 from dynamokv.wire.messages import PutRequest
 from dynamokv.wire.registers import latest
 from dynamokv.wire.set_values import is_removal
@@ -65,10 +65,19 @@ def _value_grows(
     return not replaced or len(value) > sum(len(it.value) for it in replaced) + slack_bytes
 
 
-def atomic_grows(request: AtomicRequest, record: bytes | None) -> bool:
-    """Whether a full coordinator refuses this request for a key with this record."""
-    if not request.content or is_lease_name(request.names[0]):
-        return False
+def atomic_grows(
+    request: AtomicRequest | AtomicBatch,
+    keys: Sequence[bytes],
+    held: Callable[[bytes], bytes | None],
+) -> bool:
+    """Whether a full coordinator refuses this request for these rows."""
+    return any(
+        call.content and not is_lease_row(key) and _content_grows(call, held(key))
+        for call, key in zip(calls_of(request), keys, strict=True)
+    )
+
+
+def _content_grows(request: AtomicRequest, record: bytes | None) -> bool:
     register = latest(record or records.ABSENT)
     held_bytes = 0 if register is None else len(register.content)
     return (

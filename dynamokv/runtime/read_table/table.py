@@ -2,8 +2,10 @@
 
 ::
 
-    table = gate | run | clock | counters of hits | index | log
-    gate  = end by the monotonic clock | end by the wall clock | seed | rate-limited | checksum
+    table = gate | run | clock | counters of hits | uses | index | log
+    gate  = end by the monotonic clock | end by the wall clock | seed | rate-limited
+            | slots of uses | checksum
+    uses  = when copies were got (``wire.uses``), noted only for a member that may have to evict
     index = buckets of ``WAYS`` slots
     slot  = tag | checksum | start and end of the entry | serial number
     entry = name | copy
@@ -36,12 +38,16 @@ from weakref import WeakSet
 from xxhash import xxh3_64_digest, xxh3_64_intdigest
 
 from dynamokv import forks
+from dynamokv.wire.uses import STAMP_MASK, slot_of
 
 WAYS: Final = 8
 """Slots in a bucket. A ninth key replaces the oldest."""
 
 INDEX_SHARE: Final = 8
 """The index takes one part in so many. It is full first if entries have under 224 bytes."""
+
+USES_SHARE: Final = 32
+"""The uses have one part in this many."""
 
 ENTRY_SHARE: Final = 128
 """An entry that would take more than one part in so many is left out."""
@@ -58,14 +64,14 @@ _LINE_BYTES: Final = 64
 _SPARE_BYTES: Final = 1 << 15
 """The least memory that works as a table."""
 
-_GATE: Final = Struct("=dqQQ")
+_GATE: Final = Struct("=dqQII")
 _GATE_BYTES: Final = _GATE.size + 8
 _WORD: Final = Struct("=Q")
 _TIME: Final = Struct("=d")
 _RUN_AT: Final = _LINE_BYTES
 _CLOCK_AT: Final = _RUN_AT + STAMP_BYTES
 _COUNTERS_AT: Final = 2 * _LINE_BYTES
-_INDEX_AT: Final = _COUNTERS_AT + COUNTERS * _LINE_BYTES
+_USES_AT: Final = _COUNTERS_AT + COUNTERS * _LINE_BYTES
 
 _SLOT: Final = Struct("=QQIIQ")
 _FREE: Final = bytes(_SLOT.size)
@@ -92,7 +98,9 @@ class TableReader:
         self._memory = memory
         self._buckets = len(memory) // INDEX_SHARE // _BUCKET_BYTES
         self._lag = lag
-        self._gate = b"", -inf, 0, 0
+        self._gate = b"", -inf, 0, 0, 0
+        self._index_at = _USES_AT + len(memory) // USES_SHARE // _LINE_BYTES * _LINE_BYTES
+        self._uses = memoryview(memory)[_USES_AT : self._index_at].cast("I")
         counter_at = _COUNTERS_AT + os.getpid() % COUNTERS * _LINE_BYTES
         self._counter = _words(memory, counter_at, 1)
         self._stamp = stamp
@@ -106,15 +114,15 @@ class TableReader:
 
     def get(self, name: bytes) -> bytes | None:
         memory = self._memory
-        gate, until, until_ns, seed = self._gate
+        gate, until, until_ns, seed, slots = self._gate
         if memory[:_GATE_BYTES] != gate:
-            _, until, until_ns, seed = self._gate = self._read_gate()
+            _, until, until_ns, seed, slots = self._gate = self._read_gate()
         if monotonic() >= until or time_ns() >= until_ns:
             return None
         if self._stamp is not None and self._stamp[:] != self._run:
             return None
         tag = xxh3_64_intdigest(name, seed)
-        bucket = _INDEX_AT + tag % self._buckets * _BUCKET_BYTES
+        bucket = self._index_at + tag % self._buckets * _BUCKET_BYTES
         slot = memory.find(_pack_tag(tag), bucket, bucket + _BUCKET_BYTES)
         if slot < 0:
             return None
@@ -123,15 +131,17 @@ class TableReader:
         if xxh3_64_intdigest(entry, tag ^ length) != checksum or entry[:length] != name:
             return None
         self._counter[0] += 1
+        if slots:
+            self._uses[slot_of(name, slots)] = time_ns() // 1_000_000 & STAMP_MASK
         return entry[length:]
 
-    def _read_gate(self) -> tuple[bytes, float, int, int]:
+    def _read_gate(self) -> tuple[bytes, float, int, int, int]:
         gate = self._memory[:_GATE_BYTES]
-        until, until_ms, seed, is_limited = _GATE.unpack_from(gate)
+        until, until_ms, seed, is_limited, slots = _GATE.unpack_from(gate)
         is_torn = xxh3_64_digest(gate[: _GATE.size]) != gate[_GATE.size :]
         if is_torn or (is_limited and self._obeys_limits):
-            return gate, -inf, 0, 0
-        return gate, until - self._lag, until_ms * 1_000_000, seed
+            return gate, -inf, 0, 0, 0
+        return gate, until - self._lag, until_ms * 1_000_000, seed, slots
 
 
 class ReadTable(TableReader):
@@ -145,14 +155,14 @@ class ReadTable(TableReader):
 
     def __init__(self, memory: mmap, run: bytes = b"") -> None:
         super().__init__(memory)
-        self._log_at = self._end = _INDEX_AT + self._buckets * _BUCKET_BYTES
+        self._log_at = self._end = self._index_at + self._buckets * _BUCKET_BYTES
         self._entry_bytes_max = len(memory) // ENTRY_SHARE
         self._counters = _words(memory, _COUNTERS_AT, COUNTERS)
         self._serial = 0
         # Random, so that nobody can choose keys of one bucket.
         self._seed = int.from_bytes(os.urandom(7))
         self._until = -inf, 0
-        self._is_limited = False
+        self._is_limited, self._slots = False, 0
         memory[_RUN_AT : _RUN_AT + len(run)] = run
 
     def reader(self) -> TableReader:
@@ -172,7 +182,7 @@ class ReadTable(TableReader):
         self._end = end = start + len(entry)
         memory[start:end] = entry
         tag = xxh3_64_intdigest(name, self._seed)
-        bucket = _INDEX_AT + tag % self._buckets * _BUCKET_BYTES
+        bucket = self._index_at + tag % self._buckets * _BUCKET_BYTES
         serials = _SERIALS.unpack_from(memory, bucket)
         slot = bucket + serials.index(min(serials)) * _SLOT.size
         self._serial += 1
@@ -181,7 +191,7 @@ class ReadTable(TableReader):
 
     def drop(self, name: bytes) -> bool:
         tag = xxh3_64_intdigest(name, self._seed)
-        bucket = _INDEX_AT + tag % self._buckets * _BUCKET_BYTES
+        bucket = self._index_at + tag % self._buckets * _BUCKET_BYTES
         slot = self._memory.find(_pack_tag(tag), bucket, bucket + _BUCKET_BYTES)
         if slot < 0:
             return False
@@ -196,6 +206,13 @@ class ReadTable(TableReader):
     def open_until(self, monotonic: float, wall_ms: int) -> None:
         self._until = monotonic, wall_ms
         self._write_gate()
+
+    def note_uses(self, slots: int) -> None:
+        self._slots = min(slots, len(self._uses))
+        self._write_gate()
+
+    def last_use(self, name: bytes) -> int:
+        return self._uses[slot_of(name, self._slots)] if self._slots else 0
 
     def set_limited(self, *, is_limited: bool) -> None:
         """Tell the readers whether the member has a rate limit for their calls."""
@@ -215,7 +232,7 @@ class ReadTable(TableReader):
         _TIME.pack_into(self._memory, _CLOCK_AT, monotonic())
 
     def _write_gate(self) -> None:
-        gate = _GATE.pack(*self._until, self._seed, self._is_limited)
+        gate = _GATE.pack(*self._until, self._seed, self._is_limited, self._slots)
         self._memory[:_GATE_BYTES] = gate + xxh3_64_digest(gate)
 
 

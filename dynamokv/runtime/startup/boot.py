@@ -9,7 +9,7 @@ from __future__ import annotations
 from dynamokv.causality.hlc import HybridClock
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import CorruptionError, StorageError
-from dynamokv.ports import Clock, CopyTable, Reader, Rng, StorageEngine
+from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng, StorageEngine
 from dynamokv.protocol.identity import Identity, next_life
 from dynamokv.protocol.membership.ballots import read_votes
 from dynamokv.protocol.membership.paxos import AcceptorState
@@ -69,6 +69,7 @@ def member(
     clock_drift_max_ms: int,
     forgot: bool = False,
     table: CopyTable | None = None,
+    bounded: Bounded | None = None,
 ) -> Node:
     """The core of a member. ``forgot``: the engine reported data loss when it was opened.
     Without a ``table``, it grants read leases, but holds none."""
@@ -85,6 +86,7 @@ def member(
         was_clean=was_clean,
         damaged=damaged,
         table=table,
+        bounded=bounded,
     )
     return Node(state, topology, votes)
 

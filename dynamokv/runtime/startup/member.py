@@ -191,6 +191,7 @@ async def _member(
         clock_drift_max_ms=round(config.max_clock_drift * 1000),
         forgot=engine.forgot,
         table=copies.table,
+        bounded=engine if isinstance(engine, Bounded) else None,
     )
     runtime = Runtime(
         loop, node, transport, committer, lambda running: metrics.document(running, config)

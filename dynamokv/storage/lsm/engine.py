@@ -283,6 +283,20 @@ class LSMEngine:
         """As for ``ports.Bounded``."""
         return self.space.used_bytes / self.space.limit_bytes
 
+    @property
+    def limit_bytes(self) -> float:
+        """As for ``ports.Bounded``."""
+        return self.space.limit_bytes
+
+    @property
+    def bound(self) -> Bound:
+        """As for ``ports.Bounded``."""
+        return self.space.bound
+
+    def measure(self) -> None:
+        """As for ``ports.Bounded``."""
+        self.space.measure()
+
     def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
         """As for ``ports.Bounded``."""
         self.space.watch(listener)

@@ -34,6 +34,7 @@ from dynamokv.runtime.startup.client import client_core
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_loss import Kill, Loss, PowerCut
+from dynamokv.testing.simulation.bound import SimulatedBound
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
@@ -145,10 +146,14 @@ class Cluster:
         machine.table = DictTable(machine.clock)
         process = Process(self, machine, next(self._numbers), engine)
         assert process.committer is not None
+        if machine.bytes_max is not None:
+            assert isinstance(engine, MemoryDisk), "only a disk of rows has a bound"
+            process.bounded = SimulatedBound(engine, machine.bytes_max)
         core = boot.member(
             known,
             Settings(**given),
             table=machine.table,
+            bounded=process.bounded,
             reader=process.committer,
             clock=machine.clock,
             rng=machine.random,

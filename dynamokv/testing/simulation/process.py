@@ -27,10 +27,11 @@ from functools import partial
 from typing import Final, Protocol, cast
 
 from dynamokv.errors import StorageError
-from dynamokv.ports import StorageEngine
+from dynamokv.ports import Bound, Bounded, StorageEngine
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import After, Effect, Event
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.protocol.read_leases.replies import READS, reply_from
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.commit_queue import text_of
@@ -88,6 +89,7 @@ class Process:
         number: identifies the process in this simulation.
         core: ``Node``, ``ClientNode`` or ``WorkerNode``.
         committer: None for a client or a worker.
+        bounded: the bound on a member's store, if it has one.
         direct: if it is set, single requests try the way of blocking calls first.
         local_endpoint: where a shared member serves its workers.
         host: the machine of a worker's member.
@@ -124,6 +126,7 @@ class Process:
             self.committer.run_background_jobs(BACKGROUND_JOBS_SECONDS)
             if machine.durability is Durability.INTERVAL:
                 self.committer.sync_every(machine.fsync_interval_seconds)
+        self.bounded: Bounded | None = None
         self.direct: Lines | None = None
         self.local_endpoint: Endpoint | None = None
         self.host: Machine | None = None
@@ -154,6 +157,8 @@ class Process:
             self.member_state = cast("NodeState", core.state)
             self.committer.change_listener = self.member_state.trees
             self.committer.watched = self.member_state.watched
+        if self.bounded is not None:
+            self.bounded.watch_bound(self._on_full)
         self.endpoint = endpoint
         listener = _Listener(self)
         self.watched = _WatchedCore(self, core)
@@ -276,7 +281,12 @@ class Process:
 
     # --- inside -----------------------------------------------------------------------------------
 
+    def _on_full(self, bound: Bound | None) -> None:
+        self.state.memory_full = bound and memory_full(self.address, bound)
+
     def _release(self, released: list[After]) -> None:
+        if self.bounded is not None:
+            self.bounded.measure()
         self.executor.release(released)
 
     def _arrive(self, action: Action, run: Callable[[Action], None]) -> None:

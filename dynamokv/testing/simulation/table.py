@@ -5,6 +5,7 @@ from __future__ import annotations
 from math import inf
 
 from dynamokv.ports import Clock
+from dynamokv.wire.uses import STAMP_MASK
 
 
 class DictTable:
@@ -15,6 +16,7 @@ class DictTable:
         self.copies: dict[bytes, bytes] = {}
         self._clock = clock
         self._until = (-inf, 0)
+        self._uses: dict[bytes, int] | None = None
 
     @property
     def is_open(self) -> bool:
@@ -24,6 +26,8 @@ class DictTable:
     def get(self, name: bytes) -> bytes | None:
         copy = self.copies.get(name) if self.is_open else None
         self.hits += copy is not None
+        if copy is not None and self._uses is not None:
+            self._uses[name] = self._clock.wall_ms() & STAMP_MASK
         return copy
 
     def put(self, name: bytes, copy: bytes) -> None:
@@ -37,6 +41,12 @@ class DictTable:
 
     def open_until(self, monotonic: float, wall_ms: int) -> None:
         self._until = monotonic, wall_ms
+
+    def note_uses(self, slots: int) -> None:
+        self._uses = {}
+
+    def last_use(self, name: bytes) -> int:
+        return (self._uses or {}).get(name, 0)
 
     def close(self) -> None:
         self._until = (-inf, 0)

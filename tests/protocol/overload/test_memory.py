@@ -16,6 +16,7 @@ from dynamokv.wire.atomic import (
     AtomicBatch,
     AtomicRequest,
     Register,
+    encode_call,
     increment,
 )
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name
@@ -153,10 +154,13 @@ def test_of_atomic_calls_deletes_and_locks_pass(name, content, is_refused):
     assert member.state.counters["overloaded_memory"] == is_refused
 
 
-def test_an_atomic_batch_is_taken_apart():
-    member = full()
-    effects = member.receive(member.peers[0], AtomicBatch(7, 1, 5000, [KEY], [b""], []))
-    assert only(m.Failed, effects).code == m.FailedCode.REGROUP
+@pytest.mark.parametrize("content", [b"", b"value"])
+def test_an_atomic_batch_is_taken_apart_if_it_adds_data(content):
+    member, calls = full(), [encode_call(atomic(KEY, content))]
+    effects = member.receive(member.peers[0], AtomicBatch(7, 1, 5000, [KEY], calls, []))
+    failure = only(m.Failed, effects)
+    assert failure.code == m.FailedCode.REGROUP
+    assert Bound.is_named_in(failure.detail) == bool(content)
 
 
 def test_a_newcomer_says_that_its_partitions_wait_for_memory():

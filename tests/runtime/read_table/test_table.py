@@ -13,6 +13,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.runtime.read_table import table as layout
 from dynamokv.runtime.read_table.table import ReadTable, TableReader
+from dynamokv.wire.uses import age_of
 
 FOREVER = inf, 1 << 60
 
@@ -78,7 +79,7 @@ def test_no_damaged_byte_gives_a_wrong_copy():
     table.clear()
     table.put(b"key", b"new")
     memory, misses = table._memory, 0
-    for at in [*range(layout._GATE_BYTES), *range(layout._INDEX_AT, table._end)]:
+    for at in [*range(layout._GATE_BYTES), *range(table._index_at, table._end)]:
         memory[at] ^= 1
         found = reader.get(b"key")
         assert found in (None, b"new")
@@ -184,3 +185,16 @@ def test_another_process_reads_nothing_torn_or_dropped_under_a_fast_writer():
     status, hits = map(int, done.stdout.split())
     assert status == 0
     assert 20_000 <= hits < 20_008
+
+
+def test_readers_note_their_hits_only_when_the_member_asks_for_that():
+    table, reader = opened()
+    table.put(b"key", b"copy")
+    assert reader.get(b"key")
+    table.note_uses(1 << 30)
+    assert table.last_use(b"key") == 0
+    before_ms = time.time_ns() // 1_000_000
+    assert (reader.get(b"key"), reader.get(b"missing")) == (b"copy", None)
+    after_ms = time.time_ns() // 1_000_000
+    assert age_of(table.last_use(b"key"), after_ms) <= after_ms - before_ms
+    assert table.last_use(b"missing") == 0

@@ -71,8 +71,8 @@ TREES: Final = (
         (
             Edit(
                 Node._event_handlers,
-                "+ shutdown.begin(state)",
-                "+ life.identity.write_clean_shutdown(_)",
+                "*shutdown.begin(state)",
+                "*life.identity.write_clean_shutdown(_)",
             ),
         ),
     ),

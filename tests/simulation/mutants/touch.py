@@ -21,7 +21,7 @@ TOUCHES: Final = (
     Mutant(
         "the earlier expiry wins",
         "what a touch has promised stays so",
-        (Edit(Version.lasting, "<= self.expires_ms", ">= self.expires_ms"),),
+        (Edit(Version.lasting, "< self.expires_ms", "> self.expires_ms"),),
     ),
     Mutant(
         "a greater context brings its own expiry",

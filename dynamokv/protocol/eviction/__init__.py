@@ -1,0 +1,17 @@
+"""Eviction: a member near its bound removes expired values, then the least recently used of those
+that are marked (``wire/evictable.py``).
+
+- ``use_times`` notes when each key was read, and ``candidates`` says what may be removed.
+- ``sampling`` finds the oldest candidates, and ``evictor`` decides when and how many go.
+- ``removal`` takes them from all owners.
+- ``backpressure`` lets writes wait for the room.
+- ``expiry_sweep`` frees expired values while a member is away, also far from a bound.
+- ``dispatch`` connects these with the node.
+
+Rules:
+    - Each member keeps its own bound, and needs no leader for that. An eviction is a replicated
+      write, so the smallest owner of a key decides for all.
+    - A removal names the version that was judged. A value that is written meanwhile stays.
+    - What remains is a tombstone, which is collected like any other. Until then it keeps replicas,
+      hints and copies from bringing back the value, or an older one.
+"""

@@ -1,0 +1,206 @@
+"""Backpressure at the bound: a write that does not fit waits while the evictor makes room.
+
+Rules:
+    - A write waits before any work is done for it, as if the network were slow. So waiting breaks
+      no rule of the protocol. Only a barrier (``lost_write.py``) relies on the order of writes, so
+      it waits behind the others.
+    - Whatever adds no data never waits (``overload/memory.py``). An eviction is such a write.
+    - The last part of the room is for unmarked data. If nothing can be evicted, a coordinator
+      refuses marked values early, so that a cache does not take the room of sessions.
+    - Writes that were admitted count until the store has changed. Otherwise a burst would pass the
+      bound at once.
+    - A write waits for half of its time at most. Then it is treated as without an evictor.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Any, Final
+
+from dynamokv.classes import NamedTuple
+from dynamokv.ports import Bounded
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.effects import LOCAL, Effect, Origin
+from dynamokv.protocol.eviction.evictor import Evictor
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.memory import any_grows, atomic_grows, memory_full, put_grows
+from dynamokv.protocol.replica import BUDGETS_OF_COPIES
+from dynamokv.wire import evictable
+from dynamokv.wire import messages as m
+from dynamokv.wire.atomic import Action, AtomicBatch, AtomicRequest, Propose, ProposeAll, calls_of
+from dynamokv.wire.keys import is_barrier_row
+from dynamokv.wire.message_size import message_bytes
+
+MARKED_MAX: Final = 0.95
+"""The share of the room up to which a coordinator takes marked values."""
+
+WAIT_SECONDS_MAX: Final = 2.0
+CHECK_SECONDS: Final = 0.005
+
+ADMITTED_SECONDS: Final = 0.05
+"""How long an admitted write counts if the store does not change. Its condition may have failed."""
+
+WAITING_SHARE_MAX: Final = 1 / 2
+"""The most room that is made for waiting writes at once."""
+
+_OF_REPLICAS: Final = (m.Replicate, Propose, ProposeAll)
+
+WRITES: Final = frozenset({m.PutRequest, AtomicRequest, AtomicBatch, *_OF_REPLICAS})
+"""The messages that may have to wait."""
+
+
+class _Waiting(NamedTuple):
+    """A write that may have to wait. A barrier has no size."""
+
+    origin: Origin
+    message: Any
+    size_bytes: int
+    is_marked: bool
+    since: float
+
+    @property
+    def share_max(self) -> float:
+        return MARKED_MAX if self.is_marked else 1.0
+
+    @property
+    def until(self) -> float:
+        budget_seconds: float = self.message.budget_ms / 1000
+        return self.since + min(budget_seconds / 2, WAIT_SECONDS_MAX)
+
+
+class WaitingWrites:
+    """The writes that wait for room at one member, oldest first.
+
+    Attributes:
+        due: when to call ``release`` at the latest, in the clock's monotonic seconds.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        store: Bounded,
+        evictor: Evictor,
+        pending: PendingRequests[NodeState],
+    ) -> None:
+        self.writes: list[_Waiting] = []
+        self.due = inf
+        self._state, self._store, self._evictor, self._pending = state, store, evictor, pending
+        self._released: set[Origin] = set()
+        self._share, self._admitted_bytes, self._counts_until = 0.0, 0, -inf
+
+    @property
+    def size_bytes(self) -> float:
+        """The room that the waiting writes need."""
+        size_bytes = sum(it.size_bytes for it in self.writes)
+        return min(size_bytes, self._store.limit_bytes * WAITING_SHARE_MAX)
+
+    def hold(self, origin: Origin, message: Any) -> list[Effect] | None:
+        """Let a message of ``WRITES`` wait, or refuse it. ``None`` if it may go on."""
+        if origin in self._released:
+            self._released.remove(origin)
+            return None
+        state, evictor, size_bytes = self._state, self._evictor, message_bytes(message)
+        now = state.clock.monotonic()
+        if self._share_with(size_bytes, now) < evictor.start_share and not self.writes:
+            self._admitted_bytes += size_bytes
+            evictor.has_hope = True
+            return None
+        evictor.wake(now)
+        if not _grows(state, message):
+            if not (self.writes and _is_barrier(state, message)):
+                return None
+            size_bytes = 0
+        write = _Waiting(origin, message, size_bytes, _is_marked(message), now)
+        if not self._has_to_wait(write, now):
+            return self._admit(write)
+        state.counters["waited_for_room"] += 1
+        self._keep(write, now)
+        return []
+
+    def release(self, now: float) -> list[Effect]:
+        """Let those writes go on that fit now, or that would wait in vain."""
+        effects: list[Effect] = []
+        writes, self.writes, self.due = self.writes, [], inf
+        for write in writes:
+            if self._has_to_wait(write, now):
+                self._keep(write, now)
+            elif (refusal := self._admit(write)) is not None:
+                effects += refusal
+            else:
+                (peer, id), message = write.origin, write.message
+                waited_ms = round((now - write.since) * 1000)
+                message = message._replace(budget_ms=max(1, message.budget_ms - waited_ms))
+                self._released.add(write.origin)
+                event = e.Request(id, message) if peer == LOCAL else e.Received(peer, message)
+                effects.append(e.Requeue(event))
+        return effects
+
+    def forget(self, origin: Origin) -> None:
+        """Drop a write whose caller has gone."""
+        self.writes = [it for it in self.writes if it.origin != origin]
+
+    def _keep(self, write: _Waiting, now: float) -> None:
+        self.writes.append(write)
+        self.due = min(self.due, now + CHECK_SECONDS)
+        if self._evictor.has_hope:
+            self._evictor.wake(now, is_urgent=True)
+
+    def _share_with(self, size_bytes: int, now: float) -> float:
+        share = self._store.used_share
+        if share != self._share or now >= self._counts_until:
+            self._share, self._admitted_bytes = share, 0
+            self._counts_until = now + ADMITTED_SECONDS
+        return share + (self._admitted_bytes + size_bytes) / self._store.limit_bytes
+
+    def _has_to_wait(self, write: _Waiting, now: float) -> bool:
+        if self._state.closing:
+            return False
+        if not write.size_bytes:
+            return bool(self.writes)
+        if self._share_with(write.size_bytes, now) < write.share_max:
+            self._evictor.has_hope = True
+            return False
+        is_uncertain = self._admitted_bytes > 0 and self._share < write.share_max
+        return now < write.until and (self._evictor.has_hope or is_uncertain)
+
+    def _admit(self, write: _Waiting) -> list[Effect] | None:
+        """The refusal of a marked write. ``None`` leaves it to the rules of a full member."""
+        state, origin = self._state, write.origin
+        if not write.is_marked or self._store.used_share < MARKED_MAX or state.closing:
+            self._admitted_bytes += write.size_bytes
+            return None
+        full = memory_full(state.settings.address, self._store.bound)
+        if type(write.message) is AtomicBatch:
+            return [e.answer(origin, m.Failed.because(origin.id, m.FailedCode.REGROUP, full.text))]
+        return self._pending.pass_on(origin, write.message, full)
+
+
+def _grows(state: NodeState, message: Any) -> bool:
+    """Whether this is a new write that adds data to this member's store."""
+    if isinstance(message, _OF_REPLICAS):
+        is_new = message.budget_ms not in BUDGETS_OF_COPIES
+        return is_new and any_grows(message.keys, message.records, state.readable)
+    if state.topology is None or not state.owns(message.names[0]):
+        return False
+    keys = [state.locate(name)[0] for name in message.names]
+    if type(message) is m.PutRequest:
+        return put_grows(message, keys, state.readable, state.topology.context_key)
+    return atomic_grows(message, keys, state.readable)
+
+
+def _is_marked(message: Any) -> bool:
+    """Whether this is a request with a marked value. A replica cannot refuse one sooner than
+    others, because its coordinator has stored it."""
+    if isinstance(message, _OF_REPLICAS):
+        return False
+    if type(message) is m.PutRequest:
+        return any(value.startswith(evictable.HEADER) for value in message.values)
+    writes = [call for call in calls_of(message) if call.action == Action.WRITE]
+    return any(call.content.startswith(evictable.KINDS) for call in writes)
+
+
+def _is_barrier(state: NodeState, message: Any) -> bool:
+    if type(message) is m.PutRequest:
+        return is_barrier_row(state.locate(message.names[0])[0])
+    return type(message) is m.Replicate and any(map(is_barrier_row, message.keys))

@@ -1,0 +1,170 @@
+"""Dispatch of all events of eviction. A member that is far from its bound pays nothing for it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Any, Final
+
+from dynamokv.limits import MiB
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send
+from dynamokv.protocol.eviction.backpressure import WRITES, WaitingWrites
+from dynamokv.protocol.eviction.evictor import Evictor
+from dynamokv.protocol.eviction.expiry_sweep import ExpirySweep
+from dynamokv.protocol.eviction.removal import Remover
+from dynamokv.protocol.eviction.use_times import UseTimes
+from dynamokv.protocol.features import PeerFeatures
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.read_leases.replies import READS
+from dynamokv.protocol.replica import BUDGETS_OF_COPIES
+from dynamokv.wire.keys import ROW_PREFIX_BYTES
+from dynamokv.wire.messages import Fetch
+from dynamokv.wire.schema import is_write
+from dynamokv.wire.uses import USES_LEVEL, AskUses, Uses
+
+NEAR_SHARE: Final = 1 / 2
+NEAR_BYTES: Final = 1024 * MiB
+"""A store is near its bound from this share on, or with this little room, which writes could fill
+between two checks."""
+
+BYTES_PER_SLOT: Final = 256
+SLOTS_MIN: Final = 1 << 12
+SLOTS_MAX: Final = 1 << 20
+"""The use times have a slot for each such part of the room, within these limits."""
+
+
+class Eviction:
+    """The eviction of one member.
+
+    Args:
+        remover: makes a new ``Remover``.
+        on_due: called when a message has changed ``due``.
+
+    Attributes:
+        features: what this member knows of the releases of the others.
+        handlers: of the messages, by their types.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        pending: PendingRequests[NodeState],
+        remover: Callable[[], Remover],
+        on_due: Callable[[], None],
+    ) -> None:
+        self.features = PeerFeatures(state)
+        self._state, self._pending, self._remover, self._on_due = state, pending, remover, on_due
+        self._sweep = ExpirySweep(state, remover())
+        self._near: tuple[Evictor, WaitingWrites] | None = None
+        self._greeted: set[bytes] = set()
+        self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
+            AskUses: self._on_ask,
+            Uses: self._on_uses,
+        }
+
+    @property
+    def due(self) -> float:
+        """When ``tick`` has something to do, in the clock's monotonic seconds."""
+        if self._near is None:
+            return self._sweep.due
+        evictor, waiting = self._near
+        return min(self._sweep.due, evictor.due, waiting.due)
+
+    def check_bound(self) -> None:
+        """Make the evictor, if the store has come near its bound."""
+        state, store = self._state, self._state.bounded
+        if self._near is not None or store is None:
+            return
+        if (
+            store.used_share >= NEAR_SHARE
+            or store.limit_bytes * (1 - store.used_share) < NEAR_BYTES
+        ):
+            uses, new_id = self._uses(store.limit_bytes), self._pending.new_id
+            evictor = Evictor(state, store, uses, self._remover(), self.features, new_id)
+            self._near = evictor, WaitingWrites(state, store, evictor, self._pending)
+
+    def upkeep(self, now: float) -> list[Effect]:
+        """Notice what no write has shown: growth by repair, a volume that fills, an absence."""
+        state = self._state
+        self.check_bound()
+        self._sweep.upkeep(now)
+        if self._near is None or state.bounded is None:
+            return []
+        evictor, share = self._near[0], state.bounded.used_share
+        if share >= evictor.start_share:
+            evictor.wake(now)
+        return self._greet(now) if share >= NEAR_SHARE else []
+
+    def tick(self, now: float) -> list[Effect]:
+        effects = self._sweep.tick(now)
+        if self._near is not None:
+            evictor, waiting = self._near
+            effects += evictor.tick(now, waiting.size_bytes) + waiting.release(now)
+        return effects
+
+    def close(self) -> list[Effect]:
+        """Let all waiting writes go on, once the member is closing."""
+        if self._near is None:
+            return []
+        return self._near[1].release(self._state.clock.monotonic())
+
+    def forget(self, ticket: int) -> list[Effect]:
+        """The application no longer waits for this request."""
+        if self._near is not None:
+            self._near[1].forget(Origin(LOCAL, ticket))
+        return []
+
+    def on_peer_down(self, peer: bytes) -> None:
+        self.features.forget(peer)
+        self._greeted.discard(peer)
+
+    # --- messages ---------------------------------------------------------------------------------
+
+    def see(self, uses: UseTimes, peer: bytes, id: int | None, message: Any) -> list[Effect] | None:
+        """Note a read, or let a write wait. ``None`` if the message goes on. ``id``: the ticket of
+        a request of this process."""
+        kind = type(message)
+        if kind in WRITES and is_write(message):
+            return self._hold(Origin(peer, message.id if id is None else id), message)
+        if kind in READS:
+            uses.note(message.names)
+        elif kind is Fetch and message.budget_ms not in BUDGETS_OF_COPIES:
+            uses.note([key[ROW_PREFIX_BYTES:] for key in message.keys])
+        return None
+
+    def _hold(self, origin: Origin, write: Any) -> list[Effect] | None:
+        if self._near is None:
+            return None
+        evictor, waiting = self._near
+        due, effects = evictor.due, waiting.hold(origin, write)
+        if effects is not None or due != evictor.due:
+            self._on_due()
+        return effects
+
+    def _on_ask(self, peer: bytes, question: AskUses) -> list[Effect]:
+        """Another owner is near its bound."""
+        uses = self._uses(inf)
+        ages_ms = [uses.age_ms(key[ROW_PREFIX_BYTES:]) for key in question.keys]
+        return [Send(peer, Uses(question.id, ages_ms))] if question.keys else []
+
+    def _on_uses(self, peer: bytes, answer: Uses) -> list[Effect]:
+        if self._near is not None:
+            self._near[0].on_uses(peer, answer)
+        return []
+
+    def _greet(self, now: float) -> list[Effect]:
+        """Have the other members note their reads, before the first of them matters."""
+        state, levels = self._state, self.features.levels
+        others = sorted(state.member_ids_up() - self._greeted - {state.node_id})
+        known = [peer for peer in others if peer in levels]
+        self._greeted.update(known)
+        greetings = [Send(peer, AskUses(0, [])) for peer in known if levels[peer] >= USES_LEVEL]
+        return [*self.features.ask(others, now), *greetings]
+
+    def _uses(self, room_bytes: float) -> UseTimes:
+        state = self._state
+        if state.uses is None:
+            slots = int(max(SLOTS_MIN, min(room_bytes / BYTES_PER_SLOT, SLOTS_MAX)))
+            state.uses = UseTimes(state.clock, state.copies.table, slots)
+        return state.uses

@@ -1,0 +1,216 @@
+"""The evictor: keeps a bounded store below its bound, in rounds of sample, ask and remove.
+
+::
+
+    share of the room   TARGET 0.87     START 0.90      0.95                  1
+                        eviction ends   it begins       marked writes wait    all new data waits
+
+Rules:
+    - Each member draws the share at which it starts. Owners fill at the same pace, and would
+      otherwise all evict the same values.
+    - Before a value goes, the other owners are asked when they last served it. An owner that is
+      late, or of an earlier release, has no say.
+    - After several samples of which all were spared, none is. Otherwise reads could keep a store
+      full.
+    - Small values go at the pace at which their tombstones are collected. Their eviction gains
+      nothing before that, and would otherwise go on until the cache is empty.
+    - If nothing can be removed, writes do not wait, and the evictor rests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.ports import Bounded
+from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.eviction.candidates import Candidate
+from dynamokv.protocol.eviction.removal import POLL_SECONDS, VICTIMS_MAX, Remover
+from dynamokv.protocol.eviction.sampling import RowScanner, Sample
+from dynamokv.protocol.eviction.use_times import UseTimes
+from dynamokv.protocol.features import PeerFeatures
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.keys import partition_of
+from dynamokv.wire.uses import USES_LEVEL, AskUses, Uses
+
+TARGET: Final = 0.87
+START: Final = 0.90
+JITTER: Final = 0.02
+CLOSE_ENOUGH: Final = 0.01
+"""Shares of the room for data."""
+
+ASK_SECONDS: Final = 0.5
+URGENT_ASK_SECONDS: Final = 0.05
+"""How long the other owners have to say what they have read, and how long if a write waits."""
+
+SPARING_SAMPLES: Final = 5
+"""In this many samples, a member has asked about all values of a small store."""
+
+STEP_SECONDS: Final = 0.0005
+"""Pause between two steps of a scan."""
+
+REST_SECONDS: Final = 1.0
+REST_SCANS: Final = 10
+"""After a sample without victims: the longer of that time, and this many times its duration."""
+
+SMALL_SHARE: Final = 1 / 16
+SMALL_ROW_BYTES: Final = 400
+"""The share of the room whose small values go in one ``tombstone_grace``, at this size each."""
+
+
+class _Question:
+    """Victims about which the other owners are being asked."""
+
+    def __init__(self, id: int, victims: list[Candidate], cutoff_ms: float, began: float) -> None:
+        self.id, self.victims, self.cutoff_ms, self.began = id, victims, cutoff_ms, began
+        self.asked: dict[bytes, list[Candidate]] = {}
+
+
+class Evictor:
+    """The evictor of one member.
+
+    Attributes:
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+        start_share: at which it begins next.
+        has_hope: False from a search in vain until the store has taken new data.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        store: Bounded,
+        uses: UseTimes,
+        remover: Remover,
+        features: PeerFeatures,
+        new_id: Callable[[], int],
+    ) -> None:
+        self.due = inf
+        self.has_hope = True
+        self._state, self._store, self._uses = state, store, uses
+        self._remover, self._features, self._new_id = remover, features, new_id
+        self.start_share = self._draw_start()
+        self._scanner = RowScanner(state)
+        self._sample: Sample | None = None
+        self._question: _Question | None = None
+        self._samples_in_vain = 0
+        self._rests_until = -inf
+        self._small: list[tuple[float, int]] = []
+
+    def wake(self, now: float, *, is_urgent: bool = False) -> None:
+        """Begin a round, unless one is in progress, or it rests. ``is_urgent``: a write waits."""
+        if is_urgent and self._question is not None:
+            self.due = min(self.due, self._question.began + URGENT_ASK_SECONDS)
+        elif self.due == inf and (is_urgent or now >= self._rests_until):
+            self.due = now
+
+    def tick(self, now: float, waiting_bytes: float) -> list[Effect]:
+        """Take the next step. ``waiting_bytes``: of the writes that wait for room."""
+        if now < self.due:
+            return []
+        if self._question is not None:
+            return self._remove(self._question, now)
+        if self._remover.victims:
+            effects, self.due = self._remover.poll(now), now + POLL_SECONDS
+            if self._remover.victims:
+                return effects
+            if not self._remover.changed:
+                return self._rest(now, 0.0)
+            self._samples_in_vain, self.has_hope = 0, True
+        sample = self._sample
+        if sample is not None and not sample.is_complete:
+            return self._scan(sample, now)
+        return self._next_round(now, waiting_bytes)
+
+    def _next_round(self, now: float, waiting_bytes: float) -> list[Effect]:
+        store, sample = self._store, self._sample
+        store.measure()
+        excess = store.used_share + waiting_bytes / store.limit_bytes - TARGET
+        if excess < CLOSE_ENOUGH:
+            self.due, self.start_share, self.has_hope = inf, self._draw_start(), True
+            return []
+        if sample is not None and now <= sample.fresh_until:
+            if victims := self._choose(sample, excess * store.limit_bytes, now):
+                return self._ask(victims, sample.cutoff_ms if self._spares else inf, now)
+            self._samples_in_vain += 1
+        with_small = self._small_allowance(now) > 0
+        self._sample = Sample(self._state, self._scanner, self._uses, with_small=with_small)
+        return self._scan(self._sample, now)
+
+    @property
+    def _spares(self) -> bool:
+        return self._samples_in_vain <= SPARING_SAMPLES
+
+    def _scan(self, sample: Sample, now: float) -> list[Effect]:
+        sample.step(now)
+        self.due = now + STEP_SECONDS
+        return self._rest(now, now - sample.began) if sample.is_empty else []
+
+    def _choose(self, sample: Sample, excess_bytes: float, now: float) -> list[Candidate]:
+        victims: list[Candidate] = []
+        allowance = left = self._small_allowance(now)
+        for victim in sample.victims(spares=self._spares):
+            if victim.is_small:
+                if left <= 0:
+                    continue
+                left -= 1
+            victims.append(victim)
+            excess_bytes -= victim.value_bytes
+            if excess_bytes <= 0 or len(victims) == VICTIMS_MAX:
+                break
+        if left < allowance:
+            self._small.append((now, allowance - left))
+        return victims
+
+    def _small_allowance(self, now: float) -> int:
+        """How many small values may go now. No tombstone is collected while a member is away."""
+        state = self._state
+        if state.up.issuperset(state.member_ids):
+            since = now - state.settings.tombstone_grace - limits.COLLECT_SECONDS
+            self._small = [entry for entry in self._small if entry[0] > since]
+        most = int(self._store.limit_bytes * SMALL_SHARE / SMALL_ROW_BYTES) + 1
+        return most - sum(count for _, count in self._small)
+
+    def _ask(self, victims: list[Candidate], cutoff_ms: float, now: float) -> list[Effect]:
+        state, levels = self._state, self._features.levels
+        question = _Question(self._new_id(), victims, cutoff_ms, now)
+        wall_ms = state.clock.wall_ms()
+        for victim in victims:
+            if cutoff_ms < inf and not victim.has_expired(wall_ms):
+                for owner in state.other_owners(partition_of(victim.key)):
+                    if owner in state.up and levels.get(owner, 0) >= USES_LEVEL:
+                        question.asked.setdefault(owner, []).append(victim)
+        if not question.asked:
+            return self._remove(question, now)
+        self._question, self.due = question, now + ASK_SECONDS
+        return [
+            Send(owner, AskUses(question.id, [it.key for it in asked]))
+            for owner, asked in question.asked.items()
+        ]
+
+    def on_uses(self, peer: bytes, answer: Uses) -> None:
+        """Spare the victims that another owner has served lately."""
+        question, clock = self._question, self._state.clock
+        if question is None or question.id != answer.id:
+            return
+        wall_ms = clock.wall_ms()
+        for victim, age_ms in zip(question.asked.pop(peer, ()), answer.ages_ms, strict=False):
+            if age_ms < self._uses.age_ms(victim.name):
+                self._uses.note([victim.name], age_ms)
+            if wall_ms - age_ms > question.cutoff_ms and victim in question.victims:
+                question.victims.remove(victim)
+        if not question.asked:
+            self.due = clock.monotonic()
+
+    def _remove(self, question: _Question, now: float) -> list[Effect]:
+        self._question, self.due = None, now + POLL_SECONDS * bool(question.victims)
+        return self._remover.begin(question.victims, now)
+
+    def _rest(self, now: float, scan_seconds: float) -> list[Effect]:
+        self._rests_until = now + max(REST_SECONDS, REST_SCANS * scan_seconds)
+        self.due, self.has_hope, self._sample, self._samples_in_vain = inf, False, None, 0
+        return []
+
+    def _draw_start(self) -> float:
+        return START + JITTER * self._state.rng.random()

@@ -1,0 +1,166 @@
+"""A removal ends one version on all owners, and neither hides a newer one nor uncovers an older."""
+
+import pytest
+
+from dynamokv.protocol.eviction.candidates import candidate_of
+from dynamokv.protocol.eviction.removal import POLL_SECONDS
+from dynamokv.types import Consistency
+from dynamokv.wire import messages as m
+from dynamokv.wire import record as records
+from tests.protocol.atomic import requests as atomic
+from tests.protocol.eviction.caching import Cache
+
+both_kinds = pytest.mark.parametrize("is_atomic", [False, True])
+
+
+def unbounded(**options):
+    return Cache(bounds=(None,) * 3, **options)
+
+
+def judged(cache, key="key"):
+    return candidate_of(cache.row(key), cache.record(key))
+
+
+def remove(cache, *victims):
+    """Let the first member remove these. Returns how many records have changed."""
+    member = cache.first
+    remover, now = member.core.eviction._remover(), member.clock.monotonic
+
+    def perform(step):
+        member.do(lambda: member.executor.perform(step()))
+
+    perform(lambda: remover.begin(victims, now()))
+    while remover.victims:
+        perform(lambda: remover.poll(now()))
+        cache.run(POLL_SECONDS)
+    return remover.changed
+
+
+def heal(cache):
+    cache.cluster.network.heal()
+    cache.run(15.0)
+    assert len({cache.record("key", member) for member in cache.members}) == 1
+
+
+@both_kinds
+def test_a_value_that_is_written_after_it_was_judged_stays(is_atomic):
+    cache = unbounded(is_atomic=is_atomic)
+    cache.put("key")
+    victim = judged(cache)
+    cache.put("key", 500, evict=False)
+    assert remove(cache, victim) == 1
+    assert cache.get("key") == cache.value("key", 500, evict=False)
+    assert not cache.count("evicted")
+
+
+@both_kinds
+def test_a_write_that_the_evicting_member_has_missed_stays(is_atomic):
+    cache = unbounded(is_atomic=is_atomic)
+    cache.put("key")
+    victim = judged(cache)
+    cache.cut_off(cache.first)
+    cache.run(3.0)
+    cache.put("key", 500, via=cache.members[1], evict=False)
+    remove(cache, victim)
+    heal(cache)
+    assert cache.get("key") == cache.value("key", 500, evict=False)
+
+
+def test_an_older_sibling_that_the_evicting_member_has_missed_does_not_return():
+    cache = unbounded(is_atomic=False)
+    cache.cut_off(cache.members[2])
+    cache.run(3.0)
+    cache.put("key", 500, via=cache.members[2], level=Consistency.ONE)
+    cache.put("key")
+    assert remove(cache, judged(cache)) == 1
+    heal(cache)
+    assert cache.get("key") is None
+    # The sibling still takes room, and can go too.
+    assert remove(cache, judged(cache)) == 1
+    assert not cache.holds("key")
+
+
+@both_kinds
+def test_an_owner_that_has_missed_an_eviction_does_not_bring_the_value_back(is_atomic):
+    """The value is older than the horizon, so its tombstone looked collectable at once."""
+    cache = unbounded(is_atomic=is_atomic, tombstone_grace=1.0, partitions=1)
+    cache.put("key"), cache.put("expiring", ttl_ms=1)
+    cache.run(5.0)
+    assert cache.record("expiring") is None
+    cache.cut_off(cache.members[2])
+    cache.run(3.0)
+    assert remove(cache, judged(cache)) == 1
+    cache.run(5.0)
+    assert cache.record("key") is not None
+    heal(cache)
+    assert [cache.get("key", member) for member in cache.members] == [None] * 3
+    cache.run(5.0)
+    assert [cache.record("key", member) for member in cache.members] == [None] * 3
+
+
+def test_evictions_by_two_members_at_once_end_in_equal_records():
+    cache = unbounded(is_atomic=False)
+    cache.put("key")
+    cache.cut_off(cache.first)
+    cache.run(3.0)
+    remove(cache, judged(cache))
+    cache.first = cache.members[1]
+    remove(cache, judged(cache))
+    heal(cache)
+    assert cache.get("key") is None
+
+
+@both_kinds
+def test_a_touch_wins_against_the_freeing_of_an_expired_value(is_atomic):
+    cache = unbounded(is_atomic=is_atomic)
+    cache.put("key", evict=False, ttl_ms=5000)
+    victim, name = judged(cache), cache.name("key")
+    cache.cut_off(cache.first)
+    cache.run(3.0)
+    touch = m.Touch(0, 0, 5000, Consistency.QUORUM, 1_000_000, name)
+    cache.ask(
+        atomic.touch(names=[name], ttl_ms=1_000_000) if is_atomic else touch, cache.members[1]
+    )
+    cache.run(4.0)
+    if is_atomic:
+        heal(cache)
+    remove(cache, victim)
+    heal(cache)
+    assert cache.get("key") == cache.value("key", evict=False)
+
+
+def test_an_eviction_wins_against_a_touch():
+    cache = unbounded(is_atomic=False)
+    cache.put("key", ttl_ms=100_000)
+    touched = records.extended(cache.record("key"), 0, 1 << 50)
+    remove(cache, judged(cache))
+    assert records.join_records(touched, cache.record("key")) == cache.record("key")
+
+
+def test_an_ordinary_value_is_freed_without_any_other_member():
+    cache = unbounded(is_atomic=False)
+    cache.put("key", evict=False, ttl_ms=1000)
+    cache.cut_off(cache.first)
+    cache.run(3.0)
+    assert remove(cache, judged(cache)) == 1
+    assert (cache.holds("key"), cache.count("expired_freed")) == (False, 1)
+
+
+@pytest.mark.parametrize("why", ["not ready", "no disk", "in doubt"])
+def test_a_member_that_may_not_write_removes_nothing(why):
+    cache = unbounded(is_atomic=False)
+    cache.put("key")
+    state = cache.first.state
+    if why == "in doubt":
+        state.doubt.covers = lambda _: True
+    cache.first.core.life.ready, state.writable = why != "not ready", why != "no disk"
+    assert remove(cache, judged(cache)) == 0
+    assert cache.holds("key")
+
+
+def test_a_row_that_has_gone_meanwhile_is_no_eviction():
+    cache = unbounded(is_atomic=False)
+    cache.put("key")
+    victim = judged(cache)
+    cache.first.engine.apply([(victim.key, None)], sync=True)
+    assert (remove(cache, victim), cache.count("evicted")) == (1, 0)
