@@ -55,6 +55,7 @@ def releases_of(call: Callable[[], object]) -> dict[str, int]:
 def measure(folder: Path, durability: str, **options: Any) -> tuple[dict[str, int], ...]:
     """The releases of a put, and of a get."""
     options |= {"durability": durability, "n": 2, "partitions": 4, "switch_interval": None}
+    options["read_lease"] = 0  # a lease may begin at any time, and a get then waits for nothing
     with (
         dynamokv.join(data_dir=folder / "a", **options) as kv,
         dynamokv.join(data_dir=folder / "b", seeds=[kv.address], **options),
