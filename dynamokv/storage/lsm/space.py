@@ -49,7 +49,9 @@ NEAR: Final = 7 / 8
 """Below this share of the limit, garbage counts as data, because an estimate would cost reads."""
 
 MEASURES: Final = 64
-"""The data is measured this many times while as much is written as the headroom holds."""
+CALM_MEASURES: Final = 4
+"""The data is measured this many times while as much is written as the headroom holds. The second
+number holds while those writes can neither have filled the store nor call for a purge."""
 
 QUIET_SECONDS: Final = 1.0
 QUIET_BYTES: Final = 32 * KiB
@@ -178,8 +180,17 @@ class Space:
         """Measure if enough has changed. ``replaced_bytes``: of the rows that the write hid."""
         self._replaced_bytes += replaced_bytes
         changed_bytes = self._log.written_bytes - self._written_bytes + self._replaced_bytes
-        if changed_bytes * MEASURES >= self.headroom_bytes:
+        if changed_bytes * MEASURES >= self.headroom_bytes and (
+            changed_bytes * CALM_MEASURES >= self.headroom_bytes or not self._is_calm()
+        ):
             self.measure()
+
+    def _is_calm(self) -> bool:
+        limit = self.limit_bytes
+        may_purge = (
+            self.files_bytes >= limit + self.headroom_bytes / 4 and not self._jobs.is_purging
+        )
+        return self.is_near and self.used_bytes < limit and not (self.full or may_purge)
 
     def tick(self) -> None:
         """Follow the volume and the store, and ask for a purge if one is due."""
