@@ -54,8 +54,14 @@ def part_below(record: bytes | None, time: int) -> bytes:
 
 def gains_below(earlier: bytes | None, later: bytes | None, time: int) -> bool:
     """Whether the later record of a key has a version below this time that the earlier one lacked,
-    or that was dead below the time and has another expiry now. Their heads are enough."""
-    return not set(_versions_below(earlier, time)).issuperset(_versions_below(later, time))
+    or that was dead below the time and has another expiry now. Their heads are enough.
+
+    An eviction is no gain: it does not make a record collectable below a time that has settled.
+    """
+    before = set(_versions_below(earlier, time))
+    dots = {it.dot for it in before}
+    gains = [it for it in _versions_below(later, time) if it not in before]
+    return not all(it.tombstone and it.dot in dots for it in gains)
 
 
 def _versions_below(record: bytes | None, time: int) -> tuple[Version, ...]:

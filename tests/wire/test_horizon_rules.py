@@ -144,6 +144,8 @@ def test_only_old_versions_and_extended_dead_ones_are_gains() -> None:
     assert not gains_below(living, longer, horizon)
     assert not gains_below(dead, record(value(A, horizon)), horizon)
     assert not gains_below(dead, None, horizon)
+    assert not gains_below(living, record(tombstone(A, 4)), horizon)
+    assert gains_below(living, record(tombstone(A, 5)), horizon)
 
 
 # --- one key, some owners, and messages that come when they like ----------------------------------
