@@ -15,6 +15,7 @@ Rules:
     - Only an owner creates dots, for one update of a key at a time. So no dot is used twice.
     - The expiry of a version may be extended without a new dot, because the write stays the same.
       Of two expiry times of one dot, ``join`` keeps the later one.
+    - An eviction turns a version into a tombstone with the same dot.
     - Versions are sorted by dot, so that equal states have equal encodings.
 
 Sources: Preguica, Baquero, Almeida, Fonte, Goncalves, "Dotted Version Vectors" (arXiv 1011.5808).

@@ -15,7 +15,7 @@ Layout, big-endian::
 Rules:
     - Each state has exactly one encoding: sorted, without duplicates, every dot covered by the
       context. Anything else is refused, so a record from a peer can be trusted like a local one.
-    - The digest covers everything except the values, because a dot identifies its value forever.
+    - The digest covers everything except the values, because a dot never gets another value.
       So it costs the same for any value size, and equal states have equal digests.
     - The numbers never change their meaning: a change of the format gets a new version number.
 """

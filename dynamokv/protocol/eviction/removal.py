@@ -9,6 +9,10 @@ Rules:
     - The tombstone of an unmarked value expires just after it, so a touch wins against it.
     - The record's context gets a new time of this member. So it is collected only below a later
       horizon, for which all owners must have it.
+    - That time is not after the value's expiry. Owners that have collected the value refuse its
+      tombstone, so they would never agree on a later horizon.
+    - No copy under a read lease is made of the tombstone. Owners do not show a write that has
+      replaced the value, so the copy could hide one.
     - The own store says what came of the requests, and nobody reads their answers.
 """
 
@@ -26,10 +30,12 @@ from dynamokv.protocol.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.eviction.candidates import Candidate
 from dynamokv.protocol.eviction.sampling import is_unchanged
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.read_leases.answers import Shown
 from dynamokv.types import Consistency
 from dynamokv.wire import atomic
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Action, AtomicBatch, AtomicRequest
+from dynamokv.wire.horizon_rules import collectable_at
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import PutRequest
 from dynamokv.wire.registers import latest
@@ -147,13 +153,22 @@ class FreeOp(PutOp):
     def _mint(self, state: NodeState, keys: list[bytes]) -> list[Row]:
         for at, victim in enumerate(self.victims):
             if is_unchanged(state, victim):
-                versions, context = records.decode(state.held(victim.key) or records.ABSENT)
+                held = state.held(victim.key) or records.ABSENT
+                versions, context = records.decode(held)
                 tombstones = tuple([_tombstone(it, is_marked=victim.is_marked) for it in versions])
-                context = {**context, state.actor: state.mint(context)}
+                time = state.mint(context)
+                if (ends := collectable_at(held)) is not None:
+                    time = min(time, ends - 1)
+                context = {**context, state.actor: time}
                 self.keys.append(victim.key)
                 self.records.append(records.encode(KeyState(tombstones, context)))
                 self.indexes.append(at)
         return list(zip(self.keys, self.records, strict=True))
+
+    def _shown(self) -> Shown:
+        shown = PutOp._shown(self)
+        shown.is_new = False
+        return shown
 
 
 def _tombstone(version: Version, *, is_marked: bool) -> Version:

@@ -4,6 +4,7 @@ import pytest
 
 from dynamokv.protocol.eviction.candidates import candidate_of
 from dynamokv.protocol.eviction.removal import POLL_SECONDS
+from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -164,3 +165,47 @@ def test_a_row_that_has_gone_meanwhile_is_no_eviction():
     victim = judged(cache)
     cache.first.engine.apply([(victim.key, None)], sync=True)
     assert (remove(cache, victim), cache.count("evicted")) == (1, 0)
+
+
+def test_an_eviction_makes_no_copy_that_hides_a_write_which_the_member_has_missed():
+    """The other owners show no sibling beside a replaced version, so the tombstone looked current,
+    and reads from the table of the evicting member missed an acknowledged write."""
+    cache = unbounded(is_atomic=False, read_lease=1.0, lease_reads_min=1, partitions=1)
+    first, name = cache.first, cache.name("key")
+    cache.put("key")
+    while not first.table.get(name):
+        cache.get("key"), cache.run(0.01)
+    receive = first.core.receive
+    first.core.receive = lambda peer, it: [] if type(it) is m.Replicate else receive(peer, it)
+    cache.put("key", 500, via=cache.members[1], evict=False)
+    assert remove(cache, judged(cache)) == 1
+    assert cache.get("key") == cache.value("key", 500, evict=False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("evict", [False, True])
+def test_a_value_that_is_freed_while_others_collect_it_leaves_nothing(evict):
+    """The other owners refused the tombstone as deleted, and its owner kept it for a later horizon.
+    So their trees differed for ever, and nothing more was collected in that partition."""
+    cache = unbounded(is_atomic=False, tombstone_grace=1.0, partitions=1)
+    sweeper = cache.first.core.collector.sweeper
+    step, sweeper.step = sweeper.step, lambda now: setattr(sweeper, "due", now + 0.1) or []
+    cache.put("key", evict=evict, ttl_ms=1)
+    cache.cluster.run_until(lambda: cache.record("key", cache.members[1]) is None, 30.0)
+    assert remove(cache, judged(cache)) == 1
+    sweeper.step = step
+    cache.run(30.0)
+    assert [cache.record("key", member) for member in cache.members] == [None] * 3
+
+
+@pytest.mark.slow
+def test_tombstones_are_collected_while_evictions_go_on():
+    """An evicted version counted as new below the round's time, so each busy round failed."""
+    cache = unbounded(is_atomic=False, tombstone_grace=1.0, partitions=1)
+    cache.fill(range(250), 300)
+    cache.cluster.network.latency.set(50 * MILLISECOND, 50 * MILLISECOND)
+    for key in range(250):
+        remove(cache, judged(cache, key))
+        if cache.record(0) is None:
+            return
+    pytest.fail("nothing was collected")
