@@ -27,6 +27,7 @@ from dynamokv.backup.catalog import Catalog, Manifest, damaged
 from dynamokv.backup.frames import Kind
 from dynamokv.backup.lists import Entry
 from dynamokv.backup.partitions import Extent, Partition
+from dynamokv.causality.vector_clock import Dot
 from dynamokv.errors import BackupDamaged
 from dynamokv.logs import get_logger
 from dynamokv.wire import record as records
@@ -98,7 +99,7 @@ class Earlier:
         if is_atomic_name(key[ROW_PREFIX_BYTES:]):
             # Its expiry is a part of what was read.
             return None
-        same = records.dots_of(entry.record) == records.dots_of(record)
+        same = _writes_in(entry.record) == _writes_in(record)
         return entry._replace(record=record) if same else None
 
     def frames_at(self, extent: Extent) -> bytes:
@@ -180,3 +181,8 @@ def _surplus_files(manifest: Manifest) -> set[str]:
         return set()
     kept = dict(needed.most_common(REFERRED_MAX // 2))
     return {name for name, _, _ in manifest.data if name.partition("/")[0] not in kept}
+
+
+def _writes_in(record: bytes) -> list[tuple[Dot, bool]]:
+    """The dots, and which are tombstones: an eviction leaves the dot of the value."""
+    return [(it.dot, it.tombstone) for it in records.versions_without_values(record)]

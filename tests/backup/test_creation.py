@@ -18,10 +18,14 @@ from dynamokv.backup.pace import Pace
 from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.backup.targets import open_target
+from dynamokv.causality.vector_clock import KeyState, Version
 from dynamokv.protocol.coordinator import agreed_pages
+from dynamokv.protocol.effects import Received
 from dynamokv.storage.files import RealFiles
 from dynamokv.testing.ring import Ring
 from dynamokv.wire import messages as m
+from dynamokv.wire import record as records
+from dynamokv.wire.keys import name_of
 
 KEYS = [f"key-{number}" for number in range(300)]
 
@@ -64,6 +68,25 @@ def test_an_extended_expiry_costs_no_copy(filled: Any, tmp_path: Path) -> None:
     with Ring(1) as other:
         backup.restore(other[0], tmp_path)
         assert other[0].read("session").ttl == pytest.approx(6000, abs=60)
+
+
+def test_a_sibling_that_was_evicted_since_the_last_backup_is_not_restored(tmp_path: Path) -> None:
+    """Its tombstone has its dot, so the earlier copy was kept, and lost its expiry too."""
+    with Ring(1) as ring, Ring(1) as other:
+        context = ring[0].read("key").context
+        ring[0].put("key", "evicted", context=context, ttl=60)
+        ring[0].put("key", "newer", context=context)
+        create(ring[0], tmp_path)
+        [member] = ring.cluster.running.values()
+        row = member.state.locate(name_of(b"", b"key"))[0]
+        (older, newer), known = records.decode(member.engine.get(row))
+        evicted = records.encode(KeyState((Version(older.dot, b"", True), newer), known))
+        member.feed(Received(b"p" * 16, m.Replicate(0, member.state.version, 0, [row], [evicted])))
+        ring.advance(0.1)
+        assert list(ring[0].read("key").values) == ["newer"]
+        create(ring[0], tmp_path)
+        backup.restore(other[0], tmp_path)
+        assert list(other[0].read("key").values) == ["newer"]
 
 
 def test_an_interrupted_backup_is_taken_over(filled: Any, tmp_path: Path) -> None:
