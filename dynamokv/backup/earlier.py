@@ -6,7 +6,8 @@ Rules:
     - Expiry does not, so a partition is listed again once one of its keys has expired. So are all
       partitions if the clock has gone back, because the last backup may have left out living keys.
     - The dots of a record show whether it has changed, because a dot identifies one write. So a key
-      whose expiry was extended is not copied again, and only its list entry is new.
+      whose expiry was extended is not copied again, and only its list entry is new. Only an
+      eviction changes a version under its dot: it becomes a tombstone.
     - The values of an interrupted backup are reused, but its keys are listed again. So a backup
       shows the ring as it was during its own run, not partly as it was days before.
     - A data file of which only a small part is still needed is no longer referred to. Its remaining
@@ -170,6 +171,10 @@ class Earlier:
                 yield from lists.entries_in(frames.item_in(frame))
         except ValueError as error:
             raise damaged(extent.file, error) from error
+
+
+def _writes_in(record: bytes) -> list[tuple[Dot, bool]]:
+    return [(it.dot, it.tombstone) for it in records.versions_without_values(record)]
 
 
 def _surplus_files(manifest: Manifest) -> set[str]:

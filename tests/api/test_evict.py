@@ -13,8 +13,11 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Scope
 from dynamokv.api.large import heads
 from dynamokv.api.large.bucket import LargeBucket
+from dynamokv.causality.vector_clock import KeyState
+from dynamokv.protocol.effects import Received
 from dynamokv.testing import Ring
 from dynamokv.wire import evictable
+from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from tests.api.conftest import siblings
 from tests.api.simulated_stores import FACES, face_of
@@ -196,3 +199,70 @@ def test_a_copy_of_the_ring_keeps_the_marks_of_atomic_keys(ring, tmp_path, way):
         copy(ring[0], other[0], way, tmp_path)
         assert marked_keys(other[0], "a") == {"small", "large", "foreign"}
         assert LargeBucket(other[0].atomic("a")).get("large") == LARGE
+
+
+# --- what an eviction leaves ----------------------------------------------------------------------
+
+
+def evict(ring, key, value):
+    """Turn the version with this value into a tombstone of the same dot, as a member does."""
+    ring.advance(0.1)
+    name = ring[0].bucket("b")._scope.name(key)
+    states = [node._session.process.state for node in ring]
+    versions, context = records.decode(ring[0]._session.read_here(name))
+    left = [
+        it._replace(value=b"", tombstone=True) if value.encode() in it.value else it
+        for it in versions
+    ]
+    raised = {**context, states[0].actor: max(context.values()) + 1}
+    record = records.encode(KeyState(tuple(left), raised))
+    row = states[0].locate(name)[0]
+    for at, node in enumerate(ring):
+        message = m.Replicate(0, states[at].epoch, 1000, [row], [record])
+        node._session.process.feed(Received(states[at - 1].node_id, message))
+    ring.advance(0.1)
+    assert ring[1]._session.read_here(name) == record
+
+
+@pytest.mark.parametrize("older", [[], ["older"]])
+def test_watches_and_copies_take_an_eviction_for_a_delete(ring, older):
+    kv = ring.client()
+    siblings(kv.bucket("b", evict=True), "k", *older, "page")
+    copied = kv.bucket("b", max_stale=60)
+    with kv.bucket("b").watch("k") as watch:
+        assert next(watch).value == copied.get("k") == "page"
+        evict(ring, "k", "page")
+        assert (watch.get(1).exists, copied.get("k"), watch.get(5)) == (False, None, None)
+
+
+@pytest.mark.parametrize("sibling", [None, "sibling"])
+def test_freeing_an_expired_value_is_no_change(ring, sibling):
+    """Beside a living sibling, the raised context was reported as a write."""
+    bucket = ring[0].bucket("b")
+    context = bucket.read("k").context
+    bucket.put("k", "page", ttl=5, context=context)
+    if sibling:
+        bucket.put("k", sibling, context=context)
+    with bucket.watch("k") as watch:
+        assert "page" in next(watch).values
+        assert next(watch).value == sibling
+        seen = bucket.read("k")
+        evict(ring, "k", "page")
+        assert watch.get(1) is bucket.wait("k", seen, timeout=1) is None
+        bucket.put("k", "sibling")
+        assert watch.get(1).value == "sibling"
+
+
+def test_an_incremental_backup_has_no_evicted_value(ring, tmp_path):
+    """A sibling was taken over from the earlier backup, because the dots were the same."""
+    bucket = ring[0].bucket("b", evict=True)
+    bucket.put("single", "page")
+    siblings(bucket, "several", "page", "sibling")
+    backup.create(ring[0], tmp_path)
+    for key in ("single", "several"):
+        evict(ring, key, "page")
+    backup.create(ring[0], tmp_path)
+    with Ring(1) as other:
+        backup.restore(other[0], tmp_path)
+        restored = other[0].bucket("b")
+        assert (list(restored), restored.read("several").values) == (["several"], ["sibling"])

@@ -5,7 +5,8 @@ Rules:
     - A state from before the seen one is skipped, because a read may see a write before a majority
       has it. But if the ring has lost the seen state, as after a start from older copies of its
       data, the earlier state is a change. A read decides which it is.
-    - Expiry is no write, so a timer notices it.
+    - Expiry is no write, so a timer notices it. Nor is it a change when the ring frees the expired
+      value later, although that raises the context.
     - "No change" is an answer only after the ring has confirmed a state. Silence is an error.
     - Values are decoded by the caller: its serializer never runs on the scheduler.
 """
@@ -26,7 +27,7 @@ from dynamokv.api.receipts import Entry, Receipt
 from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.scheduler import Scheduler, Task
 from dynamokv.api.waiting import Future, settle
-from dynamokv.causality.vector_clock import Context, dominates
+from dynamokv.causality.vector_clock import Context, Dot, covers, dominates
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import (
     ClosedError,
@@ -63,12 +64,14 @@ class Mark(NamedTuple):
         version: of an atomic key.
         context: of an ordinary key.
         is_agreed: a majority of the owners has had it. That is unknown of the result of a read.
+        dots: of all versions of an ordinary key. They are unknown of a seen state.
     """
 
     values: int
     version: int = 0
     context: Context = {}  # noqa: RUF012
     is_agreed: bool = True
+    dots: tuple[Dot, ...] = ()
 
 
 class State(NamedTuple):
@@ -220,7 +223,10 @@ class _Look:
 
 
 def _differs(mark: Mark, seen: Mark) -> bool:
-    """Whether a state is a change. The step from one absence to another is none."""
+    """Whether a state is a change. The step from one absence to another is none, and neither is
+    one to a later context without a new version or a lost value."""
+    if mark.dots and mark.values == seen.values and dominates(mark.context, seen.context):
+        return bool(mark.values) and not all(covers(seen.context, dot) for dot in mark.dots)
     return mark[:3] != seen[:3] and bool(mark.values or seen.values)
 
 
@@ -245,9 +251,10 @@ class KeyWatcher(Watcher):
         alive = [it for it in records.newest_first(record) if it.alive(wall_ms)] if record else []
         values = len(alive) if alive and calls.is_shown_at(scope, record, wall_ms) else 0
         receipt = Receipt(context=token_of(record, seal), needed=0, replicas=())
+        dots = tuple(records.dots_of(record)) if record else ()
         yield from ()
         return State(
-            Mark(values, 0, records.context_of(record)),
+            Mark(values, 0, records.context_of(record), dots=dots),
             lambda default: calls.entry_of(scope, self._name, record, receipt, default, wall_ms)[0],
             min((it.expires_ms for it in alive if it.expires_ms), default=0),
         )
