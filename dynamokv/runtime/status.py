@@ -30,6 +30,7 @@ from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.runtime.loop import Runtime
 from dynamokv.types import NodeId
+from dynamokv.wire.polls import FEATURE_LEVEL
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import Node
@@ -48,6 +49,15 @@ def members(state: NodeState) -> dict[str, dict[str, Any]]:
             "joining": member.node_id in joining,
         }
         for member in state.topology.members
+    }
+
+
+def _with_feature_levels(core: Node) -> dict[str, dict[str, Any]]:
+    """``members``, with the levels of their releases; None for one that has not named it."""
+    levels = {**core.feeds.features.levels, core.state.node_id: FEATURE_LEVEL}
+    return {
+        key: {**member, "feature_level": levels.get(bytes.fromhex(key))}
+        for key, member in members(core.state).items()
     }
 
 
@@ -216,7 +226,7 @@ def status_of(
     check = core.life.seed_check
     if check.is_outnumbered:
         reason, levels = check.split, []
-    seen = members(state)
+    seen = _with_feature_levels(core)
     fullness = {"full": full, "memory_full": bool(full) and not state.settings.durable}
     degraded = why_degraded({"members": seen, **fullness})
     found = {

@@ -6,9 +6,10 @@ import celery
 import pytest
 
 import dynamokv
-from dynamokv.api.large import heads
+from dynamokv.api.large import heads, upgrades
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache, sessions
+from dynamokv.testing import Ring
 
 LARGE = random.Random(0).randbytes(1_100_000)
 TOO_LARGE = bytes(2 << 20)
@@ -22,7 +23,7 @@ def low_limit(monkeypatch):
 @pytest.fixture
 def django_cache(node, request):
     def opened(**options):
-        options = {"store": node, "LARGE_ENTRIES": True, **options}
+        options = {"store": node, **options}
         return DynamoCache("", {"KEY_PREFIX": request.node.name, "OPTIONS": options})
 
     return opened
@@ -75,8 +76,41 @@ def test_another_serializer_of_django_has_large_entries_too(django_cache):
     assert len(cache.get("page")) == 1 << 20
 
 
-def test_by_default_django_skips_a_value_over_one_mib(node, caplog):
-    cache = DynamoCache("", {"KEY_PREFIX": "default", "OPTIONS": {"store": node}})
+def is_cached(store, **options):
+    cache = DynamoCache("", {"OPTIONS": {"store": store, **options}})
+    cache.set("page", TOO_LARGE)
+    return cache.has_key("page")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("role", ["member", "client"])
+def test_django_splits_once_it_knows_that_all_members_are_upgraded(role):
+    with Ring(5) as ring:
+        store = ring[0] if role == "member" else ring.client()
+        ring.crash(4)
+        ring.advance(5)
+        assert (is_cached(store), is_cached(store, LARGE_ENTRIES=True)) == (False, True)
+        ring.heal()
+        ring.advance(upgrades.KEPT_SECONDS[False])
+        assert is_cached(store)
+        ring.crash(4)
+        ring.advance(2 * upgrades.KEPT_SECONDS[True])
+        assert is_cached(store)
+
+
+@pytest.mark.slow
+def test_django_stops_splitting_when_a_member_of_an_earlier_release_is_back(monkeypatch):
+    with Ring(3) as ring:
+        assert is_cached(ring[0])
+        monkeypatch.setattr("dynamokv.protocol.node.FEATURE_LEVEL", 1)
+        ring.crash(2)
+        ring.heal()
+        ring.advance(upgrades.KEPT_SECONDS[True])
+        assert not is_cached(ring[0])
+
+
+def test_django_can_be_told_to_skip_a_value_over_one_mib(django_cache, caplog):
+    cache = django_cache(LARGE_ENTRIES=False)
     cache.set("page", "old")
     cache.set("page", LARGE)
     assert cache.get("page") is None

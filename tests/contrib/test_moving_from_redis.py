@@ -65,8 +65,7 @@ def django_caches(node, server):
 
     def both(**params):
         opened.append(RedisCache(server.url, params))
-        options = {"LARGE_ENTRIES": True, **params.get("OPTIONS", {})}
-        return opened[-1], DynamoCache([node.address], params | {"OPTIONS": options})
+        return opened[-1], DynamoCache([node.address], params)
 
     yield both
     for cache in opened:
@@ -75,12 +74,15 @@ def django_caches(node, server):
 
 
 @pytest.mark.slow
-def test_large_entries_of_django_go_back_whole(node, server, django_caches):
+def test_large_entries_of_django_go_both_ways(node, server, django_caches):
     theirs, ours = django_caches(KEY_PREFIX="large")
     values = {"plain": random.randbytes(3 << 19), "packed": "x" * (9 << 20)}
     ours.set_many(values, timeout=3600)
     assert back(node, server, "django")[:4] == (2, 0, 0, {})
     assert theirs.get_many(values) == values
+    ours.clear()
+    assert backup.import_for(node, server.url, "django")[:4] == (2, 0, 0, {})
+    assert ours.get_many(values) == values
 
 
 @pytest.mark.slow
@@ -121,11 +123,10 @@ def test_django_caches_are_told_from_each_other_and_from_other_keys(
         theirs.set_many({session: {"user": number}, "visits": number})
     packed = zlib.compress(pickle.dumps("page"))
     server.client.mset({"user:7:visits": 1, "LIMITS:a": 1, ":1:packed": packed})
-    server.client.set(":1:large", pickle.dumps(bytes((1 << 20) - 20)).ljust(1 << 20, b"."))
     server.client.sadd(":1:tags", "a")
     done = backup.import_for(node, server.url, "django")
     assert (done.written, done.buckets) == (6, ["django", "django:site", "django:site:2"])
-    reasons = ["for limits", "of no adapter", "set", "value over 1 MiB", UNKNOWN_VALUE]
+    reasons = ["for limits", "of no adapter", "set", UNKNOWN_VALUE]
     assert done.unsupported == dict.fromkeys(reasons, 1)
     assert "(of no adapter): 1, such as b'user:7:visits'" in caplog.text
     for number, (_, ours) in enumerate(caches):

@@ -11,7 +11,7 @@ from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache
 from tests.api.test_large_entries import TEXT, A
 from tests.support.small_rings import small_environment
-from tests.waiting import SECONDS
+from tests.waiting import SECONDS, until
 
 pytestmark = pytest.mark.program
 
@@ -45,7 +45,7 @@ with dynamokv.connect([sys.argv[1]]) as kv:
 @pytest.mark.parametrize("old_source", ["f58fdc5"], indirect=True)
 def test_an_earlier_process_shares_the_caches(old_source):
     with dynamokv.join("127.0.0.1:0") as kv:
-        DynamoCache("", {"OPTIONS": {"store": kv}}).set("skipped", TEXT)
+        DynamoCache("", {"OPTIONS": {"store": kv, "LARGE_ENTRIES": False}}).set("skipped", TEXT)
         django = DynamoCache("", {"OPTIONS": {"store": kv, "LARGE_ENTRIES": True}})
         caches = django, DynamoKVCache(kv)
         for cache in caches:
@@ -67,3 +67,19 @@ def test_an_earlier_process_shares_the_caches(old_source):
         for cache in caches:
             assert (cache.get("plain"), cache.get("packed")) == (None, "old")
         assert function() == "old"
+
+
+@pytest.mark.parametrize("old_source", ["f58fdc5"], indirect=True)
+def test_django_writes_no_head_while_a_member_is_of_an_earlier_release(old_release):
+    old = old_release.join("127.0.0.1:0")
+    [address] = [member["address"] for member in old.status()["members"].values()]
+    with dynamokv.join(seeds=[address]) as member, dynamokv.connect([address]) as client:
+        for kv in (member, client):
+            cache = DynamoCache("", {"OPTIONS": {"store": kv}})
+            cache.set("page", TEXT)
+            assert not cache.has_key("page")
+        until(lambda: member.wait("k", None) and 1 in levels_at(member), "the level is known")
+
+
+def levels_at(member):
+    return [it["feature_level"] for it in member.status()["members"].values()]

@@ -41,7 +41,7 @@ class LargeBucket(AtomicBucket[Any]):
     """The same keys as ``bucket``, with values of up to 32 MiB.
 
     Args:
-        stand_in: for the readers of earlier versions. Without one, large entries are read, but
+        may_split: is asked before each large write. If it says no, large entries are read, but
             not written. Neither are they with a custom serializer, which can decode no stand-in.
         is_lasting: the entries are no cache, so one without an expiry stays even if it is not read.
     """
@@ -49,20 +49,20 @@ class LargeBucket(AtomicBucket[Any]):
     def __init__(
         self,
         bucket: AtomicBucket[Any],
-        stand_in: bytes | None = NONE,
+        may_split: Callable[[], bool] = lambda: True,
         *,
         is_lasting: bool = False,
     ) -> None:
         super().__init__(bucket._run, bucket._scope, bucket._session)
         self._large = LargeEntries(self._session, self._scope)
-        self._stand_in = stand_in if self._scope.serializer is CBOR else None
+        self._may_split = may_split if self._scope.serializer is CBOR else lambda: False
         self._is_lasting = is_lasting
 
     @cached_property
     def evicting(self) -> LargeBucket:
         """The same keys, for writes that the ring may evict."""
         bucket = AtomicBucket[Any](self._run, self._scope.evicting(True), self._session)
-        return LargeBucket(bucket, self._stand_in)
+        return LargeBucket(bucket, self._may_split)
 
     def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         scope = self._scope
@@ -101,7 +101,7 @@ class LargeBucket(AtomicBucket[Any]):
         try:
             version = super().put(key, value, ttl=ttl, request=request, timeout=timeout)
         except ValueTooLarge:
-            if self._stand_in is None:
+            if not self._may_split():
                 raise
         else:
             self._sweep_seen([key])
@@ -207,11 +207,11 @@ class LargeBucket(AtomicBucket[Any]):
         try:
             return commit(calls.encode(scope, value))
         except ValueTooLarge:
-            if self._stand_in is None:
+            if not self._may_split():
                 raise
         data = encode_value(value, scope.serializer, math.inf)
         return self._large.write(
-            key, data, ttl_ms / 1000, commit, self._stand_in, is_lasting=self._is_lasting
+            key, data, ttl_ms / 1000, commit, NONE, is_lasting=self._is_lasting
         )
 
     def _ttl_ms(self, ttl: Duration | None) -> int:

@@ -22,6 +22,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key, Scope
 from dynamokv.api.large import heads
 from dynamokv.api.large.bucket import LargeBucket
+from dynamokv.api.large.upgrades import is_upgraded
 from dynamokv.api.values import CBOR
 from dynamokv.backup.creation import SHARE, Progress, Report
 from dynamokv.backup.exchange.entries import NO_TTL
@@ -111,11 +112,11 @@ def import_for(
     """
     layouts = [_layout(store, adapter, key_prefix, bucket)]
     writes = RingWrites(store, Pace(store, share), overwrite=overwrite)
+    bytes_max = heads.BYTES_MAX if LAYOUTS[adapter].HAS_LARGE_ENTRIES else limits.VALUE_BYTES_MAX
     if adapter == "django" and key_prefix is None and not bucket:
         with Server(url) as server:
-            layouts = _caches(Django.prefix_in_redis(*it[:2]) for it in server.strings(match))
-    has_large = LAYOUTS[adapter].HAS_LARGE_ENTRIES
-    bytes_max = heads.BYTES_MAX if has_large else limits.VALUE_BYTES_MAX
+            strings = server.strings(match, bytes_max=bytes_max)
+            layouts = _caches(Django.prefix_in_redis(*it[:2]) for it in strings)
     used, as_json, large = set[Layout](), 0, Counter[bool]()
     with Server(url) as server:
         for key, data, ttl in server.strings(match, progress, bytes_max):
@@ -241,8 +242,9 @@ def _write_large(
     store: BlockingStore, layout: Layout, key: bytes, value: Any, ttl: float, *, overwrite: bool
 ) -> bool:
     """Write a large entry, and return whether the key was free for it. Raises ``LeftOut``."""
-    stand_in = heads.NONE if layout.HAS_LARGE_ENTRIES else None
-    bucket = LargeBucket(_bucket(store, layout), stand_in, is_lasting=layout.IS_LASTING)
+    if not layout.HAS_LARGE_ENTRIES or (layout.NEEDS_UPGRADE and not is_upgraded(store)):
+        raise LeftOut(TOO_LARGE)
+    bucket = LargeBucket(_bucket(store, layout), is_lasting=layout.IS_LASTING)
     write = bucket.put if overwrite else bucket.add
     try:
         return bool(write(key, value, ttl=None if ttl == NO_TTL else ttl))

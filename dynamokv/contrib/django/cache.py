@@ -13,8 +13,8 @@ Rules:
       of ``add`` look taken, and a throttle look unused. ``OPTIONS["IGNORE_EXCEPTIONS"]`` hides them
       all the same. So does ``migrate``, which runs before the ring exists, and must not stop half
       way. Sessions have rules of their own, in ``sessions.py``.
-    - A value over 1 MiB is a large entry (``api/large``), under ``OPTIONS["LARGE_ENTRIES"]``. That
-      is not the default, because earlier versions take no stored value for a miss.
+    - A value over 1 MiB is a large entry (``api/large``) once all members are upgraded, because
+      earlier versions take no stored value for a miss. ``OPTIONS["LARGE_ENTRIES"]`` overrides that.
     - What ``set`` and ``get_or_set`` store may be evicted, unless ``OPTIONS["EVICT"]`` is false.
       Never so an integer, which may be a counter, a session that has no other copy, or what ``add``
       stores, which may be a lock.
@@ -44,8 +44,8 @@ from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key
 from dynamokv.api.host import HostNode
-from dynamokv.api.large import heads
 from dynamokv.api.large.bucket import LargeBucket, set_all, warn_uncached
+from dynamokv.api.large.upgrades import is_upgraded
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.values import CBOR
 from dynamokv.config.parsing import flag
@@ -95,7 +95,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         self._encoding = _Encoding(serializers[0] or serializers[1])
         self._ignores_errors = _pop_flag(options, "IGNORE_EXCEPTIONS")
         self._evicts = _pop_flag(options, "EVICT", default=True)
-        self._stand_in = heads.NONE if _pop_flag(options, "LARGE_ENTRIES") else None
+        is_chosen = "LARGE_ENTRIES" in options
+        self._splits = _pop_flag(options, "LARGE_ENTRIES") if is_chosen else None
         live_in_tests = _pop_flag(options, "LIVE_IN_TESTS")
         self._source = source_of(location, options, live_in_tests=live_in_tests)
         self._opened: tuple[BlockingStore, LargeBucket] | None = None
@@ -114,7 +115,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         """The bucket in the open store, which is another one in tests."""
         store = self._source.store(hurried=self._ignores_all)
         if self._opened is None or self._opened[0] is not store:
-            self._opened = store, _bucket_of(store, self.key_prefix, self._stand_in)
+            self._opened = store, _bucket_of(store, self.key_prefix, self._splits)
         return self._opened[1]
 
     def _bucket_for(self, key: str, value: Any) -> LargeBucket:
@@ -483,12 +484,13 @@ def _fitted(name: str, most: int) -> str:
     return name if len(data) <= most else sha256(data).hexdigest()
 
 
-def _bucket_of(store: BlockingStore, key_prefix: str, stand_in: bytes | None = None) -> LargeBucket:
+def _bucket_of(store: BlockingStore, key_prefix: str, splits: bool | None = None) -> LargeBucket:
     """The bucket of a ``KEY_PREFIX``. The serializer and the ttl of a handle that the application
     lends do not count."""
     name = _fitted(f"{BUCKET}:{key_prefix}" if key_prefix else BUCKET, limits.BUCKET_NAME_BYTES_MAX)
     scope = store._scope.atomic(name, None, None)._replace(serializer=CBOR, ttl_ms=0)
-    return LargeBucket(AtomicBucket(store._run, scope, store._session), stand_in)
+    bucket = AtomicBucket[Any](store._run, scope, store._session)
+    return LargeBucket(bucket, lambda: is_upgraded(store) if splits is None else splits)
 
 
 def _pop_flag(options: dict[str, Any], name: str, *, default: bool = False) -> bool:

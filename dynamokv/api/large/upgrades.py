@@ -1,0 +1,76 @@
+"""A feature gate: whether all members of a ring read large entries. Django's cache of an earlier
+release fails on a head, and each of its hosts is a member.
+
+Rules:
+    - The answer is remembered for each process and ring, and renewed only by a large write.
+    - If a member is down, its release is unknown, and the last answer stays. At first that is no.
+    - A member learns the releases of the others only when it needs them, as for a watch.
+"""
+
+from __future__ import annotations
+
+import math
+from contextlib import suppress
+from typing import Any, Final
+
+from dynamokv.api.calls import Call
+from dynamokv.api.feeds.watch import Store
+from dynamokv.api.large.heads import PARTS_BUCKET
+from dynamokv.errors import Overloaded, QuorumError, UpgradeRequired
+
+LEVEL: Final = 4
+"""The ``FEATURE_LEVEL`` from which a member's release reads large entries."""
+
+KEPT_SECONDS: Final = {True: 60.0, False: 5.0}
+"""How long each answer holds. A yes ends too, because a member may be downgraded."""
+
+PATIENCE_SECONDS: Final = 1.0
+PAUSE_SECONDS: Final = 0.01
+"""How long a check waits for the levels of members that are not down, and its pause."""
+
+
+class _Answer:
+    is_upgraded = False
+    until = -math.inf
+
+
+def is_upgraded(store: Store) -> bool:
+    """Whether large entries may be written. Any thread may call, with a blocking store."""
+    answer: _Answer = store._session.scheduler().parts.setdefault(_Answer, _Answer())
+    now = store._scope.clock.monotonic
+    if now() >= answer.until:
+        with suppress(QuorumError, Overloaded):
+            if (found := _ask(store)) is not None:
+                answer.is_upgraded = found
+        answer.until = now() + KEPT_SECONDS[answer.is_upgraded]
+    return answer.is_upgraded
+
+
+def _ask(store: Any) -> bool | None:
+    """None if it is unknown. Each answer to a client may be of another member, so they add up."""
+    if not hasattr(store, "status"):  # a bucket
+        return None
+    now, levels = store._scope.clock.monotonic, dict[str, int]()
+    deadline = now() + PATIENCE_SECONDS
+    while True:
+        members = store.status()["members"]
+        for node_id, member in members.items():
+            # The status of an earlier release lacks the field.
+            if (level := member.get("feature_level", 0)) is not None:
+                levels[node_id] = level
+        if min(levels.values(), default=LEVEL) < LEVEL:
+            return False
+        unknown = [member for node_id, member in members.items() if node_id not in levels]
+        if not unknown:
+            return bool(members)
+        if now() >= deadline or all(member["state"] == "down" for member in unknown):
+            return None
+        try:
+            store.bucket(PARTS_BUCKET).wait("unused", None)
+        except UpgradeRequired:
+            return False
+        store._run(_pause())
+
+
+def _pause() -> Call[None]:
+    yield PAUSE_SECONDS
