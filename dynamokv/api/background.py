@@ -116,7 +116,9 @@ def _status(join: Opener, config: NodeConfig) -> dict[str, Any]:
 
 
 def _metrics(join: Opener, node: RealMember) -> dict[str, Any]:
-    return with_own_metrics(metrics.node_metrics(_member(join), node.config), node._session)
+    return with_own_metrics(
+        metrics.node_metrics(_member(join), node.config), node._session, node._scope
+    )
 
 
 def join_error(store: object) -> Exception | None:

@@ -92,6 +92,16 @@ _PROCESS_COPIES: Final[dict[ref[Copies], None]] = {}
 forks.in_child(_PROCESS_COPIES.clear)
 
 
+class Lookups:
+    """The hits and misses of the caches of one process. Any thread may count, without a lock."""
+
+    hits = misses = 0
+
+
+_PROCESS_LOOKUPS: Final = Lookups()
+forks.in_child(vars(_PROCESS_LOOKUPS).clear)
+
+
 class Scope(NamedTuple):
     """The settings of a bucket: the prefix of its names, its defaults, and the clock that decides
     which values have expired.
@@ -102,6 +112,7 @@ class Scope(NamedTuple):
             behind. Empty until a bucket with ``max_stale`` is read. Not a ``WeakSet``, whose
             test for emptiness would cost every put a call.
         copy_limits: the most copies of one handle, and their most bytes.
+        lookups: shared by all handles of the process, because adapters open handles of their own.
     """
 
     prefix: bytes = row_keys.name_of(b"", b"")
@@ -114,6 +125,7 @@ class Scope(NamedTuple):
     clock: Clock = SYSTEM_CLOCK
     copies: dict[ref[Copies], None] = _PROCESS_COPIES
     copy_limits: tuple[int, int] = (limits.LOCAL_COPIES_MAX, limits.LOCAL_COPIES_BYTES_MAX)
+    lookups: Lookups = _PROCESS_LOOKUPS
 
     def name(self, key: Key) -> bytes:
         """The storage name of a key, which includes the bucket.
@@ -228,6 +240,7 @@ def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> 
         clock=clock,
         copies=_PROCESS_COPIES if clock is SYSTEM_CLOCK else {},
         copy_limits=(config.local_copies_max, config.local_copies_bytes_max),
+        lookups=_PROCESS_LOOKUPS if clock is SYSTEM_CLOCK else Lookups(),
     )
 
 

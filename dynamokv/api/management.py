@@ -253,7 +253,8 @@ class AsyncClientRole(AsyncManagement):
     async def metrics(self) -> dict[str, Any]:
         """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
         lag and event counters. Raises ``QuorumError`` if no member answers."""
-        return with_own_metrics(await self._run(calls.ask_metrics(self._scope)), self._session)
+        found = await self._run(calls.ask_metrics(self._scope))
+        return with_own_metrics(found, self._session, self._scope)
 
     async def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""
@@ -286,7 +287,8 @@ class BlockingClientRole(BlockingManagement):
     def metrics(self) -> dict[str, Any]:
         """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
         lag and event counters. Raises ``QuorumError`` if no member answers."""
-        return with_own_metrics(self._run(calls.ask_metrics(self._scope)), self._session)
+        found = self._run(calls.ask_metrics(self._scope))
+        return with_own_metrics(found, self._session, self._scope)
 
     def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""

@@ -80,6 +80,7 @@ class RealMember(MemberRole):
 
     config: NodeConfig
     _session: Session | LazySession
+    _scope: calls.Scope
 
     @abstractmethod
     def _told(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
@@ -107,7 +108,7 @@ class RealMember(MemberRole):
         """Return a dict of this member's latencies, disk use, replication lag and event
         counters."""
         found = self._told("metrics") or self._session.view(metrics.node_metrics, self.config)
-        return with_own_metrics(found, self._session)
+        return with_own_metrics(found, self._session, self._scope)
 
     def _limit(
         self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool

@@ -131,14 +131,14 @@ class DynamoKVCache(BaseCache):
 
     def get(self, key: str) -> Any:
         """Return the value of a key, or None."""
-        return self._load(self._bucket.get(_key(key)))
+        return self._load(self._bucket.look_up(_key(key)))
 
     def get_many(self, *keys: str) -> list[Any]:
         """Return the values of many keys in their order, with None for a missing key."""
         names = [_key(key) for key in keys]
-        found = self._bucket.batch_get(names)
+        found = self._bucket.look_up_all(names)
         found.raise_for_errors()
-        return [self._load(found[name]) for name in names]
+        return [self._load(found.get(name)) for name in names]
 
     def has(self, key: str) -> bool:
         """Return whether a key exists."""

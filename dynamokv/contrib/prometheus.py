@@ -67,6 +67,8 @@ COUNTERS: Final = {
     "request_seconds": "Total latency of the requests that this member answered.",
     "local_copy_hits": "Gets of this process that a local copy answered.",
     "local_copy_misses": "Gets of this process with max_stale that had to ask the ring.",
+    "cache_hits": "Keys that the cache adapters and cached functions of this process found.",
+    "cache_misses": "Keys that the cache adapters and cached functions of this process missed.",
 }
 """Figures of ``metrics()`` that only grow, with their help texts."""
 

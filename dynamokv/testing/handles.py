@@ -187,7 +187,7 @@ class _Member(Participant, MemberRole):
             calls=process.calls.queue,
             counters=counted,
         )
-        return with_own_metrics(found, session)
+        return with_own_metrics(found, session, self._scope)
 
 
 class AsyncSimulatedNode(_Member, _Async, AsyncMemberRole):

@@ -12,6 +12,7 @@ from dynamokv.api.large import bucket as large_bucket
 from dynamokv.api.large import heads
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache, sessions
+from dynamokv.contrib.prometheus import exposition
 from dynamokv.testing import Ring
 from dynamokv.wire import evictable
 from dynamokv.wire import messages as m
@@ -165,3 +166,37 @@ def test_another_refusal_still_raises(kv, fill):
     for cache in (django_cache(kv), DynamoKVCache(kv)):
         with pytest.raises(dynamokv.Overloaded):
             cache.set("k", "x")
+
+
+def lookups(kv):
+    metrics = kv.metrics()
+    return metrics["cache_hits"], metrics["cache_misses"]
+
+
+def test_each_lookup_counts_once_as_a_hit_or_a_miss(kv):
+    django, cachelib = django_cache(kv), DynamoKVCache(kv)
+    for cache in (django, cachelib):
+        cache.set_many({"none": None, "large": LARGE})
+        assert [cache.get(key) for key in ("none", "missing")] == [None, None]
+    assert lookups(kv) == (2, 2)
+    django.get_many(["none", "large", "missing"])
+    cachelib.get_many("none", "large", "missing")
+    assert lookups(kv) == (6, 4)
+    assert [django.get_or_set("filled", "x") for _ in range(2)] == ["x", "x"]
+    function = kv.cached(name="f")(lambda: "x")
+    assert [function(), function(), function()] == ["x", "x", "x"]
+    assert lookups(kv) == (9, 6)
+    text = exposition(kv.status(), kv.metrics())[1].decode()
+    assert "dynamokv_cache_hits_total 9.0" in text
+    assert "dynamokv_cache_misses_total 6.0" in text
+
+
+@pytest.mark.slow
+def test_all_handles_of_a_process_report_its_lookups(node, url):
+    hits, misses = lookups(node)
+    cache = DynamoKVCache(url, key_prefix="lookups")
+    with cache.store:
+        cache.get("missing")
+    function = node.cached(name="lookups")(lambda: "x")
+    assert [function() for _ in range(5)] == ["x"] * 5
+    assert lookups(node) == (hits + 4, misses + 2)

@@ -201,6 +201,8 @@ def test_a_browser_shows_the_ring_and_no_markup_of_others(kv: dynamokv.Node) -> 
     assert kv.address in shown
     assert "&lt;b&gt;rack&lt;/b&gt; &amp; more" in shown
     assert "<polyline" in shown
+    assert all(name in shown for name in ("hit ratio of", "space used", "evicted a second"))
+    assert "NaN" not in shown.partition("<script")[0]
     assert f"{kv.address} lacks read leases: this member" in shown
 
 

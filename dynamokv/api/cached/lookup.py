@@ -134,6 +134,7 @@ class Lookup:
                 self._value = decode_value(content[1:], scope.serializer)
             except SerializationError:
                 return False
+            scope.lookups.hits += 1
         return self._value is not _MISSING
 
     def _find(self) -> Call[None]:
@@ -204,6 +205,7 @@ class Lookup:
         except SerializationError as error:
             log.warning("the cached result for %s is computed again: %s", self._key, error)
             return False
+        self._scope.lookups.hits += 1
         return True
 
     def _keep(self, result: object) -> Call[None] | None:
@@ -229,6 +231,7 @@ class Lookup:
 
     @contextlib.contextmanager
     def _computing(self) -> Iterator[None]:
+        self._scope.lookups.misses += 1
         outer = _own_claims.get()
         inner = (*outer, self._claim.content) if self._claim else outer
         try:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from dynamokv.api.calls import Copies
+from dynamokv.api.calls import Copies, Scope
 from dynamokv.api.sessions.access import Access
 
 
-def with_own_metrics(metrics: dict[str, Any], session: Access) -> dict[str, Any]:
-    """A member's metrics, with the local copies and watches of this handle. Any thread may call."""
+def with_own_metrics(metrics: dict[str, Any], session: Access, scope: Scope) -> dict[str, Any]:
+    """A member's metrics, with the local copies and watches of this handle, and the lookups of this
+    process's caches. Any thread may call."""
     parts = session.parts()
     copies, keys = parts.get(Copies), ()
     if parts:  # otherwise this module need not be loaded
@@ -23,4 +24,6 @@ def with_own_metrics(metrics: dict[str, Any], session: Access) -> dict[str, Any]
         "local_copies": copies.count if copies else 0,
         "local_copies_bytes": copies.size_bytes if copies else 0,
         "watched_keys": len(keys),
+        "cache_hits": scope.lookups.hits,
+        "cache_misses": scope.lookups.misses,
     }

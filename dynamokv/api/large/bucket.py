@@ -33,6 +33,7 @@ WARNING_SECONDS: Final = 30.0
 """The least time between two warnings that the ring has no room. A full ring refuses every set."""
 
 _HEAD: Any = object()
+_MISSING: Any = object()
 
 _next_warning = -math.inf
 
@@ -70,6 +71,24 @@ class LargeBucket(AtomicBucket[Any]):
         if content is None or content[:1] in KINDS:
             content = self._run(self._content(key, timeout))
         return calls.decode(scope, content) if content else default
+
+    def look_up(self, key: Key, default: Any = None) -> Any:
+        """``get``, counted as a hit or a miss of a cache."""
+        value = self.get(key, _MISSING)
+        if value is _MISSING:
+            self._scope.lookups.misses += 1
+            return default
+        self._scope.lookups.hits += 1
+        return value
+
+    def look_up_all(self, keys: Iterable[Key]) -> BatchResult[Any]:
+        """``batch_get`` without the missing keys, counted likewise."""
+        found = self.batch_get(keys, _MISSING)
+        for key in [key for key, value in found.items() if value is _MISSING]:
+            self._scope.lookups.misses += 1
+            del found[key]
+        self._scope.lookups.hits += len(found)
+        return found
 
     def __contains__(self, key: Key) -> bool:
         content = calls.content_here(self._session, self._scope, self._scope.name(key))

@@ -178,7 +178,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         """The value of a key, or ``default``."""
         name = self._key(key, version)
         try:  # not ``_ignoring``, which would cost as much as the read
-            data = self._bucket.get(name, _MISSING)
+            data = self._bucket.look_up(name, _MISSING)
         except DynamoKVError as error:
             if self._ignores(error, key):
                 _warn(error)
@@ -296,9 +296,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         names: dict[Key, str] = {self._key(key, version): key for key in keys}
         values: dict[str, Any] = {}
         with self._ignoring():
-            found = self._bucket.batch_get(names, _MISSING)
-            load = self._encoding.load
-            values = {names[name]: load(it) for name, it in found.items() if it is not _MISSING}
+            found = self._bucket.look_up_all(names)
+            values = {names[name]: self._encoding.load(it) for name, it in found.items()}
             found.raise_for_errors()
         return values
 
