@@ -173,10 +173,6 @@ class Earlier:
             raise damaged(extent.file, error) from error
 
 
-def _writes_in(record: bytes) -> list[tuple[Dot, bool]]:
-    return [(it.dot, it.tombstone) for it in records.versions_without_values(record)]
-
-
 def _surplus_files(manifest: Manifest) -> set[str]:
     """If a backup needs data of too many backups, the files of those that it needs least of."""
     needed = Counter[str]()
