@@ -99,7 +99,7 @@ async def _leave(runtime: Runtime) -> None:
 async def _application_goes_on(directory: SharedDirectory | None) -> bool:
     if _is_recycled() or ("uwsgi" in sys.modules and not uwsgi.is_stopping()):
         return True
-    parent = _command(PROCESSES / str(os.getppid()))
+    parent = _program(_command(PROCESSES / str(os.getppid())))
     is_worker = any(name in sys.modules and name in parent for name in SERVERS)
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -131,6 +131,21 @@ def _other_workers() -> Iterator[int]:
                 command = _command(process)
                 if command and "multiprocessing.resource_tracker" not in command:
                     yield int(process.name)
+
+
+def _program(command: str) -> str:
+    """What a command line runs: its first word, or the script or module that Python is given.
+    Later words do not count, because any file or argument may be named after a server."""
+    words = iter(command.split("\0"))
+    first = next(words)
+    if not Path(first).name.startswith("python"):
+        return first
+    for word in words:
+        if word in ("-W", "-X"):
+            next(words, None)  # the option's value
+        elif not word.startswith("-"):
+            return word
+    return first
 
 
 def _command(process: Path) -> str:

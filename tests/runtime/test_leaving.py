@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import subprocess
 import sys
@@ -58,6 +59,28 @@ def test_of_processes_that_close_at_once_one_is_the_last(tmp_path):
     late = SharedDirectory(config)
     assert two.is_used()
     assert not late.close_as_last()
+
+
+@pytest.mark.parametrize(
+    ("parent", "is_worker"),
+    [
+        (["/venv/bin/python3.11", "/venv/bin/gunicorn", "web:app"], True),
+        (["python", "-u", "-W", "ignore", "-m", "gunicorn", "web:app"], True),
+        (["gunicorn: master [web:app]"], True),
+        (["python", "-m", "pytest", "test_gunicorn.py"], False),
+        (["/srv/gunicorn/bin/python", "job.py"], False),
+        (["sh", "-c", "python job.py; gunicorn web:app"], False),
+        ([], False),
+    ],
+)
+def test_only_the_program_of_the_parent_makes_a_worker(parent, is_worker, monkeypatch):
+    """A member stayed, because an argument of its parent had the name of a server in it."""
+    monkeypatch.setitem(sys.modules, "gunicorn", sys)
+    monkeypatch.setattr(leaving, "_command", lambda _: "\0".join([*parent, ""]))
+    monkeypatch.setattr(leaving, "_other_workers", lambda: [1])
+    if is_worker:
+        monkeypatch.setattr(leaving, "OUTLIVE_SECONDS", 0.01)
+    assert asyncio.run(leaving._application_goes_on(None)) == is_worker
 
 
 @pytest.mark.slow
