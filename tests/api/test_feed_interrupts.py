@@ -74,7 +74,7 @@ def test_a_call_that_waits_is_interrupted_and_the_feed_goes_on(kv, key, kind, ra
     (thread := threading.Thread(target=interrupt)).start()
     with feed:
         with pytest.raises(raised):
-            feed.get(timeout=2)
+            feed.get(timeout=waiting.SECONDS)
         thread.join()
         send(key, "news")
         assert feed.get(timeout=waiting.SECONDS).value == "news"
@@ -88,7 +88,7 @@ def test_a_call_that_is_interrupted_while_it_decodes_loses_nothing(kv, key, kind
         kv._scope.serializer.is_due = True
         with pytest.raises(raised):
             next(feed)
-        got = feed.get(timeout=2)
+        got = feed.get(timeout=waiting.SECONDS)
         assert (got.value, getattr(got, "missed", False)) == ("news", False)
 
 

@@ -17,7 +17,7 @@ import pytest
 
 import dynamokv
 from dynamokv import ClosedError, ForkedError, InvalidKey, JoinTimeout, UsageError
-from dynamokv.api.locks import holder
+from dynamokv.api.locks import holder, lease
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.wire.keys import LEASE_BUCKET
 from tests import waiting
@@ -65,7 +65,10 @@ def test_threads_hold_a_lock_one_at_a_time_with_growing_tokens(kv, key, shared):
     assert tokens == sorted(set(tokens))
 
 
-def test_a_lock_answers_as_threading_lock_does(kv, key):
+def test_a_lock_answers_as_threading_lock_does(kv, key, monkeypatch):
+    for module in (holder, lease):  # a slow reply must not pass for another holder
+        monkeypatch.setattr(module, "REPLY_SECONDS", waiting.SECONDS)
+
     def story(lock):
         told = [lock.locked(), lock.acquire(False), lock.locked(), lock.acquire(blocking=False)]
         told += [lock.acquire(True, 0.01), lock.acquire(timeout=0)]

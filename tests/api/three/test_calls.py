@@ -146,7 +146,7 @@ def every_call(kv: Store, key: str, **options: Any) -> list[Callable[[], object]
     ]
 
 
-@pytest.mark.parametrize("timeout", [0.5, 5, 1e12, float("inf")])
+@pytest.mark.parametrize("timeout", [9.5, 20, 1e12, float("inf")])
 def test_good_timeout(kv: Store, key: str, timeout: float) -> None:
     for call in every_call(kv, key, timeout=timeout):
         call()

@@ -9,6 +9,7 @@ import sys
 import time
 from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -285,7 +286,7 @@ def test_a_run_that_finds_no_stamp_after_a_kill_waits_for_a_term(tmp_path, monke
         )
         table.close()
 
-    monkeypatch.setattr(files.asyncio, "sleep", sleep)
+    monkeypatch.setattr(files, "asyncio", SimpleNamespace(sleep=sleep))
     asyncio.run(run(follows_kill=False))
     asyncio.run(run(follows_kill=True))
     assert waits == []
