@@ -16,7 +16,7 @@ from starlette.routing import Route
 import dynamokv
 from dynamokv.contrib.asgi import lifespan
 
-LIMIT = 100
+LIMIT = 10
 """Requests of one user in a second, at all instances together."""
 
 MAX_STALE = 1.0

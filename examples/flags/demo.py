@@ -21,7 +21,7 @@ from examples.helpers.balancer import free_ports  # noqa: E402
 
 SECONDS = 3
 CALLERS = 12
-LIMIT = 100
+LIMIT = 10
 
 
 def start(number: int, web: list[int], ring: list[int], folder: str) -> subprocess.Popen[bytes]:

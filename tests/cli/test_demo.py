@@ -15,7 +15,7 @@ from dynamokv.cli.demo.process import CallRefused, MemberFailed, MemberProcess
 from dynamokv.cli.demo.story import Story
 from dynamokv.cli.demo.writer import Writer
 from tests.cli.commands import alive, start
-from tests.documents import complaints
+from tests.documents import SECONDS, complaints
 from tests.waiting import until
 
 STEPS = 12
@@ -24,7 +24,7 @@ STEPS = 12
 @pytest.mark.program
 def test_every_statement_holds(tmp_path: Path) -> None:
     process = start(tmp_path, "demo")
-    output, errors = process.communicate(timeout=50)
+    output, errors = process.communicate(timeout=SECONDS)
     assert (process.returncode, complaints(errors)) == (0, "")
     assert re.findall(r"^ ?(\d+)\. ", output, re.MULTILINE) == [str(n + 1) for n in range(STEPS)]
     statements = len(re.findall(r"^    ok  ", output, re.MULTILINE))
