@@ -13,16 +13,20 @@ import sys
 import threading
 from collections import Counter
 from collections.abc import Callable
+from operator import itemgetter
 from pathlib import Path
 from statistics import median_low
+from time import perf_counter
 from types import FrameType
 from typing import Any, Final
 
 import dynamokv
 from benchmarks.harness.calls import VALUE
 
-CALLS: Final = 51
-"""Timers add releases to some calls, so each figure is the median of this many."""
+CALLS: Final = 150
+FASTEST: Final = 15
+"""Timers add releases to a call, the more the longer it lasts. On a busy machine they do so to most
+calls. So each figure is the median of the fastest ones."""
 
 NEVER_SECONDS: Final = 100.0
 """As the switch interval: no thread is forced to release the GIL."""
@@ -43,11 +47,13 @@ class Releases(threading.local):
 
 
 def releases_of(call: Callable[[], object]) -> dict[str, int]:
-    calls = []
+    timed = []
     for _ in range(CALLS):
         Releases.by_function.clear()
+        began = perf_counter()
         call()
-        calls.append(Releases.by_function.copy())
+        timed.append((perf_counter() - began, Releases.by_function.copy()))
+    calls = [releases for _, releases in sorted(timed, key=itemgetter(0))[:FASTEST]]
     medians = {name: median_low(one[name] for one in calls) for name in set().union(*calls)}
     return {name: count for name, count in sorted(medians.items()) if count}
 

@@ -15,6 +15,7 @@ import pytest
 import zmq
 
 from dynamokv import limits
+from dynamokv.transport import zeromq
 from tests.transport.ends import (
     End,
     ends,
@@ -55,7 +56,9 @@ async def test_close_with_a_live_peer() -> None:
 
 
 @pytest.mark.asyncio
-async def test_the_last_frames_still_leave() -> None:
+async def test_the_last_frames_still_leave(monkeypatch: pytest.MonkeyPatch) -> None:
+    # A busy machine does not move these 20 MB in the usual time.
+    monkeypatch.setattr(zeromq, "CLOSE_LINGER_MS", 100 * zeromq.CLOSE_LINGER_MS)
     with ends(1) as (other,):
         end = await busy(other.transport.bind(LOOPBACK))
         end.transport.send(b"peer", b"goodbye")

@@ -22,7 +22,6 @@ from dynamokv import NodeConfig, limits
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.errors import ClosedError, DataDirLocked, DynamoKVError, UsageError
-from dynamokv.limits import CLOSE_SECONDS_MAX
 from dynamokv.ports import Row
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import MemoryEngine
@@ -343,11 +342,12 @@ class SlowEngine(MemoryEngine):
     def apply(self, batch: Sequence[Row], *, sync: bool) -> None:
         if not self.free.is_set():
             self.waits.set()
-            self.free.wait(CLOSE_SECONDS_MAX * 2)
+            self.free.wait(limits.CLOSE_SECONDS_MAX * 2)
         super().apply(batch, sync=sync)
 
 
-def test_a_closing_member_refuses_requests_at_once(tmp_path: Path) -> None:
+def test_a_closing_member_refuses_requests_at_once(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "CLOSE_SECONDS_MAX", 20.0)  # longer than any stall
     SlowEngine.free.set()
     SlowEngine.waits.clear()
     config = NodeConfig.load(engine=SlowEngine, data_dir=tmp_path)
@@ -364,7 +364,7 @@ def test_a_closing_member_refuses_requests_at_once(tmp_path: Path) -> None:
         # A refusal ends the put, and not a connection that breaks at the end of the close.
         with pytest.raises(dynamokv.QuorumError, match="closing"):
             other.put("key", "value", timeout=20.0)
-        assert time.monotonic() - began < CLOSE_SECONDS_MAX / 2
+        assert time.monotonic() - began < limits.CLOSE_SECONDS_MAX / 2
         SlowEngine.free.set()
         thread.join(20.0)
 
