@@ -1,4 +1,4 @@
-"""README.md and docs/getting-started.md are true: the code runs, and is that of the examples."""
+"""The README and the first pages are true: the code runs, and is that of the examples."""
 
 from __future__ import annotations
 
@@ -22,7 +22,11 @@ from tests.support.small_rings import small_environment
 
 ROOT: Final = Path(__file__).resolve().parents[1]
 README: Final = list(python_blocks((ROOT / "README.md").read_text("utf-8")))
-BLOCKS: Final = list(python_blocks((ROOT / "docs" / "getting-started.md").read_text("utf-8")))
+BLOCKS: Final = [
+    block
+    for name in ("getting-started.md", "connecting.md")
+    for block in python_blocks((ROOT / "docs" / name).read_text("utf-8"))
+]
 
 
 def block_with(text: str) -> Block:
