@@ -48,6 +48,7 @@ from dynamokv.errors import (
 )
 from dynamokv.resources import explained as _explained
 from dynamokv.types import Consistency, Durability, Level, RateLimit
+from dynamokv.version import VERSION as _VERSION
 
 # The package imports what a client needs, so that no import delays the first call. The core and the
 # store of a member are imported at the first use of ``join`` or another of their names, which
@@ -126,7 +127,7 @@ else:
             from dynamokv.api.public import join
 
 
-__version__ = "0.1.0"
+__version__ = _VERSION
 
 __all__ = [
     "AddressInUse",

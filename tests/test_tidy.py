@@ -20,6 +20,8 @@ from typing import Final, TypeGuard
 import grimp
 import pytest
 
+from dynamokv.version import VERSION
+
 ROOT: Final = Path(__file__).resolve().parents[1]
 
 FUNCTION_LINES_MAX: Final = 70
@@ -312,3 +314,7 @@ def test_a_function_may_have_70_lines_and_no_more() -> None:
     text = "class A:\n  def f(self):\n" + "    g()\n" * 69
     assert not list(oversized(Source("x.py", text)))
     assert list(oversized(Source("x.py", text + "    g()"))) == [("x.py: lines of A.f", 71)]
+
+
+def test_the_package_has_the_version_of_its_metadata() -> None:
+    assert f'\nversion = "{VERSION}"\n' in (ROOT / "pyproject.toml").read_text()

@@ -21,14 +21,17 @@ from dynamokv.contrib.ring_metrics import RingMetrics
 from dynamokv.runtime.status import health, why_degraded
 
 HEADINGS = (
-    "member", "address", "state", "read p99", "write p99", "cache hits", "storage used",
-    "replication lag",
+    "member", "address", "state", "version", "read p99", "write p99", "cache hits",
+    "storage used", "replication lag",
 )  # fmt: skip
 HEALING = (
     "member", "hints for others", "in bytes", "trees", "compared", "horizons", "oldest",
     "rows to forget",
 )  # fmt: skip
 LEASES = ("member", "local reads", "leases held", "mean wait", "waits for a lease", "why not")
+
+FIRST_VERSION = "0.1.0"
+"""The version of a member that names none."""
 
 PAGE_HOST = "127.0.0.1"
 _PAUSE_SECONDS = 0.01
@@ -71,7 +74,7 @@ def show_status(arguments: argparse.Namespace) -> int:
             show(arguments, "; ".join(_verdict(status) + unsettled), {"status": status})
             return 0 if health(status) == "well" and not unsettled else 1
         metrics = metrics_of_members(client, status)
-    lines = _everything(status, metrics) if arguments.all else _essential(status)
+    lines = _everything(status, metrics) if arguments.all else _essential(status, metrics)
     for node_id, figures in metrics.items():
         if (figures.get("storage_used_fraction") or 0) >= 1:
             lines.append(
@@ -89,10 +92,10 @@ def show_status(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _essential(status: dict[str, Any]) -> list[str]:
+def _essential(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> list[str]:
     """Whether the ring is well, and who is there."""
-    rows = [("member", "address", "state")]
-    rows += [_known(node_id, member) for node_id, member in status["members"].items()]
+    rows = [("member", "address", "state", "version")]
+    rows += [_known(node_id, it, metrics.get(node_id)) for node_id, it in status["members"].items()]
     return [*_verdict(status), "", *table(rows)]
 
 
@@ -203,7 +206,9 @@ def pace_text(change: dict[str, Any]) -> str:
     return ", ".join(parts if seconds is None else [*parts, f"{duration(seconds)} to go"])
 
 
-def _known(node_id: str, member: dict[str, Any]) -> tuple[str, str, str]:
+def _known(
+    node_id: str, member: dict[str, Any], metrics: dict[str, Any] | None
+) -> tuple[str, str, str, str]:
     state = str(member["state"])
     if member["membership"] != "up":
         state = f"{state}, {member['membership']}"
@@ -211,11 +216,12 @@ def _known(node_id: str, member: dict[str, Any]) -> tuple[str, str, str]:
         state = f"{state}, joining"
     elif member.get("in_doubt"):
         state = f"{state}, in doubt"
-    return node_id[:8], str(member["address"]), state
+    version = "-" if metrics is None else metrics.get("version", FIRST_VERSION)
+    return node_id[:8], str(member["address"]), state, version
 
 
 def _row(node_id: str, member: dict[str, Any], metrics: dict[str, Any] | None) -> tuple[str, ...]:
-    known = _known(node_id, member)
+    known = _known(node_id, member, metrics)
     if metrics is None:
         return (*known, "-", "-", "-", "-", "-")
     return (

@@ -27,6 +27,7 @@ from dynamokv.runtime.status import (
     status_and_levels,
     tree_status,
 )
+from dynamokv.version import VERSION
 from dynamokv.wire import codec
 
 if TYPE_CHECKING:
@@ -91,6 +92,7 @@ def metrics_of(
     assert isinstance(hit_rate, int | float)
     return {
         "node_id": state.node_id.hex(),
+        "version": VERSION,
         "read_latency_p99": reads.percentile(0.99),
         "write_latency_p99": writes.percentile(0.99),
         "cache_hit_rate": float(hit_rate),

@@ -30,6 +30,7 @@ from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.runtime.loop import Runtime
 from dynamokv.types import NodeId
+from dynamokv.version import VERSION
 from dynamokv.wire.polls import FEATURE_LEVEL
 
 if TYPE_CHECKING:
@@ -231,6 +232,7 @@ def status_of(
     degraded = why_degraded({"members": seen, **fullness})
     found = {
         "node_id": state.node_id.hex(),
+        "version": VERSION,
         "address": state.settings.address,
         "cluster": state.settings.cluster,
         "cluster_id": topology.cluster_id.hex() if topology else "",

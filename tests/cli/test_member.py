@@ -129,7 +129,7 @@ def test_status_shows_every_member_and_its_metrics(capsys: pytest.CaptureFixture
     rows = everyone.splitlines()[4:7]
     assert len({row.split()[0] for row in rows}) == len(rows) == 3
     for row in rows:
-        assert " up " in row
+        assert row.split()[2:4] == ["up", dynamokv.__version__]
         assert row.count(" ms") == 3
         assert " 100% " in row
     assert everyone.splitlines()[8].startswith("member    local reads  leases held")

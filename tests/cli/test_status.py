@@ -157,8 +157,9 @@ def test_it_starts_with_what_a_newcomer_asks(
     lines = capsys.readouterr().out.splitlines()
     assert lines[0] == "ring 'ring' is degraded: 1 of 2 members are up"
     assert lines.pop(1) == "requests succeed, but a:1 is down"
-    assert lines[2].split() == ["member", "address", "state"]
-    assert lines[4].split() == ["22222222", "a:1", "down"]
+    assert lines[2].split() == ["member", "address", "state", "version"]
+    assert lines[3].split()[-1] == "0.1.0", "a member that names no version"
+    assert lines[4].split() == ["22222222", "a:1", "down", "-"]
     assert lines[-1].startswith("a:1 is leaving")
     assert len(lines) == 7
 
