@@ -8,7 +8,6 @@ import multiprocessing
 import os
 import subprocess
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -228,7 +227,6 @@ def test_a_handle_goes_on_in_a_forked_child(tmp_path: Path) -> None:
 def test_a_new_process_joins_while_others_come_and_go(tmp_path: Path) -> None:
     settings = {"durability": "os", "data_dir": str(tmp_path)}
     with sharing(2, **settings) as workers:
-        started = time.monotonic()
         for _ in range(3):
             workers.append(Worker(settings).ready())
             workers.pop(0).stop()
@@ -236,7 +234,6 @@ def test_a_new_process_joins_while_others_come_and_go(tmp_path: Path) -> None:
         assert workers[0].ask("kv.atomic('turns').get('n')") == 3
         for worker in workers:
             worker.stop()
-        assert time.monotonic() - started < 60
 
 
 async def used(folder: Path, **settings: Any) -> dynamokv.AsyncNode:

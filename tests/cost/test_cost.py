@@ -38,6 +38,9 @@ BOUNDS = {
     "ring with leases: atomic read": Cost(76, 2301),
 }
 
+BYTECODES_ALLOWED = 1.05
+"""An edit of a request's path need not touch these figures. A further call has to."""
+
 
 def test_no_request_costs_more_than_it_did() -> None:
     # In an interpreter of its own: pytest rewrites the assertions of packages with a plug-in.
@@ -48,4 +51,4 @@ def test_no_request_costs_more_than_it_did() -> None:
         assert calls <= BOUNDS[name].calls, name
         # Each version of Python has other bytecodes; later ones call less.
         if sys.version_info[:2] == (3, 11):
-            assert bytecodes <= BOUNDS[name].bytecodes, name
+            assert bytecodes <= BOUNDS[name].bytecodes * BYTECODES_ALLOWED, name

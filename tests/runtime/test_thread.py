@@ -6,12 +6,10 @@ import asyncio
 import signal
 import sys
 import threading
-import time
 from collections.abc import Iterator
 
 import pytest
 
-from dynamokv import limits
 from dynamokv.errors import ClosedError
 from dynamokv.runtime.thread import LoopThread, ThreadFuture, in_thread
 from dynamokv.wire.messages import Replicated
@@ -207,9 +205,8 @@ def test_a_loop_that_something_holds_does_not_hold_its_owner(
 
     thread.post(hold)
     held.wait(20.0)
-    started = time.monotonic()
     thread.end(last)
-    assert time.monotonic() - started < limits.CLOSE_SECONDS_MAX + 1.0
+    assert thread.alive
     assert "closing continues in the background" in caplog.text
     go.set()
     until(lambda: not thread.alive, "the thread ends by itself")

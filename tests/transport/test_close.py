@@ -7,9 +7,9 @@ import gc
 import signal
 import subprocess
 import sys
-import time
 import warnings
 from pathlib import Path
+from unittest import mock
 
 import pytest
 import zmq
@@ -31,10 +31,15 @@ LOOPBACK = "127.0.0.1:0"
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def seconds_to_close(end: End) -> float:
-    started = time.monotonic()
-    end.transport.close()
-    return time.monotonic() - started
+def longest_linger(end: End) -> float:
+    """Close it. Returns the seconds for which its sockets may hold that up."""
+    with mock.patch.object(
+        zmq.Socket, "close", autospec=True, side_effect=zmq.Socket.close
+    ) as close:
+        end.transport.close()
+    lingers_ms = [call.kwargs["linger"] for call in close.call_args_list]
+    assert min(lingers_ms) >= 0, "a negative one waits for ever"
+    return max(lingers_ms) / 1000
 
 
 async def busy(address: str) -> End:
@@ -52,7 +57,7 @@ async def busy(address: str) -> End:
 async def test_close_with_a_live_peer() -> None:
     with ends(1) as (other,):
         end = await busy(other.transport.bind(LOOPBACK))
-        assert seconds_to_close(end) < limits.CLOSE_SECONDS_MAX
+        assert longest_linger(end) < limits.CLOSE_SECONDS_MAX
 
 
 @pytest.mark.asyncio
@@ -74,7 +79,7 @@ async def test_close_with_dead_peers() -> None:
         process.wait()
         for number in range(20):
             end.transport.connect(b"%d" % number, "127.0.0.1:1")
-        assert seconds_to_close(end) < limits.CLOSE_SECONDS_MAX
+        assert longest_linger(end) < limits.CLOSE_SECONDS_MAX
 
 
 @pytest.mark.asyncio
@@ -87,7 +92,7 @@ async def test_close_with_a_frozen_peer() -> None:
         process.send_signal(signal.SIGSTOP)
         for _ in range(limits.SEND_QUEUE_FRAMES):
             end.transport.send(b"peer", bytes(100_000))
-        assert seconds_to_close(end) < limits.CLOSE_SECONDS_MAX
+        assert longest_linger(end) < limits.CLOSE_SECONDS_MAX
 
 
 @pytest.mark.slow

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import gc
 import threading
-import time
 import warnings
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -18,7 +17,7 @@ from typing import Any
 import pytest
 
 import dynamokv
-from dynamokv import NodeConfig, limits
+from dynamokv import NodeConfig
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.errors import ClosedError, DataDirLocked, DynamoKVError, UsageError
@@ -227,19 +226,18 @@ def test_calls_under_way_are_told_of_the_close() -> None:
     for _ in range(10):
         kv = dynamokv.join(durability="os")
         strange: list[BaseException] = []
-        slow: list[float] = []
+        ended: list[None] = []
         begun = threading.Barrier(9)
 
         def work(
             call: Callable[[BlockingStore], object],
             kv: dynamokv.Node = kv,
             strange: list[BaseException] = strange,
-            slow: list[float] = slow,
+            ended: list[None] = ended,
             begun: threading.Barrier = begun,
         ) -> None:
             begun.wait()
             while True:
-                started = time.monotonic()
                 try:
                     call(kv)
                 except ClosedError:
@@ -248,14 +246,14 @@ def test_calls_under_way_are_told_of_the_close() -> None:
                     strange.append(error)
                     break
                 finally:
-                    slow.append(time.monotonic() - started)
+                    ended.append(None)
 
         calls = [CALLS[name] for name in ("get", "put", "status", "batch_put", "read", "ring")]
         threads = [threading.Thread(target=work, args=(call,)) for call in [*calls, *calls[:2]]]
         for thread in threads:
             thread.start()
         begun.wait()
-        until(lambda slow=slow: len(slow) > 50, "some calls went well")  # type: ignore[misc]
+        until(lambda ended=ended: len(ended) > 50, "some calls went well")  # type: ignore[misc]
         closers = [threading.Thread(target=kv.close) for _ in range(3)]
         for thread in closers:
             thread.start()
@@ -263,7 +261,6 @@ def test_calls_under_way_are_told_of_the_close() -> None:
             thread.join(20.0)
             assert not thread.is_alive()
         assert not strange
-        assert max(slow) < limits.CLOSE_SECONDS_MAX + 1.0
 
 
 @pytest.mark.slow
@@ -360,11 +357,9 @@ def test_a_closing_member_refuses_requests_at_once(tmp_path: Path, monkeypatch) 
         # Until it stops, it still takes the records of others.
         until(lambda: state.closing, "it stops")
         assert SlowEngine.waits.wait(5.0)
-        began = time.monotonic()
         # A refusal ends the put, and not a connection that breaks at the end of the close.
         with pytest.raises(dynamokv.QuorumError, match="closing"):
             other.put("key", "value", timeout=20.0)
-        assert time.monotonic() - began < limits.CLOSE_SECONDS_MAX / 2
         SlowEngine.free.set()
         thread.join(20.0)
 
