@@ -14,6 +14,7 @@ from tests.simulation.campaign.plan import draw, draw_for_leases
 from tests.simulation.campaign.run import play
 from tests.simulation.mutants import run
 from tests.simulation.mutants.__main__ import main
+from tests.simulation.mutants.eviction import EVICTION, bounded_run
 from tests.simulation.mutants.patch import Edit, Misfit, Mutant
 from tests.simulation.mutants.protocol import PROTOCOL
 from tests.simulation.mutants.read_leases import READ_LEASES
@@ -163,6 +164,17 @@ def test_a_condition_of_removals_is_missed_by_its_scenario(mutant: Mutant) -> No
     assert mutant.trial is not None
     with mutant.applied():
         assert mutant.trial(0)[1]
+
+
+@pytest.mark.slow
+@pytest.mark.unmeasured
+@pytest.mark.parametrize("mutant", EVICTION, ids=lambda mutant: mutant.name)
+def test_a_rule_of_eviction_is_missed(mutant: Mutant) -> None:
+    """Many seeds find each mutant of the bounded runs, so none is pinned."""
+    assert mutant.trial is not None
+    with mutant.applied():
+        seeds = range(30 if mutant.trial is bounded_run else 1)
+        assert any(mutant.trial(seed)[1] for seed in seeds)
 
 
 @pytest.mark.parametrize(

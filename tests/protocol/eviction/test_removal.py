@@ -1,15 +1,18 @@
 """A removal ends one version on all owners, and neither hides a newer one nor uncovers an older."""
 
+from itertools import permutations
+
 import pytest
 
 from dynamokv.protocol.eviction.candidates import candidate_of
 from dynamokv.protocol.eviction.removal import POLL_SECONDS
 from dynamokv.testing.simulation.schedule import MILLISECOND
-from dynamokv.types import Consistency
+from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from tests.protocol.atomic import requests as atomic
 from tests.protocol.eviction.caching import Cache
+from tests.support.records import record, value
 
 both_kinds = pytest.mark.parametrize("is_atomic", [False, True])
 
@@ -167,7 +170,7 @@ def test_a_row_that_has_gone_meanwhile_is_no_eviction():
     assert (remove(cache, victim), cache.count("evicted")) == (1, 0)
 
 
-def test_an_eviction_makes_no_copy_that_hides_a_write_which_the_member_has_missed():
+def test_an_eviction_makes_no_copy_that_hides_a_missed_write():
     """The other owners show no sibling beside a replaced version, so the tombstone looked current,
     and reads from the table of the evicting member missed an acknowledged write."""
     cache = unbounded(is_atomic=False, read_lease=1.0, lease_reads_min=1, partitions=1)
@@ -209,3 +212,12 @@ def test_tombstones_are_collected_while_evictions_go_on():
         if cache.record(0) is None:
             return
     pytest.fail("nothing was collected")
+
+
+def test_a_tombstone_wins_against_its_value_beside_a_concurrent_write():
+    cache = unbounded(is_atomic=False)
+    cache.put("key")
+    beside = records.join_records(cache.record("key"), record(value(Actor(b"a" * 8), 1)))
+    remove(cache, judged(cache))
+    for one, other in permutations((beside, cache.record("key"))):
+        assert records.live_values(records.join_records(one, other), 0) == [b"v"]

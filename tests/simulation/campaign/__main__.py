@@ -35,6 +35,7 @@ def main(arguments: list[str]) -> int:
     )
     parser.add_argument("--leases", action="store_true", help="short runs of read leases")
     parser.add_argument("--removals", action="store_true", help="runs of remove_after")
+    parser.add_argument("--bounded", action="store_true", help="short runs of eviction")
     parser.add_argument("--folder", type=Path, default=Path("sim-findings"), help="for traces")
     parser.add_argument("--fingerprints", action="store_true", help="print one for each seed")
     options = parser.parse_args(arguments)
@@ -49,6 +50,7 @@ def main(arguments: list[str]) -> int:
         atomic=options.atomic,
         leases=options.leases,
         removals=options.removals,
+        bounded=options.bounded,
     )
     if options.fingerprints:
         quietly()

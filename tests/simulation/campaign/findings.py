@@ -31,6 +31,8 @@ class Rule(Enum):
     """A set has the items of the adds that no discard had seen, and no others."""
     CHANNELS = "channels"
     """A message arrives at most once and in its publisher's order, or its loss is marked."""
+    EVICTION = "eviction"
+    """Only marked or expired values go for room, they stay away, and stores keep their bounds."""
     CONVERGENCE = "e"
     """After healing all replicas of a key are equal, and reads find nothing to repair."""
     TREES = "trees"

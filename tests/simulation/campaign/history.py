@@ -85,7 +85,7 @@ class Refused(NamedTuple):
 class Read(NamedTuple):
     """One row of a read, and what it had to know when it began: at its level, and, if it asks one
     replica only, what was at all of them in each epoch. ``buried``: what was gone for ever;
-    ``replaced``: what no read at its level may show any more."""
+    ``replaced``: what no read at its level may show any more; ``evicted``: the same of values."""
 
     key: bytes
     level: int
@@ -94,6 +94,16 @@ class Read(NamedTuple):
     buried: int
     replaced: int
     began_ns: int
+    evicted: int
+
+
+class Removal(NamedTuple):
+    """A member frees the values of a row, at this time of its wall clock."""
+
+    key: bytes
+    before: bytes
+    after: bytes
+    wall_ms: int
 
 
 class Checker:
@@ -108,6 +118,12 @@ class Checker:
 
     def on_collected(self, key: bytes, history: KeyHistory, seen: Seen, wall_ms: int) -> None:
         """An owner whose clock says so forgets a row, of which this was left."""
+
+    def on_removal(self, removal: Removal) -> None:
+        """A member evicts values, or frees expired ones."""
+
+    def on_stored(self, key: bytes, history: KeyHistory, before: Seen, after: Seen) -> None:
+        """A store replaces its record of a row from which some member has evicted a value."""
 
     def on_answer(self, rows: list[bytes], done: PutDone | GetDone) -> None:
         """A user got an answer for these rows; of each of them it is told next."""
@@ -219,8 +235,21 @@ class History:
         history, seen = self.of(key), self.of(key).seen(record)
         history.collected |= seen.known
         history.buried |= seen.known & ~seen.present
+        history.evicted_everywhere |= seen.removed & history.evicted
         for checker in self.checkers:
             checker.on_collected(key, history, seen, wall_ms)
+
+    def removed(self, removal: Removal) -> int:
+        """A member frees the values of a row. Returns the writes that it evicts."""
+        for checker in self.checkers:
+            checker.on_removal(removal)
+        return self.of(removal.key).remove(removal.before, removal.wall_ms)
+
+    def stored(self, key: bytes, before: bytes | None, after: bytes | None) -> None:
+        """A store replaces a row."""
+        if (history := self.keys.get(key)) and history.evicted:
+            for checker in self.checkers:
+                checker.on_stored(key, history, history.seen(before), history.seen(after))
 
     def answered(self, rows: list[bytes], done: PutDone | GetDone) -> None:
         """A user got an answer for these rows."""
@@ -287,8 +316,10 @@ class History:
         elif level == Consistency.QUORUM:
             must_know = history.quorum
         here = dict(history.everywhere)
-        replaced = history.replaced if level in (Consistency.QUORUM, Consistency.ALL) else 0
-        return Read(key, level, must_know, here, history.buried, replaced, self.now_ns())
+        replaced, evicted = 0, history.evicted_everywhere
+        if level in (Consistency.QUORUM, Consistency.ALL):
+            replaced, evicted = history.replaced, evicted | history.evicted_before()
+        return Read(key, level, must_know, here, history.buried, replaced, self.now_ns(), evicted)
 
     def read_ends(self, read: Read, record: bytes, done: GetDone) -> None:
         """A user got this record."""

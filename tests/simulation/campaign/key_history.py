@@ -9,14 +9,21 @@ Rules:
 from __future__ import annotations
 
 from bisect import bisect_right
+from functools import reduce
+from math import inf
+from operator import or_
 from typing import NamedTuple
 
 from dynamokv.causality.vector_clock import Context, Dot, Version
 from dynamokv.types import Actor, NodeId
+from dynamokv.wire import evictable
 from dynamokv.wire import record as records
 from dynamokv.wire.context import DOT_BYTES, SEAL_BYTES, own_dot
 
 _TOKEN_HEAD = 1 + SEAL_BYTES
+
+RUN_MS = 3_600_000
+"""Longer than any run."""
 
 
 class Minted(NamedTuple):
@@ -30,18 +37,21 @@ class Minted(NamedTuple):
     @property
     def label(self) -> str:
         """For people."""
-        value = self.version.value.rstrip(b".").decode(errors="replace")
+        value = (
+            self.version.value.removeprefix(evictable.HEADER).rstrip(b".").decode(errors="replace")
+        )
         return f"the delete of {self.version.dot.time}" if self.version.tombstone else repr(value)
 
 
 class Seen(NamedTuple):
     """What a state says: the writes it knows, those it holds, and those that one it knows had
-    seen. ``strange``: versions without a write."""
+    seen. ``strange``: versions without a write; ``removed``: values that it holds as tombstones."""
 
     known: int
     present: int
     replaced: int
     strange: list[Version]
+    removed: int = 0
 
 
 NOTHING_SEEN = Seen(0, 0, 0, [])
@@ -77,6 +87,11 @@ class KeyHistory:
         repeated: the values that a worker has sent again, after it lost its member.
         touched: the expiry of some values may be later than their writes said.
         lives_until: by write, the expiry that an answer has promised since.
+        marked: the writes whose values may be evicted.
+        removed: those that some member has turned into tombstones.
+        evicted: of these, the marked ones that do not expire during the run.
+        evicted_at: the evictions that every quorum read has to show, with the time from which on.
+        evicted_everywhere: those that an owner has collected.
     """
 
     def __init__(self) -> None:
@@ -96,6 +111,8 @@ class KeyHistory:
         self.values_repeat = self.touched = False
         self.repeated: set[bytes] = set()
         self.lives_until: dict[Dot, int] = {}
+        self.marked = self.removed = self.evicted = self.evicted_everywhere = 0
+        self.evicted_at: list[tuple[int, int]] = []
         self._lines: dict[Actor, _Line] = {}
         self._given: dict[bytes, int] = {}
         self._seen: dict[bytes, Seen] = {}
@@ -152,7 +169,7 @@ class KeyHistory:
 
     def _look(self, record: bytes) -> Seen:
         versions, context = records.decode(record)
-        known = replaced = present = 0
+        known = replaced = present = removed = 0
         for actor, time in context.items():
             line = self._lines.get(actor)
             if line is not None:
@@ -163,11 +180,13 @@ class KeyHistory:
         strange = []
         for version in versions:
             minted = self.by_dot.get(version.dot)
-            if minted is None or not self._is_as_written(version, minted.version):
+            if minted is not None and version.tombstone and minted.bit & self.removed:
+                present, removed = present | minted.bit, removed | minted.bit
+            elif minted is None or not self._is_as_written(version, minted.version):
                 strange.append(version)
             else:
                 present |= minted.bit
-        return Seen(known, present, replaced, strange)
+        return Seen(known, present, replaced, strange, removed)
 
     def _is_as_written(self, version: Version, written: Version) -> bool:
         """Whether nothing has changed but what a touch may change."""
@@ -181,6 +200,22 @@ class KeyHistory:
         self.touched = True
         self._seen.clear()
 
+    def remove(self, before: bytes, wall_ms: int) -> int:
+        """A member turns the values of this record into tombstones. Returns the evicted ones."""
+        versions = [it for it in records.decode(before).versions if not it.tombstone]
+        versions = [it for it in versions if it.dot in self.by_dot]
+        self.removed |= sum(self.by_dot[it.dot].bit for it in versions)
+        self._seen.clear()
+        if not all(self.by_dot[it.dot].bit & self.marked for it in versions):
+            return 0
+        evicted = sum(self.by_dot[it.dot].bit for it in versions if it.alive(wall_ms + RUN_MS))
+        self.evicted |= evicted
+        return evicted
+
+    def evicted_before(self, at_ns: float = inf) -> int:
+        """The evictions that a quorum had acknowledged before this time."""
+        return reduce(or_, [bits for since_ns, bits in self.evicted_at if since_ns < at_ns], 0)
+
     def add(self, version: Version, context: bytes, saw: int, at_ns: int) -> Minted | None:
         """A new write; ``None`` when its name is used, or older than one that is."""
         actor, time = version.dot
@@ -193,6 +228,7 @@ class KeyHistory:
         self._seen.clear()
         minted = Minted(1 << len(self.minted), version, saw, at_ns)
         self.minted.append(minted)
+        self.marked |= minted.bit * version.value.startswith(evictable.HEADER)
         self.by_dot[version.dot] = minted
         self.by_context[context] = minted
         line.times.append(time)

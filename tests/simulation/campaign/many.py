@@ -30,6 +30,7 @@ from tests.simulation.campaign.plan import (
     SECONDS,
     Plan,
     draw,
+    draw_bounded,
     draw_for_leases,
     draw_for_removals,
 )
@@ -65,6 +66,7 @@ class Campaign:
         atomic: only users of atomic keys (``Plan.for_atomic_keys``).
         leases: short runs of read leases (``draw_for_leases``).
         removals: runs of ``remove_after`` (``draw_for_removals``).
+        bounded: short runs of eviction (``draw_bounded``).
     """
 
     first: int = 0
@@ -78,6 +80,12 @@ class Campaign:
     atomic: bool = False
     leases: bool = False
     removals: bool = False
+    bounded: bool = False
+
+    @property
+    def short_kind(self) -> str:
+        """The option that has chosen short runs, if any has."""
+        return next((it for it in ("atomic", "leases", "bounded") if getattr(self, it)), "")
 
     def plan(self, seed: int) -> Plan:
         """Of one of its seeds."""
@@ -86,6 +94,8 @@ class Campaign:
             plan = draw_for_leases(seed)
         if self.removals:
             plan = draw_for_removals(seed)
+        if self.bounded:
+            return draw_bounded(seed)
         if self.atomic:
             return plan.for_atomic_keys
         return replace(plan, both_paths=seed % self.both_paths == 0)
@@ -159,7 +169,7 @@ def run_campaign(campaign: Campaign, out: TextIO) -> int:
     progress.end()
     for line in summary.lines(time.perf_counter() - began):
         out.write(line + "\n")
-    missing = [] if campaign.atomic or campaign.leases else summary.missing()
+    missing = [] if campaign.short_kind else summary.missing()
     for name in missing:
         out.write(f"never reached: {name} ({STATES[name]})\n")
     failed = sorted(summary.failed)
@@ -212,8 +222,7 @@ def explain(
 
 def _again(campaign: Campaign, seed: int) -> str:
     """A command. How long and how much is asked makes another run of a seed."""
-    if campaign.atomic or campaign.leases:
-        kind = "atomic" if campaign.atomic else "leases"
+    if kind := campaign.short_kind:
         return f"python -m tests.simulation.campaign --{kind} --seed {seed}"
     if (campaign.seconds, campaign.operations_per_second) == (SECONDS, OPERATIONS_PER_SECOND):
         return f"make sim SEED={seed}"

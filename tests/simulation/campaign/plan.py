@@ -64,6 +64,18 @@ REMOVAL_FAULTS: Final = {
 }
 """The same for the runs of ``remove_after``."""
 
+BOUNDS: Final = ((120_000,), (120_000,), (120_000, 200_000), (120_000, None, 150_000))
+"""Some fifteen pages fit (``cache_users.py``)."""
+
+BOUNDED_FAULTS: Final = {
+    **dict.fromkeys(("partition", "one-way cut", "kill", "held messages", "reordering"), 0.4),
+    **dict.fromkeys(("loss", "very late", "duplication", "slow links", "broken links"), 0.2),
+    **dict.fromkeys(("pause", "clean restart", "power cut", "slow disk", "late loops"), 0.2),
+    **dict.fromkeys(("join", "leave", "lost member", "wiped disk", "older copy"), 0.15),
+    **dict.fromkeys(("clock offset", "clock jump", "abandoned requests", "stale contexts"), 0.15),
+}
+"""The same for the runs of bounded members, whose disks have rows and no files."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
@@ -95,6 +107,9 @@ class Plan:
         begins_with_leases: the members hold their leases when the chaos begins.
         earlier_releases: members that know no read leases, until they are upgraded.
         remove_after: the setting of all members, in seconds; with 0, operators remove them.
+        bounds: on the stores, in bytes, which the machines take in turn; None is no bound.
+        cache_users: writers of marked pages. With any, the other users mark most values too.
+        early_evictions: members also evict values that are in use, whatever room they have.
         both_paths: the chaos is played a second time without the short path of usual requests, and
             has to be the same.
         values_bytes: the largest value.
@@ -147,6 +162,9 @@ class Plan:
     begins_with_leases: bool = False
     earlier_releases: int = 0
     remove_after: float = 0.0
+    bounds: tuple[int | None, ...] = ()
+    cache_users: int = 0
+    early_evictions: bool = False
     values_bytes: int = 32
     budget_ms: int = 1_500
     operations_per_second: float = OPERATIONS_PER_SECOND
@@ -359,6 +377,53 @@ def draw_for_removals(seed: int) -> Plan:
     # The aftermath stops a member, and expects all others to have noticed within a second.
     is_looked_at = plan.heals and plan.aftermath
     return replace(plan, notice_us=min(plan.notice_us, 200_000)) if is_looked_at else plan
+
+
+def draw_bounded(seed: int) -> Plan:
+    """A short run that is about eviction: a cache on members with small bounds."""
+    random = Random(f"{seed} plan bounded")
+    scale = random.choice((0.0, 0.5, 0.5, 1.0, 1.0))
+    names = [name for name, share in BOUNDED_FAULTS.items() if random.random() < share * scale]
+    for alone in [name for name in names if FAMILIES[name].alone][:1]:
+        names = [name for name in names if name == alone or not FAMILIES[name].spares_quorums]
+    read_lease = random.choice((0.0, 0.5, 0.5))
+
+    def sometimes(users: int) -> int:
+        return users * (random.random() < 0.2)
+
+    return Plan(
+        seed=seed,
+        members=random.choice((3, 3, 3, 4)),
+        newcomers=1,
+        n=random.choice((3, 3, 3, 2)),
+        partitions=4,
+        latency_us=random.choice(((100, 1_000), (100, 20_000))),
+        notice_us=random.choice((500, 200_000)),
+        disk_us=random.choice((50, 300, 3_000)),
+        tombstone_grace=random.choice((0.3, 1.0, NO_GRACE_SECONDS)),
+        hot_keys=2,
+        cold_keys=4,
+        atomic_users=sometimes(1),
+        lock_users=sometimes(2),
+        watchers=sometimes(3),
+        copy_readers=sometimes(1),
+        set_users=sometimes(1),
+        workers=sometimes(1),
+        touches=sometimes(2),
+        direct_calls=random.random() < 0.5,
+        read_lease=read_lease,
+        lease_readers=random.choice((0, 2)) if read_lease else 0,
+        begins_with_leases=bool(read_lease),
+        bounds=random.choice(BOUNDS),
+        cache_users=3,
+        early_evictions=random.random() < 0.7,
+        values_bytes=600,
+        operations_per_second=12.0,
+        seconds=2.0,
+        families=tuple((name, random.choice((1.0, 3.0, 3.0))) for name in names),
+        heals=random.random() < 0.4,
+        aftermath=random.random() < 0.2,
+    )
 
 
 def _draw_store(random: Random) -> LSMOptions:

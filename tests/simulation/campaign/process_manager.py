@@ -131,6 +131,8 @@ class ProcessManager(Machines):
 
     def arm(self, machine: Machine, random: Random, loss: Loss) -> None:
         """The next process here mostly ends while it opens its store, or soon after."""
+        if self.plan.bounds:
+            return  # a disk of rows has no calls
         disk = disk_of(machine)
         machine.crash_at_call(random.randint(1, OPENING_CALLS), loss, random.choice((0.0, 0.5)))
         self.armed.append(disk)

@@ -73,6 +73,9 @@ class RingChanges(ProcessManager):
             return None
         plan = self.plan
         machine = self.cluster.machine(names.pop(0), options=plan.store, durability=plan.durability)
+        if plan.bounds:
+            machine.disk = MemoryDisk()
+            machine.bytes_max = plan.bounds[len(self.machines) % len(plan.bounds)]
         machine.commit_latency.set(plan.disk_us * 1_000, plan.disk_us * 1_000)
         machine.settings = {**self._settings(), "replace": replace}
         self.machines.append(machine)

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency, NodeId
+from dynamokv.wire import evictable
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.context import token_of
@@ -47,6 +48,7 @@ BLIND_SHARE: Final = 0.35
 BATCH_SHARE: Final = 0.1
 BATCH_MAX: Final = 6
 HOT_SHARE: Final = 0.7
+MARKED_SHARE: Final = 0.7
 WRONG_AT: Final = 6
 """So far from the end of a context is a byte whose bits are worth minutes."""
 
@@ -256,9 +258,11 @@ class Workload(ClientOperations):
         return token[:-WRONG_AT] + bytes((token[-WRONG_AT] ^ 1,)) + token[1 - WRONG_AT :]
 
     def value(self) -> bytes:
-        """Like no other."""
+        """Like no other. Beside a cache, most are marked."""
         self._values += 1
         value = b"v%d" % self._values
+        if self.world.plan.cache_users and self.world.chaos and self._chance(MARKED_SHARE):
+            value = evictable.HEADER + value
         return value.ljust(self.random.randint(1, self.world.plan.values_bytes), b".")
 
     # --- answers ----------------------------------------------------------------------------------

@@ -19,14 +19,16 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.fast_path import FastOperation
 from dynamokv.protocol.coordinator.pending import Operation
 from dynamokv.protocol.effects import Effect, Event
+from dynamokv.protocol.eviction.removal import FreeOp
 from dynamokv.protocol.node import Node
 from dynamokv.testing.simulation.process import Process
+from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Propose, ProposeAll
 from dynamokv.wire.keys import is_atomic_row, is_data_row, partition_of
 from tests.simulation.campaign.faults_clock import WRONG_MS_MAX
-from tests.simulation.campaign.history import History
+from tests.simulation.campaign.history import History, Removal
 from tests.simulation.campaign.inspection import Noted, held
 from tests.simulation.campaign.key_history import Minted
 
@@ -53,6 +55,8 @@ class Writes:
         self.history = history
         self._ahead_ms = 2 * WRONG_MS_MAX * wrong_clocks
         self._puts: dict[Process, list[Put]] = {}
+        # By member and ticket: the writes of each row that a request evicts.
+        self._evicting: dict[tuple[Process, int], dict[bytes, int]] = {}
         # By coordinator, row and first version: a put that starts again sends the same version.
         self._shown: defaultdict[tuple[bytes, bytes, Dot], int] = defaultdict(int)
 
@@ -73,14 +77,41 @@ class Writes:
             # Atomic keys are looked at by themselves (``atomic_keys``).
             rows = [row for row in effect.rows if not is_atomic_row(row[0])]
             if type(after) is e.Written:
-                if rows and not self._is_touch(process, rows, after.id):
+                if type(operation := process.core.pending.operations.get(after.id)) is FreeOp:
+                    self._removed(process, rows, replaced, operation)
+                elif rows and not self._is_touch(process, rows, after.id):
                     self._made(process, event, rows, replaced, after.id)
             elif type(after) is e.Send and type(after.message) is m.Siblings:
                 assert isinstance(event, e.Received)
                 self._showed(process, event.message, effect, after)
             elif type(event) is e.Tick:
                 self._forgotten(process, rows, replaced)
+            for key, record in rows:
+                self.history.stored(key, replaced.get(key), record)
         reader.end_step(writes)
+        for effect in effects if self._evicting else ():
+            if type(effect) is e.Reply:
+                self._on_reply(process, effect)
+
+    def _removed(
+        self, process: Process, rows: Iterable[Row], replaced: Records, operation: FreeOp
+    ) -> None:
+        """A member writes of its own accord, to make room."""
+        if operation.starts > 1:
+            return
+        wall_ms, evicted = process.clock.wall_ms(), {}
+        for key, record in rows:
+            if record and is_data_row(key):
+                evicted[key] = self.history.removed(Removal(key, replaced[key], record, wall_ms))
+        if operation.request.level == Consistency.QUORUM:
+            self._evicting[process, operation.origin.id] = evicted
+
+    def _on_reply(self, process: Process, reply: e.Reply) -> None:
+        """An eviction is acknowledged as a delete is."""
+        evicted = self._evicting.pop((process, reply.ticket), {})
+        if type(reply.message) is m.PutDone and not reply.message.sloppy:
+            for key, bits in evicted.items():
+                self.history.of(key).evicted_at.append((self.history.now_ns(), bits))
 
     def _is_touch(self, process: Process, rows: Iterable[Row], id: int) -> bool:
         """Whether a coordinator extends the expiry of versions, and makes none."""

@@ -31,6 +31,7 @@ from tests.simulation.mutants.channels import CHANNELS
 from tests.simulation.mutants.collecting import COLLECTING
 from tests.simulation.mutants.copies import COPIES
 from tests.simulation.mutants.doubt import DOUBT
+from tests.simulation.mutants.eviction import EVICTION
 from tests.simulation.mutants.hints import HINTS
 from tests.simulation.mutants.listing import LISTINGS
 from tests.simulation.mutants.liveness import LIVENESS
@@ -55,6 +56,7 @@ KINDS: Final = (
     *(PROTOCOL, PUTS, LIVENESS, HINTS, REPAIR, RING),
     CHANNELS,
     DOUBT,
+    EVICTION,
     READ_LEASES,
     REMOVALS,
     *(COLLECTING, STOPPING, STORAGE, LOAD, BATCHES, LISTINGS, TOUCHES, ATOMIC, LOCKS),

@@ -9,6 +9,7 @@ from tests.simulation.campaign.checkers.answers import AnswersAreTrue, RefusedIs
 from tests.simulation.campaign.checkers.convergence import CopiesAreEqual
 from tests.simulation.campaign.checkers.deletes import ReplacedStaysAway
 from tests.simulation.campaign.checkers.erasure import OnlyTheSeenIsErased
+from tests.simulation.campaign.checkers.evictions import EvictedAsDeleted
 from tests.simulation.campaign.checkers.fallback_replicas import StandInsAreTold
 from tests.simulation.campaign.checkers.once import MadeOnce
 from tests.simulation.campaign.checkers.quorum import QuorumsMeet
@@ -38,5 +39,6 @@ def all_checkers(
             PlainWritesReplace,
             CopiesAreEqual,
             TouchedLivesOn,
+            EvictedAsDeleted,
         )
     ]

@@ -27,7 +27,7 @@ class ReplacedStaysAway(Checker):
         """What an owner forgets."""
         latest_ms = wall_ms + CLOCK_DRIFT_MAX_MS
         for minted in history.minted:
-            if minted.bit & seen.present and minted.version.alive(latest_ms):
+            if minted.bit & seen.present & ~seen.removed and minted.version.alive(latest_ms):
                 self.report(Rule.DELETES, key, f"collected, and not dead: {minted.label}")
 
     def on_read(self, read: Read, history: KeyHistory, seen: Seen, done: GetDone) -> None:

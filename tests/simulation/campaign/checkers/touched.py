@@ -19,7 +19,8 @@ class TouchedLivesOn(Checker):
         """What an owner forgets."""
         for minted in history.minted:
             until_ms = history.lives_until.get(minted.version.dot, 0)
-            if minted.bit & seen.present and until_ms > wall_ms + CLOCK_DRIFT_MAX_MS:
+            is_promised = minted.bit & seen.present & ~(seen.removed & history.marked)
+            if is_promised and until_ms > wall_ms + CLOCK_DRIFT_MAX_MS:
                 text = f"collected, and promised until {until_ms} ms: {minted.label}"
                 self.report(Rule.DELETES, key, text)
 

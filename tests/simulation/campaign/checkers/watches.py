@@ -8,7 +8,8 @@ Excused are:
 - writes at ``ONE`` and sloppy writes, until an entry has shown them;
 - all writes, in runs whose faults destroy acknowledged writes. There, values only must be genuine;
 - a write that is missing from an entry without a context or without values, if it is a delete, has
-  expired, or was replaced by any write. A watch shows no step from one absence to another.
+  expired, was evicted, or was replaced by any write. A watch shows no step from one absence to
+  another.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from math import inf
 from typing import NamedTuple
 
 from dynamokv.causality.vector_clock import Context
+from dynamokv.wire import evictable
 from tests.simulation.campaign.key_history import KeyHistory
 
 
@@ -53,6 +55,12 @@ class OrdinaryKey:
         known = self.history.known(before.context or {}) if before else 0
         if wrong := self.lacks(shown, known, wall_ms):
             return f"goes back: it {wrong}"
+        evicted = self.history.evicted_before(due_ns)
+        if before is not None:
+            evicted |= known & self.history.evicted & ~sum(map(self._writes_of, before.values))
+        for value in shown.values:
+            if not self._writes_of(value) & ~evicted:
+                return f"shows {value.rstrip(b'.')!r}, which was evicted"
         at = bisect_left(self.history.quorum_at, (due_ns, 0))
         wrong = self.lacks(shown, self.history.quorum_at[at - 1][1] if at else 0, wall_ms)
         return wrong and f"is behind: it {wrong}"
@@ -60,7 +68,7 @@ class OrdinaryKey:
     def lacks(self, shown: Shown, writes: int, wall_ms: float) -> str:
         """Why an entry does not include these writes; empty if it does."""
         history, present = self.history, 0
-        replaced = maybe_gone = 0
+        replaced, maybe_gone = 0, history.removed & history.marked
         for minted in history.minted:
             replaced |= minted.saw if minted.bit & writes else 0
             version = minted.version
@@ -79,14 +87,15 @@ class OrdinaryKey:
     def expired(self, shown: Shown, wall_ms: int) -> str:
         """Why an entry cannot be the present one at this time; empty if it can."""
         for value in () if self.history.touched else shown.values:
-            versions = [it.version for it in self.history.minted if it.version.value == value]
+            versions = [it.version for it in self.history.minted if it.bit & self._writes_of(value)]
             if not any(version.alive(wall_ms) for version in versions):
                 return f"shows {value.rstrip(b'.')!r}, which has expired"
         return ""
 
     def _writes_of(self, value: bytes) -> int:
-        """A put may be made twice, so a value may have several writes."""
-        return sum(it.bit for it in self.history.minted if it.version.value == value)
+        """A put may be made twice, so a value may have several writes. It is shown unmarked."""
+        alike = (value, evictable.HEADER + value)
+        return sum(it.bit for it in self.history.minted if it.version.value in alike)
 
 
 @dataclass

@@ -1,0 +1,212 @@
+"""Mutants of eviction: what spares a value, and what keeps an evicted one away."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.causality.vector_clock import Version
+from dynamokv.protocol.eviction import candidates, removal
+from dynamokv.protocol.eviction.backpressure import WaitingWrites
+from dynamokv.protocol.eviction.dispatch import Eviction
+from dynamokv.protocol.eviction.evictor import Evictor
+from dynamokv.protocol.eviction.expiry_sweep import ExpirySweep
+from dynamokv.protocol.eviction.removal import FreeOp, Remover
+from dynamokv.protocol.eviction.use_times import UseTimes
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.horizon_rules import gains_below
+from tests.protocol.eviction import (
+    test_backpressure,
+    test_candidates,
+    test_evictor,
+    test_expiry_sweep,
+    test_removal,
+)
+from tests.simulation.campaign.plan import draw_bounded
+from tests.simulation.campaign.run import play
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
+
+
+def bounded_run(seed: int) -> tuple[str, list[str]]:
+    """A trial that plays a seed of ``--bounded``."""
+    outcome = play(draw_bounded(seed))
+    return f"{outcome.happened['evicted']} evictions", [*map(str, outcome.findings)]
+
+
+def _all_candidates() -> None:
+    test = test_candidates.test_a_candidate_is_marked_or_expires
+    for case in test.pytestmark[0].args[1]:
+        test(*case)
+
+
+EVICTION: Final = (
+    Mutant(
+        "an unmarked ordinary value is evicted",
+        "only marked values are evicted",
+        (Edit(candidates._ordinary, "it.value.startswith(evictable.HEADER)", "True"),),
+        trial=bounded_run,
+    ),
+    Mutant(
+        "an unmarked atomic value is evicted",
+        "only marked values are evicted",
+        (Edit(candidates._atomic, "content.startswith(evictable.KINDS)", "True"),),
+        trial=bounded_run,
+    ),
+    Mutant(
+        "one marked sibling marks its key",
+        "a key is marked only if all of its siblings are",
+        (Edit(candidates._ordinary, "is_marked=all(", "is_marked=any("),),
+        trial=bounded_run,
+    ),
+    Mutant(
+        "a key expires with its first sibling",
+        "a key expires with the last of its siblings",
+        (Edit(candidates._ordinary, "max(expiries)", "min(expiries)"),),
+        trial=shown_by(_all_candidates),
+    ),
+    Mutant(
+        "an expired set is freed",
+        "the removals in an expired sibling of a set still count",
+        (Edit(candidates._ordinary, "it.value.startswith(SET_HEADER)", "False"),),
+        trial=shown_by(_all_candidates),
+    ),
+    Mutant(
+        "a lock is freed by the wall clock",
+        "a lock ends by its owners' timers",
+        (Edit(candidates.candidate_of, "is_lease_row(key)", "False"),),
+        trial=shown_by(_all_candidates),
+    ),
+    Mutant(
+        "an eviction deletes any version",
+        "an atomic value that is written meanwhile stays",
+        (Edit(Remover._delete, "victim.version if", "atomic.ANY_VERSION if"),),
+        trial=shown_by(test_removal.test_a_value_that_is_written_after_it_was_judged_stays, True),
+    ),
+    Mutant(
+        "an eviction takes whatever the row holds",
+        "an ordinary value that is written meanwhile stays",
+        (Edit(FreeOp._mint, "is_unchanged(state, victim)", "True"),),
+        trial=shown_by(test_removal.test_a_value_that_is_written_after_it_was_judged_stays, False),
+    ),
+    Mutant(
+        "an eviction makes a new dot",
+        "an eviction hides no concurrent write",
+        (
+            Edit(
+                FreeOp._mint,
+                "context = {**context, state.actor: time}",
+                "context = {**context, state.actor: (time := state.mint(context))}; "
+                "tombstones = (Version(versions[0].dot._make((state.actor, time)), b'', True),)",
+            ),
+        ),
+        trial=bounded_run,
+    ),
+    Mutant(
+        "an eviction leaves no version",
+        "an eviction uncovers no older sibling",
+        (Edit(FreeOp._mint, "KeyState(tombstones, context)", "KeyState((), context)"),),
+        trial=bounded_run,
+    ),
+    Mutant(
+        "an eviction leaves the context as it is",
+        "an evicted value does not return from an owner that has missed the eviction",
+        (Edit(FreeOp._mint, "{**context, state.actor: time}", "context"),),
+        trial=shown_by(
+            test_removal.test_an_owner_that_has_missed_an_eviction_does_not_bring_the_value_back,
+            False,
+        ),
+    ),
+    Mutant(
+        "a freed value waits for a later horizon",
+        "owners become equal although some have collected the value",
+        (Edit(FreeOp._mint, "min(time, ends - 1)", "time"),),
+        trial=shown_by(
+            test_removal.test_a_value_that_is_freed_while_others_collect_it_leaves_nothing, False
+        ),
+    ),
+    Mutant(
+        "a value wins a tie with its tombstone",
+        "an evicted value does not return",
+        (Edit(Version.lasting, "other if other.tombstone else self", "self"),),
+        trial=shown_by(
+            test_removal.test_a_tombstone_wins_against_its_value_beside_a_concurrent_write
+        ),
+    ),
+    Mutant(
+        "the freeing of an ordinary value wins against a touch",
+        "what a touch has promised stays so",
+        (Edit(removal._tombstone, "0 if is_marked else version.expires_ms + 1", "0"),),
+        trial=shown_by(
+            test_removal.test_a_touch_wins_against_the_freeing_of_an_expired_value, False
+        ),
+    ),
+    Mutant(
+        "the freeing of an atomic value wins against a touch",
+        "what a touch has promised stays so",
+        (Edit(Remover._delete, " if victim.is_marked else 0", ""),),
+        trial=shown_by(
+            test_removal.test_a_touch_wins_against_the_freeing_of_an_expired_value, True
+        ),
+    ),
+    Mutant(
+        "an eviction restores a copy",
+        "no table hides a write that its member has missed",
+        (Edit(FreeOp._shown, "shown.is_new = False", "pass"),),
+        trial=shown_by(test_removal.test_an_eviction_makes_no_copy_that_hides_a_missed_write),
+    ),
+    Mutant(
+        "an eviction ends a busy round",
+        "tombstones are collected while evictions go on",
+        (Edit(gains_below, "it.tombstone and it.dot in dots", "False"),),
+        trial=shown_by(test_removal.test_tombstones_are_collected_while_evictions_go_on),
+    ),
+    Mutant(
+        "the sweep frees what has not expired",
+        "a value is freed only after its expiry and the grace period",
+        (Edit(ExpirySweep._scan, "it.has_expired(before_ms)", "True"),),
+        trial=shown_by(
+            test_expiry_sweep.test_expired_values_are_freed_after_the_grace_period, False
+        ),
+    ),
+    Mutant(
+        "a barrier overtakes waiting writes",
+        "a barrier shows that all earlier writes are durable",
+        (Edit(WaitingWrites.hold, "_is_barrier(state, message)", "False"),),
+        trial=shown_by(
+            test_backpressure.test_a_barrier_waits_behind_the_writes_that_came_before_it, 1
+        ),
+    ),
+    Mutant(
+        "admitted writes do not count",
+        "a burst does not pass the bound",
+        (Edit(WaitingWrites._share_with, "self._admitted_bytes + size_bytes", "size_bytes"),),
+        trial=shown_by(
+            test_backpressure.test_a_burst_of_writes_waits_and_stays_within_the_bound,
+            False,
+            (test_backpressure.BYTES_MAX,) * 3,
+        ),
+    ),
+    Mutant(
+        "a read is no use",
+        "the least recently used values go",
+        (Edit(Eviction.see, "if kind in READS:", "return None\n    if kind in READS:"),),
+        trial=shown_by(test_evictor.test_a_read_counts_as_use, False, "the evictor"),
+    ),
+    Mutant(
+        "a read at another owner is no use",
+        "the least recently used values go",
+        (Edit(Evictor.on_uses, "question.victims.remove(victim)", "pass"),),
+        trial=shown_by(test_evictor.test_a_read_counts_as_use, False, "a table"),
+    ),
+    Mutant(
+        "a read from a table is no use",
+        "reads from local memory count as use",
+        (Edit(UseTimes.age_ms, "self._table is None", "True"),),
+        trial=shown_by(test_evictor.test_a_read_counts_as_use, False, "a table"),
+    ),
+    Mutant(
+        "a read of the own replica is no use",
+        "reads from local memory count as use",
+        (Edit(NodeState.read_here, "self.uses.note((name,))", "pass"),),
+        trial=shown_by(test_evictor.test_a_read_of_the_own_replica_counts_as_use),
+    ),
+)

@@ -1,0 +1,81 @@
+"""Runs of bounded members find nothing, and do find a ring that does not make room."""
+
+from dataclasses import replace
+
+import pytest
+
+from dynamokv.protocol.eviction.backpressure import WaitingWrites
+from dynamokv.protocol.eviction.evictor import Evictor
+from dynamokv.protocol.node import Node
+from dynamokv.testing.simulation.bound import SimulatedBound
+from tests.simulation.campaign.__main__ import main
+from tests.simulation.campaign.plan import Plan, draw_bounded
+from tests.simulation.campaign.run import play
+
+pytestmark = [pytest.mark.slow, pytest.mark.unmeasured]
+
+CALM = Plan(
+    seed=0,
+    partitions=4,
+    bounds=(120_000,),
+    cache_users=3,
+    operations_per_second=0.0,
+    seconds=1.0,
+    aftermath=False,
+)
+
+
+def found_in(plan):
+    return "\n".join(map(str, play(plan).findings))
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_seed_evicts_and_has_no_finding(seed):
+    outcome = play(replace(draw_bounded(seed), heals=True))
+    assert outcome.findings == []
+    assert outcome.happened["evicted"] > 10
+
+
+def test_the_command_plays_bounded_seeds(capsys, tmp_path):
+    assert main(["--bounded", "--seed", "4", "--folder", str(tmp_path)]) == 0
+    assert "cache_users=" in capsys.readouterr().out
+
+
+def test_a_ring_that_evicts_nothing_is_found(monkeypatch):
+    monkeypatch.setattr(Evictor, "wake", lambda *_, **__: None)
+    assert "a marked write fails" in found_in(CALM)
+
+
+def test_a_store_that_passes_its_bound_is_found(monkeypatch):
+    monkeypatch.setattr(Evictor, "wake", lambda *_, **__: None)
+    monkeypatch.setattr(WaitingWrites, "hold", lambda *_: None)
+    monkeypatch.setattr(SimulatedBound, "measure", lambda _: None)
+    assert "times its bound" in found_in(CALM)
+
+
+def test_a_watcher_that_misses_an_eviction_is_found(monkeypatch):
+    monkeypatch.setattr(Node, "_on_changed", lambda *_: [])
+    assert "a watcher of an evicted key shows [True]" in found_in(CALM)
+
+
+def test_the_expiry_sweep_is_no_finding_without_bounds():
+    """It runs once a member has been away for ten seconds."""
+    plan = Plan(
+        seed=0,
+        partitions=4,
+        tombstone_grace=0.3,
+        remove_after=12.0,
+        hot_keys=1,
+        cold_keys=10,
+        touches=1,
+        listings=1,
+        watchers=4,
+        copy_readers=1,
+        values_bytes=2_000,
+        operations_per_second=8.0,
+        seconds=15.0,
+        families=(("long cut", 1.0),),
+    )
+    outcome = play(plan)
+    assert outcome.findings == []
+    assert outcome.happened["expired_freed"]
