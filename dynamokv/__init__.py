@@ -61,6 +61,7 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.public import (
         AsyncAtomicBucket,
         AsyncBucket,
+        AsyncClient,
         AsyncElection,
         AsyncLock,
         AsyncNode,
@@ -84,6 +85,7 @@ if _typing.TYPE_CHECKING:
         NodeSettings,
         Receipt,
         SetBucket,
+        Store,
         Subscription,
         Watch,
         connect,
@@ -119,7 +121,7 @@ else:
         import queue as _queue  # noqa: F401
         import shlex as _shlex  # noqa: F401
 
-        from dynamokv.api.client import Client, DistributedKVStore, connect
+        from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
         from dynamokv.api.url import from_url
 
         if _sys.flags.dev_mode:
@@ -133,6 +135,7 @@ __all__ = [
     "AddressInUse",
     "AsyncAtomicBucket",
     "AsyncBucket",
+    "AsyncClient",
     "AsyncElection",
     "AsyncLock",
     "AsyncNode",
@@ -195,6 +198,7 @@ __all__ = [
     "SetBucket",
     "SiblingsError",
     "StorageError",
+    "Store",
     "Subscription",
     "TooManySiblings",
     "Unavailable",

@@ -93,7 +93,7 @@ def test_the_reference_has_every_method_and_property_also_if_inherited() -> None
     members = {
         f"dynamokv.{name}.{member}"
         for name in dynamokv.__all__
-        if inspect.isclass(kind := getattr(dynamokv, name))
+        if inspect.isclass(kind := getattr(dynamokv, name)) and kind.__name__ == name
         for base in kind.__mro__
         if base.__module__.startswith("dynamokv.")
         for member, value in vars(base).items()

@@ -10,7 +10,7 @@ from dynamokv.api.blocking import BlockingStore, Bucket, CopiedBucket
 from dynamokv.api.calls import Call, Items, Key, Level, Scope
 from dynamokv.api.copies import copied
 from dynamokv.api.generics import V
-from dynamokv.api.handles import Handle
+from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.replies import receipt_in
@@ -32,14 +32,11 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class AsyncStore(Handle, Generic[V]):
+class AsyncStore(BaseStore, Generic[V]):
     """Base class of asyncio members, clients and buckets, with ``get``, ``put`` and the other
     key-value calls as coroutines. Await them on the event loop that opened the store; those
     of ``kv.asyncio`` on any loop. As an annotation, it accepts any asyncio store, including
     those of ``dynamokv.testing``."""
-
-    _scope: Scope
-    _session: Access
 
     @property
     def blocking(self) -> BlockingStore[V]:
@@ -90,7 +87,7 @@ class AsyncStore(Handle, Generic[V]):
             consistency, timeout: the consistency level, and seconds to wait; None uses the default.
 
         Raises:
-            ReadFailed, Unavailable: too few replicas answered.
+            ReadFailed, Unavailable: too few owners answered.
             SiblingsError: the key has several values, and the bucket's resolver is ``keep_all``.
         """
         session, scope = self._session, self._scope
@@ -117,7 +114,7 @@ class AsyncStore(Handle, Generic[V]):
                 Pass that context to ``put`` to replace only the values that were read.
 
         Raises:
-            ReadFailed, Unavailable: too few replicas answered.
+            ReadFailed, Unavailable: too few owners answered.
         """
         return await self._run(calls.read(self._scope, key, default, consistency, timeout))
 
@@ -142,7 +139,7 @@ class AsyncStore(Handle, Generic[V]):
             The new ``Entry``, or None if the key has not changed within the timeout.
 
         Raises:
-            ReadFailed: no majority of the key's replicas has answered for the store's timeout.
+            ReadFailed: no majority of the key's owners has answered for the store's timeout.
             UpgradeRequired: a member of the ring runs a release without watches.
         """
         from dynamokv.api.feeds.watch import AsyncWatch
@@ -200,18 +197,18 @@ class AsyncStore(Handle, Generic[V]):
         sloppy: bool | None = None,
         timeout: Duration | None = None,
     ) -> Receipt:
-        """Store ``value`` under ``key``, and return a ``Receipt`` that says which replicas have it.
+        """Store ``value`` under ``key``, and return a ``Receipt`` that says which owners have it.
         The write replaces all values that were acknowledged earlier. At consistency ``ONE``, it
         replaces only the values known to the member that coordinates the write.
 
         Args:
             context: ``read(key).context``, to replace only the values that this read returned.
             ttl: seconds until the value expires.
-            sloppy: False requires a strict quorum, where no member stands in for a down replica.
+            sloppy: False requires a strict quorum, where no member stands in for a down owner.
             consistency, timeout: the consistency level, and seconds to wait; None uses the default.
 
         Raises:
-            Indeterminate: too few replicas confirmed in time; the write may still take effect.
+            Indeterminate: too few owners confirmed in time; the write may still take effect.
             Unavailable, UsageError, Overloaded: nothing was written.
         """
         session, scope = self._session, self._scope
@@ -236,7 +233,7 @@ class AsyncStore(Handle, Generic[V]):
         sloppy: bool | None = None,
         timeout: Duration | None = None,
     ) -> Receipt:
-        """Delete ``key``, and return a ``Receipt`` that says which replicas confirmed. Deleting a
+        """Delete ``key``, and return a ``Receipt`` that says which owners confirmed. Deleting a
         missing key is not an error. Arguments and errors are those of ``put``."""
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
         return await self._run(calls.delete(options, key, context))
@@ -248,6 +245,7 @@ class AsyncStore(Handle, Generic[V]):
         *,
         default: V | None = None,
         ttl: Duration | None = None,
+        renew: bool | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
         timeout: Duration | None = None,
@@ -259,8 +257,9 @@ class AsyncStore(Handle, Generic[V]):
             fn: takes the current value, or ``default`` if the key is missing, and returns the new
                 value. It must not be a coroutine function. If the key is missing, and ``default``
                 and the result are both None, nothing is written.
-            ttl: seconds until the new value expires. If neither the call nor the bucket sets a
-                ``ttl``, the old expiry time is kept. The other options are those of ``put``.
+            ttl: seconds until the new value expires. The other options are those of ``put``.
+            renew: True sets the expiry as ``put`` does, and False keeps that of an existing key. By
+                default, it is kept only if neither the call nor the bucket sets a ``ttl``.
 
         Returns:
             The ``Receipt`` of the write, or of the read if nothing was written.
@@ -270,9 +269,9 @@ class AsyncStore(Handle, Generic[V]):
             QuorumError, Overloaded: the read or the write failed, as for ``get`` and ``put``.
         """
         options = calls.writing(self._scope, ttl, consistency, sloppy, timeout)
-        return await self._run(updates.update(options, key, fn, default))
+        return await self._run(updates.update(options, key, fn, default, renew))
 
-    async def touch(
+    async def extend(
         self,
         key: Key,
         ttl: Duration,
@@ -287,7 +286,7 @@ class AsyncStore(Handle, Generic[V]):
             Indeterminate, ReadFailed: the expiry may or may not have been extended.
             Unavailable, Overloaded: nothing was changed.
         """
-        return await self._run(updates.touch(self._scope, key, ttl, consistency, timeout))
+        return await self._run(updates.extend(self._scope, key, ttl, consistency, timeout))
 
     @overload
     async def batch_get(
@@ -375,7 +374,7 @@ class AsyncStore(Handle, Generic[V]):
         ``after``.
 
         Raises:
-            ReadFailed, Unavailable: too few replicas answered for the next page of keys.
+            ReadFailed, Unavailable: too few owners answered for the next page of keys.
         """
         return self._paged(Pages(self._scope, prefix, after), Pages.keys)
 
@@ -537,6 +536,7 @@ class AsyncStore(Handle, Generic[V]):
         self, name: Key, *, ttl: Duration = 30.0, on_lost: Callable[[], object] | None = None
     ) -> AsyncLock:
         """Return a distributed lock called ``name``. To acquire it, use ``async with lock:``.
+        Names are the same for the whole ring: a bucket has no locks of its own.
 
         Args:
             ttl: seconds after which the lock expires if its holder crashes or is cut off.
@@ -593,6 +593,9 @@ class AsyncStore(Handle, Generic[V]):
 
         return CacheDecorator(self, ttl, key, name, lock_ttl, max_wait, evict)
 
+    touch = extend
+    """The older name of ``extend``."""
+
     def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()
 
@@ -619,8 +622,12 @@ class AsyncView(AsyncStore[V]):
     def __init__(self, store: BlockingStore[V]) -> None:
         from dynamokv.api.sessions.any_loop import for_tasks
 
+        self._store = store
         self._session = for_tasks(store._session)
         self._scope = store._scope
+
+    def _describe(self) -> str:
+        return f"of {self._store!r}"
 
 
 class AsyncBucket(AsyncStore[V]):
@@ -637,6 +644,11 @@ class AsyncBucket(AsyncStore[V]):
         """A blocking version of this object, for ``def`` handlers and other threads: call its
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         return Bucket(self._session.for_threads(), self._scope)
+
+    async def clear(self) -> int:
+        """Delete all keys of this bucket, and return how many were deleted. Keys that are written
+        during the call may remain. After an error, call ``clear`` again to delete the rest."""
+        return await self._run(listing.clear_bucket(self._session, self._scope))
 
     async def _open(self) -> None:
         await self._parent._open()

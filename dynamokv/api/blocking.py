@@ -10,7 +10,7 @@ from dynamokv.api import batches, calls, listing, updates, waiting
 from dynamokv.api.calls import Call, Items, Key, Level, Scope
 from dynamokv.api.copies import copied
 from dynamokv.api.generics import V
-from dynamokv.api.handles import Handle
+from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.resolvers import Resolver, ResolverName
@@ -34,14 +34,11 @@ T = TypeVar("T")
 _MISSING: Any = object()
 
 
-class BlockingStore(Handle, Generic[V]):
+class BlockingStore(BaseStore, Generic[V]):
     """Base class of blocking members, clients and buckets, with ``get``, ``put`` and the other
     key-value calls. It is thread-safe, and works like a mapping: ``kv[key]``, ``key in kv``.
     ``len(kv)`` is not supported, because no member knows the exact number of keys. As an
     annotation, it accepts any blocking store, including those of ``dynamokv.testing``."""
-
-    _scope: Scope
-    _session: Access
 
     @property
     def asyncio(self) -> AsyncStore[V]:
@@ -96,7 +93,7 @@ class BlockingStore(Handle, Generic[V]):
             consistency, timeout: the consistency level, and seconds to wait; None uses the default.
 
         Raises:
-            ReadFailed, Unavailable: too few replicas answered.
+            ReadFailed, Unavailable: too few owners answered.
             SiblingsError: the key has several values, and the bucket's resolver is ``keep_all``.
         """
         scope = self._scope
@@ -120,7 +117,7 @@ class BlockingStore(Handle, Generic[V]):
                 Pass that context to ``put`` to replace only the values that were read.
 
         Raises:
-            ReadFailed, Unavailable: too few replicas answered.
+            ReadFailed, Unavailable: too few owners answered.
         """
         return self._run(calls.read(self._scope, key, default, consistency, timeout))
 
@@ -145,7 +142,7 @@ class BlockingStore(Handle, Generic[V]):
             The new ``Entry``, or None if the key has not changed within the timeout.
 
         Raises:
-            ReadFailed: no majority of the key's replicas has answered for the store's timeout.
+            ReadFailed: no majority of the key's owners has answered for the store's timeout.
             UpgradeRequired: a member of the ring runs a release without watches.
         """
         from dynamokv.api.feeds.watch import Watch
@@ -203,18 +200,18 @@ class BlockingStore(Handle, Generic[V]):
         sloppy: bool | None = None,
         timeout: Duration | None = None,
     ) -> Receipt:
-        """Store ``value`` under ``key``, and return a ``Receipt`` that says which replicas have it.
+        """Store ``value`` under ``key``, and return a ``Receipt`` that says which owners have it.
         The write replaces all values that were acknowledged earlier. At consistency ``ONE``, it
         replaces only the values known to the member that coordinates the write.
 
         Args:
             context: ``read(key).context``, to replace only the values that this read returned.
             ttl: seconds until the value expires.
-            sloppy: False requires a strict quorum, where no member stands in for a down replica.
+            sloppy: False requires a strict quorum, where no member stands in for a down owner.
             consistency, timeout: the consistency level, and seconds to wait; None uses the default.
 
         Raises:
-            Indeterminate: too few replicas confirmed in time; the write may still take effect.
+            Indeterminate: too few owners confirmed in time; the write may still take effect.
             Unavailable, UsageError, Overloaded: nothing was written.
         """
         options = calls.writing(self._scope, ttl, consistency, sloppy, timeout)
@@ -229,7 +226,7 @@ class BlockingStore(Handle, Generic[V]):
         sloppy: bool | None = None,
         timeout: Duration | None = None,
     ) -> Receipt:
-        """Delete ``key``, and return a ``Receipt`` that says which replicas confirmed. Deleting a
+        """Delete ``key``, and return a ``Receipt`` that says which owners confirmed. Deleting a
         missing key is not an error. Arguments and errors are those of ``put``."""
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
         return self._run(calls.delete(options, key, context))
@@ -241,6 +238,7 @@ class BlockingStore(Handle, Generic[V]):
         *,
         default: V | None = None,
         ttl: Duration | None = None,
+        renew: bool | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
         timeout: Duration | None = None,
@@ -252,8 +250,9 @@ class BlockingStore(Handle, Generic[V]):
             fn: takes the current value, or ``default`` if the key is missing, and returns the new
                 value. It must not be a coroutine function. If the key is missing, and ``default``
                 and the result are both None, nothing is written.
-            ttl: seconds until the new value expires. If neither the call nor the bucket sets a
-                ``ttl``, the old expiry time is kept. The other options are those of ``put``.
+            ttl: seconds until the new value expires. The other options are those of ``put``.
+            renew: True sets the expiry as ``put`` does, and False keeps that of an existing key. By
+                default, it is kept only if neither the call nor the bucket sets a ``ttl``.
 
         Returns:
             The ``Receipt`` of the write, or of the read if nothing was written.
@@ -263,9 +262,9 @@ class BlockingStore(Handle, Generic[V]):
             QuorumError, Overloaded: the read or the write failed, as for ``get`` and ``put``.
         """
         options = calls.writing(self._scope, ttl, consistency, sloppy, timeout)
-        return self._run(updates.update(options, key, fn, default))
+        return self._run(updates.update(options, key, fn, default, renew))
 
-    def touch(
+    def extend(
         self,
         key: Key,
         ttl: Duration,
@@ -280,7 +279,7 @@ class BlockingStore(Handle, Generic[V]):
             Indeterminate, ReadFailed: the expiry may or may not have been extended.
             Unavailable, Overloaded: nothing was changed.
         """
-        return self._run(updates.touch(self._scope, key, ttl, consistency, timeout))
+        return self._run(updates.extend(self._scope, key, ttl, consistency, timeout))
 
     @overload
     def batch_get(
@@ -368,7 +367,7 @@ class BlockingStore(Handle, Generic[V]):
         ``after``.
 
         Raises:
-            ReadFailed, Unavailable: too few replicas answered for the next page of keys.
+            ReadFailed, Unavailable: too few owners answered for the next page of keys.
         """
         return self._paged(Pages(self._scope, prefix, after), Pages.keys)
 
@@ -526,6 +525,7 @@ class BlockingStore(Handle, Generic[V]):
         self, name: Key, *, ttl: Duration = 30.0, on_lost: Callable[[], object] | None = None
     ) -> Lock:
         """Return a distributed lock called ``name``. To acquire it, use ``with lock:``.
+        Names are the same for the whole ring: a bucket has no locks of its own.
 
         Args:
             ttl: seconds after which the lock expires if its holder crashes or is cut off.
@@ -584,6 +584,9 @@ class BlockingStore(Handle, Generic[V]):
 
     # --- written by hand --------------------------------------------------------------------------
 
+    touch = extend
+    """The older name of ``extend``."""
+
     def __iter__(self) -> Iterator[str]:
         return self.keys()
 
@@ -632,6 +635,11 @@ class Bucket(BlockingStore[V]):
         from dynamokv.api.asynchronous import AsyncBucket
 
         return AsyncBucket(super().asyncio, self._scope)
+
+    def clear(self) -> int:
+        """Delete all keys of this bucket, and return how many were deleted. Keys that are written
+        during the call may remain. After an error, call ``clear`` again to delete the rest."""
+        return self._run(listing.clear_bucket(self._session, self._scope))
 
 
 class CopiedBucket(Bucket):

@@ -1,4 +1,4 @@
-"""Clients, which own no data: ``Client``, ``DistributedKVStore``, and ``connect``."""
+"""Clients, which own no data: ``Client``, ``AsyncClient``, and ``connect``."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.session import Session
 from dynamokv.api.views import ClientView
 from dynamokv.config import ClientConfig
+from dynamokv.config.url import BOTH_TIMEOUTS
 from dynamokv.durations import Duration
+from dynamokv.errors import ConfigError
 from dynamokv.runtime.startup.client import open_client
 
 if TYPE_CHECKING:
@@ -29,12 +31,18 @@ def load_config(
     nodes: Sequence[str],
     cluster: str,
     config: ClientConfig | str | Path | None,
+    connect_timeout: Duration | None,
+    timeout: Duration,
     overrides: ClientOverrides,
-) -> ClientConfig:
-    """The settings of a client. Arguments that were not given come from the environment, the file
-    and the defaults."""
-    explicit = given({"nodes": nodes, "cluster": cluster})
-    return ClientConfig.load(config, **explicit, **overrides)
+) -> tuple[ClientConfig, float]:
+    """The settings of a client, and the seconds to wait for its connection. Arguments that were not
+    given come from the environment, the file and the defaults."""
+    found = ClientConfig.load(config, **given({"nodes": nodes, "cluster": cluster}), **overrides)
+    if connect_timeout is None:
+        return found, calls.milliseconds("timeout", timeout) / 1000
+    if timeout is not CONNECT_SECONDS:
+        raise ConfigError(BOTH_TIMEOUTS)
+    return found, calls.milliseconds("connect_timeout", connect_timeout) / 1000
 
 
 def _session(config: ClientConfig, seconds: float) -> Session:
@@ -42,7 +50,18 @@ def _session(config: ClientConfig, seconds: float) -> Session:
     return Session(opener, hint, switch_interval=config.switch_interval)
 
 
-class DistributedKVStore(AsyncClientRole, AsyncClosing):
+class RealClient:
+    """What ``Client`` and ``AsyncClient`` share."""
+
+    config: ClientConfig
+    _session: Session | LazySession
+
+    def _describe(self) -> str:
+        config, (life, _) = self.config, self._session.peek()
+        return f"of ring {config.cluster!r} at {','.join(config.nodes)}, {life.name.lower()}"
+
+
+class AsyncClient(RealClient, AsyncClientRole, AsyncClosing):
     """The asyncio client of a ring. It stores no data, sends each call to a member that stores the
     key, and fails over to other members. It connects at its first call, or in ``async with``. The
     arguments are those of ``connect``."""
@@ -55,12 +74,14 @@ class DistributedKVStore(AsyncClientRole, AsyncClosing):
         *,
         cluster: str = DEFAULT_CLUSTER,
         config: ClientConfig | str | Path | None = None,
+        connect_timeout: Duration | None = None,
         timeout: Duration = CONNECT_SECONDS,
         **overrides: Unpack[ClientOverrides],
     ) -> None:
-        self.config = load_config(nodes, cluster, config, overrides)
+        self.config, seconds = load_config(
+            nodes, cluster, config, connect_timeout, timeout, overrides
+        )
         self._scope = calls.scope_of(self.config)
-        seconds = calls.milliseconds("timeout", timeout) / 1000
         self._session = _session(self.config, seconds)
         self._session.opens_at_first_call = True
         self._session.note_loop()
@@ -85,7 +106,11 @@ class DistributedKVStore(AsyncClientRole, AsyncClosing):
         await self._session.open()
 
 
-class Client(BlockingClientRole, ThreadHandle):
+DistributedKVStore = AsyncClient
+"""The older name of ``AsyncClient``."""
+
+
+class Client(RealClient, BlockingClientRole, ThreadHandle):
     """The blocking, thread-safe client of a ring. It stores no data, and sends each call to a
     member that stores the key. ``Client(...)`` is the same as ``connect(...)``."""
 
@@ -97,12 +122,14 @@ class Client(BlockingClientRole, ThreadHandle):
         *,
         cluster: str = DEFAULT_CLUSTER,
         config: ClientConfig | str | Path | None = None,
+        connect_timeout: Duration | None = None,
         timeout: Duration = CONNECT_SECONDS,
         **overrides: Unpack[ClientOverrides],
     ) -> None:
-        self.config = load_config(nodes, cluster, config, overrides)
+        self.config, seconds = load_config(
+            nodes, cluster, config, connect_timeout, timeout, overrides
+        )
         self._scope = calls.scope_of(self.config)
-        seconds = calls.milliseconds("timeout", timeout) / 1000
         self._session = _session(self.config, seconds)
         self._session.start(THREAD_NAME)
 
@@ -121,6 +148,7 @@ def connect(
     *,
     cluster: str = DEFAULT_CLUSTER,
     config: ClientConfig | str | Path | None = None,
+    connect_timeout: Duration | None = None,
     timeout: Duration = CONNECT_SECONDS,
     **overrides: Unpack[ClientOverrides],
 ) -> Client:
@@ -130,11 +158,19 @@ def connect(
         nodes: ``host:port`` addresses of members. Give at least two, in case one is down.
         cluster: the ring's name.
         config: a ``ClientConfig``, or the path of a TOML file.
-        timeout: seconds to wait for a member to answer.
-        overrides: any other field of ``ClientConfig``.
+        connect_timeout: seconds to wait for a member to answer; 10 by default.
+        timeout: the older name of ``connect_timeout``.
+        overrides: any other field of ``ClientConfig``, such as ``request_timeout`` for calls.
 
     Raises:
         ConfigError: a setting is invalid.
         JoinError: no member answered, or the member belongs to another ring.
     """
-    return Client(nodes, cluster=cluster, config=config, timeout=timeout, **overrides)
+    return Client(
+        nodes,
+        cluster=cluster,
+        config=config,
+        connect_timeout=connect_timeout,
+        timeout=timeout,
+        **overrides,
+    )

@@ -1,10 +1,13 @@
-"""Base classes of handles: no copying, ``with`` and ``async with``."""
+"""Base classes of handles: ``repr``, no copying, ``with`` and ``async with``."""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from typing import NoReturn, Self, SupportsIndex
+from collections.abc import Callable
+from typing import Any, NoReturn, Self, SupportsIndex
 
+from dynamokv.api.calls import Call, Scope
+from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.session import Session
 from dynamokv.errors import UsageError
@@ -14,12 +17,33 @@ from dynamokv.runtime.thread import LoopThread
 class Handle:
     """An object that owns threads and sockets, so it refuses to be copied or pickled."""
 
+    def __repr__(self) -> str:
+        try:
+            return f"<{type(self).__name__} {self._describe()}>"
+        except AttributeError:  # in a traceback of its constructor
+            return f"<{type(self).__name__}>"
+
+    def _describe(self) -> str:
+        """For ``repr``, so it must not wait, raise, open a connection or show a secret."""
+        raise NotImplementedError
+
     def __reduce_ex__(self, protocol: SupportsIndex) -> NoReturn:
         raise UsageError(
             f"a {type(self).__name__} cannot be copied or pickled, because it owns threads and "
             "sockets. In this process, share the same object. To another process, send a member's "
             "address as text, and call dynamokv.connect([address]) there"
         )
+
+
+class BaseStore(Handle):
+    """A member, client or bucket of either API, as its locks, feeds and cached functions see it."""
+
+    _scope: Scope
+    _session: Access
+    _run: Callable[[Call[Any]], Any]
+
+    def _describe(self) -> str:
+        return repr(self._scope.prefix[1:].decode(errors="backslashreplace"))
 
 
 class Closing(Handle, ABC):

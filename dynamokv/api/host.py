@@ -24,7 +24,7 @@ from dynamokv.addresses import is_auto, is_loopback, split_address
 from dynamokv.api.client import Client
 from dynamokv.api.node import THREAD_NAME, Node
 from dynamokv.api.sessions.lazy import LazySession
-from dynamokv.api.sessions.opener import Opener
+from dynamokv.api.sessions.opener import Life, Opener
 from dynamokv.api.sessions.session import Session
 from dynamokv.api.url import key_of
 from dynamokv.config import NodeConfig, client_of
@@ -210,6 +210,10 @@ class HostSession(LazySession):
     def opened(self) -> bool:
         """Whether the next call has a connection."""
         return super().opened or ((guest := self._of_guest()) is not None and guest.opened)
+
+    def peek(self) -> tuple[Life, Runtime | None]:
+        """That of the guest's connection, until there is one of the server."""
+        return super().peek() if self._connection else self._guest.peek()
 
     def open_soon(self) -> Opener:
         """Begin to open the connection of the next call."""

@@ -17,7 +17,7 @@ from itertools import compress
 from typing import Any, Final
 
 from dynamokv.api import batches
-from dynamokv.api.calls import Call, Key, Scope, is_shown
+from dynamokv.api.calls import Call, Key, Scope, is_shown, writing
 from dynamokv.api.read_ahead import ReadAhead
 from dynamokv.api.sessions.access import Access
 from dynamokv.wire import keys as row_keys
@@ -159,6 +159,16 @@ def estimated_count(session: Access, scope: Scope) -> Call[int]:
         whole = row_keys.partition_of(pages.start)
         if count >= COUNTED and pages.start == row_keys.partition_range(whole)[0]:
             return round(count * pages.partitions / whole)
+    return count
+
+
+def clear_bucket(session: Access, scope: Scope) -> Call[int]:
+    """Delete all keys of an ordinary bucket, page by page. Returns their number."""
+    pages, options, count = Pages(scope, b""), writing(scope, None, None, None, None), 0
+    while not pages.over:
+        keys = yield from pages.keys(session)
+        (yield from batches.batch_delete(session, options, keys, None)).raise_for_errors()
+        count += len(keys)
     return count
 
 

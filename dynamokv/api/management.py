@@ -6,13 +6,14 @@ and simulated handles all inherit them from here.
 
 from __future__ import annotations
 
+import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any
 
 from dynamokv import limits
 from dynamokv.api import calls
-from dynamokv.api.asynchronous import AsyncStore
+from dynamokv.api.asynchronous import AsyncStore, AsyncView
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.sessions.access import BlockingAccess
@@ -95,10 +96,34 @@ class AsyncManagement(AsyncStore):
         """Make the next ``status()`` and ``metrics()`` up to date."""
 
 
+class AsyncHandleView(AsyncView[Any]):
+    """The asyncio view of a blocking member or client."""
+
+    _store: Any
+
+    async def status(self) -> dict[str, Any]:
+        """Return the result of ``status()`` on the blocking member or client."""
+        return await asyncio.to_thread(self._store.status)
+
+    async def metrics(self) -> dict[str, Any]:
+        """Return the result of ``metrics()`` on the blocking member or client."""
+        return await asyncio.to_thread(self._store.metrics)
+
+    async def ring(self) -> dict[str, Any]:
+        """Return a dict that says which members store each partition of the key space."""
+        return await asyncio.to_thread(self._store.ring)
+
+
 class BlockingManagement(BlockingStore):
     """A blocking store that can change the ring's membership."""
 
     _session: BlockingAccess
+
+    @property
+    def asyncio(self) -> AsyncHandleView:
+        """An asyncio version of this object's key-value calls, ``status``, ``metrics`` and
+        ``ring``. It shares the connection, can be awaited on any event loop, and never blocks."""
+        return AsyncHandleView(self)
 
     def remove(self, member: str, *, timeout: Duration | None = None) -> None:
         """Remove a member that is permanently down, and wait until the other members have restored

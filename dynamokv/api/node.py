@@ -89,6 +89,11 @@ class RealMember(MemberRole):
     def _running(self) -> Runtime:
         return self._session.running()
 
+    def _describe(self) -> str:
+        life, runtime = self._session.peek()
+        address = (runtime and runtime.address) or self.config.address
+        return f"{address} of ring {self.config.cluster!r}, {life.name.lower()}"
+
     @property
     def address(self) -> str:
         """The ``host:port`` at which other members and clients reach this member."""

@@ -8,7 +8,7 @@ from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.atomic.calls import AtomicEntry
 from dynamokv.api.blocking import BlockingStore, Bucket
-from dynamokv.api.client import Client, DistributedKVStore, connect
+from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
 from dynamokv.api.feeds.messages import AsyncSubscription, Message, Subscription
 from dynamokv.api.feeds.watch import AsyncWatch, Watch
 from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
@@ -21,9 +21,13 @@ from dynamokv.api.sets.blocking import SetBucket
 from dynamokv.api.url import from_url
 from dynamokv.config.keywords import ClientSettings, NodeSettings
 
+Store = BlockingStore
+"""Another name of ``BlockingStore``, the twin of ``AsyncStore``."""
+
 __all__ = [
     "AsyncAtomicBucket",
     "AsyncBucket",
+    "AsyncClient",
     "AsyncElection",
     "AsyncLock",
     "AsyncNode",
@@ -47,6 +51,7 @@ __all__ = [
     "NodeSettings",
     "Receipt",
     "SetBucket",
+    "Store",
     "Subscription",
     "Watch",
     "connect",

@@ -1,11 +1,11 @@
-"""``update``, an optimistic read-modify-write, and ``touch``, which extends the expiry of a value.
+"""``update``, an optimistic read-modify-write, and ``extend``, which delays the expiry of a value.
 
 The write of an update carries the context of its read.
 
 Rules:
     - The write replaces only the versions that the read has seen. A concurrent write is kept as a
       sibling.
-    - The new value keeps the exact expiry time of the old one. A remaining duration would grow or
+    - An expiry that is kept is the exact time of the old one. A remaining duration would grow or
       shrink with clock differences and the run time of the function.
     - If the old value expires while the function runs, nothing is written. With ``latest``, the
       write would hide values that were put meanwhile.
@@ -31,7 +31,9 @@ from dynamokv.ports import Serializer
 from dynamokv.wire import messages as m
 
 
-def update(options: Writing, key: Key, change: Callable[[Any], Any], default: Any) -> Call[Receipt]:
+def update(
+    options: Writing, key: Key, change: Callable[[Any], Any], default: Any, renew: bool | None
+) -> Call[Receipt]:
     """The receipt of the write, or of the read when nothing is written."""
     scope = options.scope._replace(level=options.level, budget_ms=options.budget_ms)
     entry, expires_ms = yield from calls.read_expiring(scope, key, default, None, None)
@@ -48,14 +50,14 @@ def update(options: Writing, key: Key, change: Callable[[Any], Any], default: An
         if default is None and not entry.exists:
             return entry.receipt
         refuse_change_in_place(found, before, scope.serializer)
-    if expires_ms and not options.ttl_ms:
-        if scope.clock.wall_ms() >= expires_ms:
+    if entry.exists and not (options.ttl_ms if renew is None else renew):
+        if 0 < expires_ms <= scope.clock.wall_ms():
             return entry.receipt
-        options = options._replace(expires_ms=expires_ms)
+        options = options._replace(ttl_ms=0, expires_ms=expires_ms)
     return (yield from calls.put(options, key, value, entry.context))
 
 
-def touch(
+def extend(
     scope: Scope, key: Key, ttl: Duration, consistency: Level | None, timeout: Duration | None
 ) -> Call[bool]:
     """Whether there is a value, whose expiry is extended."""

@@ -32,6 +32,9 @@ class _View(BlockingManagement):
         self._session: Any = self._view
         self._scope = handle._scope
 
+    def _describe(self) -> str:
+        return f"of {self._handle!r}"
+
     def status(self) -> dict[str, Any]:
         """Return the result of ``status()`` on the asyncio member or client."""
         return self._document("status")
@@ -71,7 +74,7 @@ class _View(BlockingManagement):
 
 
 class ClientView(_View, BlockingClientRole):
-    """The blocking view of a ``DistributedKVStore``."""
+    """The blocking view of an ``AsyncClient``."""
 
     @property
     def config(self) -> ClientConfig:

@@ -100,6 +100,7 @@ class ClientSettings(ClientOverrides, total=False):
 
     cluster: str
     config: ClientConfig | str | Path | None
+    connect_timeout: Duration | None
     timeout: Duration
 
 
@@ -108,4 +109,5 @@ class UrlSettings(_Member, total=False):
 
     address: str
     nodes: Sequence[str]
+    connect_timeout: Duration | None
     config: NodeConfig | ClientConfig | str | Path | None

@@ -294,8 +294,10 @@ def have_ports(value: Any) -> bool:
 def addresses_to_ask(value: Any) -> tuple[str, ...]:
     """Like ``addresses``, but keeps ``localhost``: a client does not compare addresses, and the
     member may be reachable by IPv6 only."""
-    words = map(with_port, _words(value))
-    return tuple(dict.fromkeys(spelled(word, keep_localhost=True) for word in words))
+    words = _words(value)
+    if any(word.lower().startswith("dynamokv://") for word in words):
+        raise ValueError("must be 'host:port' addresses: pass a URL to dynamokv.from_url()")
+    return tuple(dict.fromkeys(spelled(with_port(word), keep_localhost=True) for word in words))
 
 
 def _words(value: Any) -> list[str]:

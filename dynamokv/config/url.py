@@ -27,6 +27,11 @@ FORMS: Final = (
     "shared member of a directory"
 )
 
+BOTH_TIMEOUTS: Final = (
+    "timeout is the older name of connect_timeout: give only one of them, and limit calls with "
+    "request_timeout"
+)
+
 _SECRETS: Final = ("secret", "secret_file")
 
 
@@ -43,7 +48,7 @@ def load(url: str, settings: Mapping[str, Any]) -> tuple[ClientConfig | NodeConf
     is_member, found = parse(url)
     if any(name in settings for name in _SECRETS):
         found = {name: value for name, value in found.items() if name not in _SECRETS}
-    found.update(settings)
+    found.update(with_one_timeout(settings))
     kind = NodeConfig if is_member else ClientConfig
     known = {"config", "timeout", *(field.name for field in fields(kind))}
     refuse_unknown(found, known, f"option of a {'member' if is_member else 'client'}: ")
@@ -99,7 +104,17 @@ def parse(url: object) -> Url:
                 f"the URL gives {name} twice: give it once, as a comma-separated list"
             )
         settings[name] = value
-    return Url(not hosts, settings)
+    return Url(not hosts, with_one_timeout(settings))
+
+
+def with_one_timeout(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """The settings, with ``connect_timeout`` under its older name ``timeout``."""
+    found = dict(settings)
+    if (seconds := found.pop("connect_timeout", None)) is not None:
+        if found.get("timeout") is not None:
+            raise ConfigError(BOTH_TIMEOUTS)
+        found["timeout"] = seconds
+    return found
 
 
 def _parameter(text: str) -> tuple[str, str]:

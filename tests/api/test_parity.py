@@ -20,6 +20,7 @@ CALLS = (
     "put",
     "delete",
     "update",
+    "extend",
     "touch",
     "batch_get",
     "batch_put",

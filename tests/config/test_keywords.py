@@ -35,7 +35,7 @@ def test_keywords_are_the_fields(function, config, overrides, settings):
 
 def test_a_url_takes_the_settings_of_both():
     both = names(dynamokv.NodeConfig) | names(dynamokv.ClientConfig)
-    assert keywords.UrlSettings.__optional_keys__ == both | {"config", "timeout"}
+    assert keywords.UrlSettings.__optional_keys__ == both | {"config", "connect_timeout", "timeout"}
 
 
 def test_the_literals_are_the_names():

@@ -14,20 +14,20 @@ from dynamokv.api.atomic.watcher import AtomicWatcher
 from dynamokv.api.calls import Items, Key, Scope, T
 from dynamokv.api.feeds.watch import AsyncWatch
 from dynamokv.api.generics import V
-from dynamokv.api.handles import Handle
+from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.access import Access
 from dynamokv.durations import Duration
 
 
-class AsyncAtomicBucket(Handle, Generic[V]):
+class AsyncAtomicBucket(BaseStore, Generic[V]):
     """A namespace of linearizable keys, as returned by ``kv.atomic(name)``: every call sees all
-    writes that were acknowledged before it. Each call needs a majority of the key's replicas.
+    writes that were acknowledged before it. Each call needs a majority of the key's owners.
     ``ttl`` and ``timeout`` arguments are in seconds; None uses the bucket's default."""
 
     def __init__(self, run: AsyncRun, scope: Scope, session: Access) -> None:
-        self._run = run
+        self._run: AsyncRun = run
         self._scope = scope
         self._session = session
 
@@ -46,7 +46,7 @@ class AsyncAtomicBucket(Handle, Generic[V]):
     async def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
         """Iterate over the keys that start with ``prefix``, in a fixed but unsorted order. To
         resume an iteration, pass the last key that you received as ``after``. Raises ``ReadFailed``
-        or ``Unavailable`` if too few replicas answer."""
+        or ``Unavailable`` if too few owners answer."""
         found = Pages(self._scope, prefix, after)
         while not found.over:
             for key in await self._run(found.keys(self._session)):
@@ -94,7 +94,7 @@ class AsyncAtomicBucket(Handle, Generic[V]):
 
     async def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Return the current value of ``key``, or ``default`` if the key does not exist. Raises
-        ``ReadFailed`` or ``Unavailable`` unless a majority of the key's replicas answers."""
+        ``ReadFailed`` or ``Unavailable`` unless a majority of the key's owners answers."""
         scope = self._scope
         content = calls.content_here(self._session, scope, scope.name(key))
         if content is None:
@@ -147,7 +147,7 @@ class AsyncAtomicBucket(Handle, Generic[V]):
 
         Raises:
             Indeterminate: no confirmation arrived in time; the write may still take effect.
-            Unavailable: nothing was written, because a majority of the replicas is unreachable.
+            Unavailable: nothing was written, because a majority of the owners is unreachable.
         """
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return (await self._run(calls.write(self._scope, key, value, **options))).version
@@ -252,7 +252,7 @@ class AsyncAtomicBucket(Handle, Generic[V]):
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return await self.incr(key, calls.negated(delta), default, **options)
 
-    async def touch(
+    async def expire(
         self, key: Key, ttl: Duration | None = None, *, timeout: Duration | None = None
     ) -> bool:
         """Make ``key`` expire ``ttl`` seconds from now, and return whether the key exists. Without
@@ -336,6 +336,9 @@ class AsyncAtomicBucket(Handle, Generic[V]):
         """Delete all keys of this bucket, and return how many were deleted. Keys that are written
         during the call may remain. After an error, call ``clear`` again to delete the rest."""
         return await self._run(batches.clear(self._session, self._scope))
+
+    touch = expire
+    """The older name of ``expire``."""
 
     def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()

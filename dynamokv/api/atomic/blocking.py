@@ -13,7 +13,7 @@ from dynamokv.api.atomic.watcher import AtomicWatcher
 from dynamokv.api.calls import Items, Key, Scope, T
 from dynamokv.api.feeds.watch import Watch
 from dynamokv.api.generics import V
-from dynamokv.api.handles import Handle
+from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.access import Access
@@ -25,13 +25,13 @@ if TYPE_CHECKING:
 _MISSING: Any = object()
 
 
-class AtomicBucket(Handle, Generic[V]):
+class AtomicBucket(BaseStore, Generic[V]):
     """A namespace of linearizable keys, as returned by ``kv.atomic(name)``: every call sees all
     writes that were acknowledged before it. Each call needs a majority of the key's replicas.
     ``ttl`` and ``timeout`` arguments are in seconds; None uses the bucket's default."""
 
     def __init__(self, run: Run, scope: Scope, session: Access) -> None:
-        self._run = run
+        self._run: Run = run
         self._scope = scope
         self._session = session
 
@@ -55,7 +55,7 @@ class AtomicBucket(Handle, Generic[V]):
     def keys(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[Key]:
         """Iterate over the keys that start with ``prefix``, in a fixed but unsorted order. To
         resume an iteration, pass the last key that you received as ``after``. Raises ``ReadFailed``
-        or ``Unavailable`` if too few replicas answer."""
+        or ``Unavailable`` if too few owners answer."""
         found = Pages(self._scope, prefix, after)
         while not found.over:
             yield from self._run(found.keys(self._session))
@@ -95,7 +95,7 @@ class AtomicBucket(Handle, Generic[V]):
 
     def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Return the current value of ``key``, or ``default`` if the key does not exist. Raises
-        ``ReadFailed`` or ``Unavailable`` unless a majority of the key's replicas answers."""
+        ``ReadFailed`` or ``Unavailable`` unless a majority of the key's owners answers."""
         scope = self._scope
         content = calls.content_here(self._session, scope, scope.name(key))
         if content is None:
@@ -148,7 +148,7 @@ class AtomicBucket(Handle, Generic[V]):
 
         Raises:
             Indeterminate: no confirmation arrived in time; the write may still take effect.
-            Unavailable: nothing was written, because a majority of the replicas is unreachable.
+            Unavailable: nothing was written, because a majority of the owners is unreachable.
         """
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return (self._run(calls.write(self._scope, key, value, **options))).version
@@ -253,7 +253,7 @@ class AtomicBucket(Handle, Generic[V]):
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return self.incr(key, calls.negated(delta), default, **options)
 
-    def touch(
+    def expire(
         self, key: Key, ttl: Duration | None = None, *, timeout: Duration | None = None
     ) -> bool:
         """Make ``key`` expire ``ttl`` seconds from now, and return whether the key exists. Without
@@ -337,6 +337,9 @@ class AtomicBucket(Handle, Generic[V]):
         return self._run(batches.clear(self._session, self._scope))
 
     # --- written by hand --------------------------------------------------------------------------
+
+    touch = expire
+    """The older name of ``expire``."""
 
     def __iter__(self) -> Iterator[str]:
         return self.keys()

@@ -68,6 +68,9 @@ class BaseSubscription(BaseFeed, Generic[V]):
             self._inbox.close()
         self._detach()
 
+    def _describe(self) -> str:
+        return f"{self.channels!r} of {self._store!r}{', closed' * self._closed}"
+
     def _named(self, channels: Iterable[Key]) -> dict[bytes, Key]:
         return {self._store._scope.name(channel): channel for channel in channels}
 

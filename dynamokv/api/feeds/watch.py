@@ -106,6 +106,9 @@ class BaseWatch(BaseFeed, Generic[E]):
             self._watcher.stop()
         self._detach()
 
+    def _describe(self) -> str:
+        return f"{self._key!r} of {self._store!r}{', closed' * self._closed}"
+
     def _running(self) -> Watcher:
         """The watcher in the present process."""
         scheduler = self._store._session.scheduler()
@@ -157,7 +160,7 @@ class Watch(BaseWatch[E]):
             The entry, or None if the key has not changed within the timeout.
 
         Raises:
-            ReadFailed: no majority of the key's replicas has answered for the store's timeout.
+            ReadFailed: no majority of the key's owners has answered for the store's timeout.
             UpgradeRequired: a member of the ring runs a release without watches.
             Overloaded: a rate limit, or the limit of watched keys, was reached.
             HandleError: the watch or its store is closed.

@@ -156,7 +156,7 @@ class LargeBucket(AtomicBucket[Any]):
                 result.errors[key] = error
         return result
 
-    def touch(
+    def expire(
         self, key: Key, ttl: Duration | None = None, *, timeout: Duration | None = None
     ) -> bool:
         options = (Action.TOUCH, b"", ANY_VERSION, self._ttl_ms(ttl))
@@ -165,6 +165,8 @@ class LargeBucket(AtomicBucket[Any]):
             self._run(self._large.renew(key, head, done.expires_ms))
             return key in self
         return done.applied
+
+    touch = expire
 
     def delete(
         self,

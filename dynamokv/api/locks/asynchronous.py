@@ -142,7 +142,7 @@ class AsyncLock(AsyncHolder):
 
     async def locked(self) -> bool:
         """Ask the ring whether any process holds this lock. To check this object only, use
-        ``held``. Raises ``ReadFailed`` or ``Unavailable`` unless a majority of the lock's replicas
+        ``held``. Raises ``ReadFailed`` or ``Unavailable`` unless a majority of the lock's owners
         answers."""
         locked: bool = await self._store._run(self._locked())
         return locked

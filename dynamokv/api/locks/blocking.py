@@ -81,7 +81,7 @@ class Lock(BlockingHolder):
 
     def locked(self) -> bool:
         """Ask the ring whether any process holds this lock. To check this object only, use
-        ``held``. Raises ``ReadFailed`` or ``Unavailable`` unless a majority of the lock's replicas
+        ``held``. Raises ``ReadFailed`` or ``Unavailable`` unless a majority of the lock's owners
         answers."""
         locked: bool = self._store._run(self._locked())
         return locked

@@ -80,6 +80,9 @@ class Holder(Handle, abc.ABC):
         lease = self._lease
         return 0 if lease is None or lease.inherited else lease.token
 
+    def _describe(self) -> str:
+        return f"{self._terms.name!r}, {'held' if self.held else 'not held'}"
+
     @abc.abstractmethod
     def _caller(self) -> object:
         """The present thread or task."""

@@ -20,7 +20,7 @@ from weakref import WeakValueDictionary
 
 from dynamokv import forks
 from dynamokv.api.sessions.access import BlockingAccess, Feed
-from dynamokv.api.sessions.opener import Opener
+from dynamokv.api.sessions.opener import Life, Opener
 from dynamokv.api.sessions.requests import before_sending
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.api.sessions.session import Session
@@ -166,6 +166,13 @@ class LazySession(BlockingAccess):
         if self._closed:
             feed._stop()
             raise ClosedError(CLOSED)
+
+    def peek(self) -> tuple[Life, Runtime | None]:
+        """``Session.peek``. A connection that the next call would replace counts as none."""
+        connection = self._connection
+        if connection is not None and connection is _connections.get(self._key):
+            return connection.session.peek()
+        return Life.CLOSED if self._closed else Life.NEW, None
 
     def _session(self) -> Session:
         """The open session of this process."""

@@ -112,6 +112,10 @@ class Session(BlockingAccess):
         """The opener, from its beginning until it has succeeded or the session is closed."""
         return self.opener if self.life in (Life.OPENING, Life.JOINING, Life.FAILED) else None
 
+    def peek(self) -> tuple[Life, Runtime | None]:
+        """Its state, and its runtime if it has one. This opens nothing, and never waits."""
+        return self.life, self._runtime
+
     def begin(self, thread_name: str) -> None:
         """Begin to open on a thread of its own, for the blocking API. The caller has to ``end`` the
         session if this raises."""

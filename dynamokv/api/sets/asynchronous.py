@@ -9,7 +9,7 @@ from typing import Any, overload
 from dynamokv.api import waiting
 from dynamokv.api.atomic.calls import AsyncRun
 from dynamokv.api.calls import Key, Level, Scope
-from dynamokv.api.handles import Handle
+from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sets import calls
@@ -17,13 +17,13 @@ from dynamokv.api.sets.blocking import SetBucket
 from dynamokv.durations import Duration
 
 
-class AsyncSetBucket(Handle):
+class AsyncSetBucket(BaseStore):
     """A namespace whose values are sets, as returned by ``kv.sets(name)``. Concurrent changes of a
     set merge, and an add wins over a concurrent discard. ``ttl`` and ``timeout`` are in seconds;
     for them and for ``consistency``, None uses the bucket's default."""
 
     def __init__(self, run: AsyncRun, scope: Scope, session: Access) -> None:
-        self._run = run
+        self._run: AsyncRun = run
         self._scope = scope
         self._session = session
 
@@ -40,7 +40,7 @@ class AsyncSetBucket(Handle):
         """Return the items of ``key`` as a new Python set, which is empty for a missing key.
 
         Raises:
-            ReadFailed, Unavailable: too few replicas answered.
+            ReadFailed, Unavailable: too few owners answered.
             SerializationError: the key holds an ordinary value.
         """
         return await self._run(calls.get(self._scope, key, consistency, timeout))
@@ -61,7 +61,7 @@ class AsyncSetBucket(Handle):
                 ``ttl``, the old expiry time is kept.
 
         Raises:
-            Indeterminate: too few replicas confirmed in time; the add may still take effect.
+            Indeterminate: too few owners confirmed in time; the add may still take effect.
             ValueTooLarge: the set would exceed 500 KiB. Nothing was added.
             ReadFailed, Unavailable, Overloaded, UsageError: nothing was added.
         """
@@ -121,3 +121,15 @@ class AsyncSetBucket(Handle):
         while not pages.over:
             for key, state in await self._run(calls.page(self._session, self._scope, pages)):
                 yield key, calls.items_of(state, self._scope.serializer)
+
+    async def clear(self) -> int:
+        """``delete`` each set of this bucket, one after the other, and return their number. Items
+        that are added during the call may remain. After an error, call ``clear`` again."""
+        count = 0
+        async for key in self.keys(b""):
+            await self.delete(key)
+            count += 1
+        return count
+
+    def __aiter__(self) -> AsyncIterator[str]:
+        return self.keys()

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, overload
 from dynamokv.api import waiting
 from dynamokv.api.atomic.calls import Run
 from dynamokv.api.calls import Key, Level, Scope
-from dynamokv.api.handles import Handle
+from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
 from dynamokv.api.sessions.access import Access
 from dynamokv.durations import Duration
@@ -19,13 +19,13 @@ if TYPE_CHECKING:
 from dynamokv.api.sets import calls
 
 
-class SetBucket(Handle):
+class SetBucket(BaseStore):
     """A namespace whose values are sets, as returned by ``kv.sets(name)``. Concurrent changes of a
     set merge, and an add wins over a concurrent discard. ``ttl`` and ``timeout`` are in seconds;
     for them and for ``consistency``, None uses the bucket's default."""
 
     def __init__(self, run: Run, scope: Scope, session: Access) -> None:
-        self._run = run
+        self._run: Run = run
         self._scope = scope
         self._session = session
 
@@ -47,7 +47,7 @@ class SetBucket(Handle):
         """Return the items of ``key`` as a new Python set, which is empty for a missing key.
 
         Raises:
-            ReadFailed, Unavailable: too few replicas answered.
+            ReadFailed, Unavailable: too few owners answered.
             SerializationError: the key holds an ordinary value.
         """
         return self._run(calls.get(self._scope, key, consistency, timeout))
@@ -68,7 +68,7 @@ class SetBucket(Handle):
                 ``ttl``, the old expiry time is kept.
 
         Raises:
-            Indeterminate: too few replicas confirmed in time; the add may still take effect.
+            Indeterminate: too few owners confirmed in time; the add may still take effect.
             ValueTooLarge: the set would exceed 500 KiB. Nothing was added.
             ReadFailed, Unavailable, Overloaded, UsageError: nothing was added.
         """
@@ -128,3 +128,18 @@ class SetBucket(Handle):
         while not pages.over:
             for key, state in self._run(calls.page(self._session, self._scope, pages)):
                 yield key, calls.items_of(state, self._scope.serializer)
+
+    def clear(self) -> int:
+        """``delete`` each set of this bucket, one after the other, and return their number. Items
+        that are added during the call may remain. After an error, call ``clear`` again."""
+        count = 0
+        for key in self.keys(b""):
+            self.delete(key)
+            count += 1
+        return count
+
+    def __iter__(self) -> Iterator[str]:
+        return self.keys()
+
+    def __contains__(self, key: Key) -> bool:
+        return bool(self.get(key))

@@ -27,7 +27,7 @@ OF_THE_BACKEND: Final = (
     "SERIALIZER",
 )
 OF_THE_RING: Final = frozenset(
-    {"store", "config", "timeout"}
+    {"store", "config", "connect_timeout", "timeout"}
     | {field.name for kind in (ClientConfig, NodeConfig) for field in fields(kind)}
 )
 
@@ -36,7 +36,7 @@ REPLACEMENTS: Final = {
     "CULL_FREQUENCY": "a member near its bound evicts as many entries as it has to",
     "PASSWORD": "a ring is protected by 'secret_file'",
     "SOCKET_TIMEOUT": "'request_timeout' limits a call",
-    "SOCKET_CONNECT_TIMEOUT": "'timeout' limits the wait for the ring",
+    "SOCKET_CONNECT_TIMEOUT": "'connect_timeout' limits the wait for the ring",
 }
 """Advice for the options of other cache backends."""
 

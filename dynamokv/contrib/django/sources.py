@@ -28,7 +28,7 @@ from dynamokv.api.host import member_of_host
 from dynamokv.api.node import Node
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.config import ClientConfig, NodeConfig
-from dynamokv.config.url import load, timeout_of
+from dynamokv.config.url import load, timeout_of, with_one_timeout
 from dynamokv.contrib import boot
 from dynamokv.contrib.django import process
 from dynamokv.errors import ConfigError, JoinTimeout, UsageError
@@ -175,7 +175,7 @@ def source_of(
         if known == settings:
             return source
     try:
-        source = _new_source(location, dict(options), live_in_tests)
+        source = _new_source(location, with_one_timeout(options), live_in_tests)
     except UsageError as error:
         raise ConfigError(f"LOCATION or OPTIONS of a cache: {error}") from None
     _sources.append((settings, source))
