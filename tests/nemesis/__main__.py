@@ -11,10 +11,10 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.nemesis import faults, machines
+from tests.nemesis import faults, machines, space
 from tests.nemesis.ring import ROOT
 from tests.nemesis.run import Plan, run
-from tests.nemesis.workloads import WORKLOADS
+from tests.nemesis.workloads import CACHES, USUAL, WORKLOADS
 
 MACHINES = ("m1", "m2", "m3", "m4", "m5", "client")
 FAULTS = {fault.__name__: fault for fault in faults.ALL}
@@ -26,12 +26,17 @@ def parse(arguments):
     parser.add_argument("--seconds", type=float, default=300, help="of faults")
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=list(FAULTS))
-    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
+    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(USUAL))
+    parser.add_argument("--bounded", action="store_true", help="bound the disks, and add caches")
     parser.add_argument("--keep", action="store_true", help="history and logs, without a finding")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args(arguments)
     if not options.seconds > 0:
         parser.error("--seconds must be more than 0")
+    if options.bounded:
+        options.workloads = list(dict.fromkeys([*options.workloads, *CACHES]))
+    elif set(options.workloads) & set(CACHES):
+        parser.error("the caches need --bounded")
     return options
 
 
@@ -46,7 +51,8 @@ def main(arguments):
     hosts = machines.in_namespaces(MACHINES)
     chosen = tuple(FAULTS[name] for name in options.faults)
     members = 3 + options.seed % 2
-    plan = Plan(options.seconds, options.seed, members, chosen, tuple(options.workloads))
+    bound = space.bound_for(options.seconds) if options.bounded else None
+    plan = Plan(options.seconds, options.seed, members, chosen, tuple(options.workloads), bound)
     FINDINGS.mkdir(exist_ok=True)
     folder = Path(tempfile.mkdtemp(prefix=f"seed-{plan.seed}-", dir=FINDINGS))
     folder.chmod(0o755)

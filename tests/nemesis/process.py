@@ -111,19 +111,21 @@ class Application:
             await asyncio.to_thread(pass_time, self._random.uniform(0, 9 * BLOCK_SECONDS))
 
     async def _report(self):
-        reads, before = Counter(), None
+        counted, before = Counter(), None
         while isinstance(self._kv, dynamokv.AsyncNode):
             status, counters = self._kv.status(), self._kv.metrics()["counters"]
             now = Counter(local=counters["local_reads"], other=counters["local_read_misses"])
+            now["evicted"] = counters["evicted"]
             # A shared member may be older than this process, or begin to count again.
-            reads, before = reads + (now - (now if before is None else before)), now
+            counted, before = counted + (now - (now if before is None else before)), now
             say(
                 id=self._kv.node_id,
                 members=sorted(status["members"]),
                 changes=status["changes"],
                 ready=status["ready"],
                 in_touch=all(it["state"] == "up" for it in status["members"].values()),
-                reads=reads,
+                reads={kind: counted[kind] for kind in ("local", "other")},
+                evicted=counted["evicted"],
                 why_no_leases=status["read_leases"]["why_not"],
             )
             await asyncio.to_thread(pass_time, REPORT_SECONDS)

@@ -121,7 +121,7 @@ class Ring:
         running: the process of each machine that has one.
     """
 
-    def __init__(self, machines, size, folder, random, workloads):
+    def __init__(self, machines, size, folder, random, workloads, bound_bytes=None):
         *servers, self.client = machines
         self.members, self.spare = servers[:size], servers[size:]
         self.host = self.members[0]
@@ -131,6 +131,8 @@ class Ring:
         self.random = random
         self._folder = folder
         self._workloads = workloads
+        self._bound = {"data_bytes_max": bound_bytes} if bound_bytes else {}
+        self._reports = []
         self._phases = {one.address: PHASES[at] for at, one in enumerate(machines)}
         self._origin = time.perf_counter()
         self._lives = itertools.count(1)
@@ -148,6 +150,10 @@ class Ring:
         processes ran. They include those of the worker and the clients."""
         counts = (Counter(self.running[one].said.get("reads")) for one in self.members)
         return sum(counts, Counter())
+
+    def evicted(self):
+        """The evictions that all lives of the members have reported."""
+        return sum(said.get("evicted", 0) for said in self._reports)
 
     def why_no_leases(self):
         """The reasons of those members that lack read leases."""
@@ -175,7 +181,7 @@ class Ring:
             options = {**CLIENT_OPTIONS, "nodes": others}
         else:
             place = {"address": machine.address, "data_dir": str(machine.data_dir)}
-            options = {**MEMBER_OPTIONS, **place, "seeds": others, **options}
+            options = {**MEMBER_OPTIONS, **self._bound, **place, "seeds": others, **options}
             options["shared"] = machine in (self.host, self.worker)
         workloads, thread_share = self._workloads, THREAD_SHARE
         if machine == self.script:
@@ -193,6 +199,8 @@ class Ring:
         self.running[machine] = Process(
             machine, clock_offset, self._phases[machine.address], settings
         )
+        if machine != self.worker:
+            self._reports.append(self.running[machine].said)
 
     def kill(self, machine):
         self._check_processes()

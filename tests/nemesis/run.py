@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 from dataclasses import dataclass
 from random import Random
 
 from tests.nemesis import faults, history
 from tests.nemesis.ring import Ring, Stuck
+from tests.nemesis.space import Space
 from tests.nemesis.verdict import Verdict
-from tests.nemesis.workloads import WORKLOADS
+from tests.nemesis.workloads import USUAL, WORKLOADS
 from tests.waiting import pass_time
 
 OVERLAP_SHARE = 0.35
@@ -23,6 +24,7 @@ class Plan:
 
     Attributes:
         seconds: after which no new fault begins.
+        bound_bytes: the ``data_bytes_max`` of all members.
         rounds_min: of faults, however long they take.
         fault_seconds, calm_seconds: the least and the most that a fault lasts, and the time after.
     """
@@ -31,7 +33,8 @@ class Plan:
     seed: int
     members: int = 3
     faults: tuple = faults.ALL
-    workloads: tuple[str, ...] = tuple(WORKLOADS)
+    workloads: tuple[str, ...] = USUAL
+    bound_bytes: int | None = None
     rounds_min: int = 1
     fault_seconds: tuple[float, float] = (1.0, 7.0)
     calm_seconds: tuple[float, float] = (1.5, 4.0)
@@ -40,14 +43,17 @@ class Plan:
 def run(plan, machines, folder):
     """The last of the machines runs the client. History and logs are written to the folder."""
     verdict = Verdict(Counter(), [])
-    ring = Ring(machines, plan.members, folder, Random(plan.seed), plan.workloads)
-    with closing(ring):
+    ring = Ring(machines, plan.members, folder, Random(plan.seed), plan.workloads, plan.bound_bytes)
+    space = Space(machines, plan.bound_bytes, ring.now) if plan.bound_bytes else None
+    with closing(ring), space or nullcontext():
         try:
             ring.found()
             _disturb(ring, plan, verdict)
             _finish(ring, folder)
         except Stuck as error:
             verdict.problems.append(f"at {ring.now():.1f} s: {error}")
+    if space:
+        space.judge(ring.evicted(), verdict)
     workloads = [WORKLOADS[name] for name in plan.workloads]
     verdict.judge(history.load(folder), workloads, plan.seconds)
     return verdict

@@ -374,6 +374,58 @@ def test_set_history_is_judged(calls, expected):
     assert_found("sets", calls, expected)
 
 
+def stored(begin, end, value, outcome=None):
+    return call(begin, end, "write", value, outcome)
+
+
+def looked(begin, end, *values):
+    return call(begin, end, "read", None, list(values))
+
+
+OLD, NEW = stored(0, 1, "a"), stored(2, 3, "b")
+CACHED = {
+    # The history, and the finding for an ordinary key and for an atomic one.
+    "evicted, and written again": ([OLD, looked(1.2, 1.4), NEW, looked(4, 5, "b")], None, None),
+    "miss before the write applies": (
+        [stored(0, 3, "a"), looked(1, 2), looked(4, 5, "a")],
+        None,
+        None,
+    ),
+    "miss beside a hit": ([OLD, looked(2, 4), looked(3, 5, "a")], None, None),
+    "unknown write applied after a miss": (
+        [stored(0, 1, "a", UNKNOWN), NEW, looked(4, 5), looked(6, 7, "a")],
+        None,
+        None,
+    ),
+    "eviction uncovers an older value": ([OLD, NEW, looked(4, 5, "a")], "replaced", "replaced"),
+    "back after a miss": ([OLD, looked(2, 3), looked(4, 5, "a")], None, "evicted"),
+    "unknown write back after a miss": (
+        [stored(0, 1, "a", UNKNOWN), looked(2, 3, "a"), looked(4, 5), looked(6, 7, "a")],
+        None,
+        "evicted",
+    ),
+    "back after a newer value was read": (
+        [OLD, stored(2, 3, "b", UNKNOWN), looked(4, 5, "b"), looked(6, 7, "a")],
+        None,
+        "replaced",
+    ),
+    "refused write": ([stored(0, 1, "a", REFUSED), looked(2, 3, "a")], "not to be", "not to be"),
+    "invented": ([looked(0, 1, "a")], "no call", "no call"),
+}
+
+
+@pytest.mark.parametrize(("calls", "ordinary", "atomic"), CACHED.values(), ids=CACHED)
+def test_cache_history_is_judged(calls, ordinary, atomic):
+    assert_found("cache", calls, ordinary)
+    assert_found("atomic cache", calls, atomic)
+
+
+def test_only_a_miss_after_a_write_counts_as_a_sign_of_eviction():
+    counts = Counter()
+    assert not list(WORKLOADS["cache"].check([looked(0, 1), NEW, looked(4, 5)], counts))
+    assert counts["misses after a write"] == 1
+
+
 def verdict_on(calls, seconds):
     verdict = Verdict(Counter(kill=1), [])
     verdict.judge(calls, [WORKLOADS["counters"]], seconds)

@@ -39,6 +39,7 @@ class Verdict:
     Attributes:
         injected: counts the faults.
         problems: the findings that belong to no key.
+        notes: further lines of the summary.
         reads: counts the ``local`` and the ``other`` reads between faults.
         why_no_leases: counts the reasons of members that lacked read leases when a fault began.
     """
@@ -46,6 +47,7 @@ class Verdict:
     def __init__(self, injected, problems):
         self.injected = injected
         self.problems = problems
+        self.notes = []
         self.reads = Counter()
         self.why_no_leases = Counter()
         self.counts = {}
@@ -80,7 +82,7 @@ class Verdict:
                 f"between faults, {local:,} of {total:,} reads were local: {local / total:.0%}"
             )
             lines += (f"  {n:,} times: {why}" for why, n in self.why_no_leases.most_common())
-        lines += self.problems
+        lines += self.notes + self.problems
         for name, bad_keys in grouped(self.bad_keys, lambda bad: bad.workload).items():
             first = bad_keys[0].moment
             lines.append(f"\n{name}: findings in {len(bad_keys)} keys, the first at {first:.1f} s")

@@ -1,5 +1,6 @@
-"""The workloads. Each process runs all that are listed here."""
+"""The workloads. Each process runs the ``USUAL`` ones, and in a bounded run the ``CACHES``."""
 
+from tests.nemesis.workloads.caches import AtomicCache, Cache
 from tests.nemesis.workloads.channels import Channels
 from tests.nemesis.workloads.copies import LocalCopies
 from tests.nemesis.workloads.counters import Counters, NamedCounters
@@ -28,5 +29,9 @@ WORKLOADS = {
         HotKeys(),
         HotRegisters(),
         HotSets(),
+        Cache(),
+        AtomicCache(),
     )
 }
+CACHES = (Cache.name, AtomicCache.name)
+USUAL = tuple(name for name in WORKLOADS if name not in CACHES)
