@@ -1,0 +1,51 @@
+"""The benchmark of a full cache: its traces, its model, and a quick run."""
+
+import json
+from collections import Counter
+from itertools import islice
+from random import Random
+
+import pytest
+
+from benchmarks.__main__ import main
+from benchmarks.harness import page
+from benchmarks.harness.figures import Row
+from benchmarks.workloads import eviction, peers
+from benchmarks.workloads.eviction import traces
+
+
+def test_the_model_evicts_the_page_that_was_used_longest_ago():
+    hits = traces.lru_hits([1, 2, 1, 3, 1, 2], entries=2)
+    assert list(hits) == [False, False, True, False, True, False]
+
+
+def test_the_skewed_trace_prefers_the_first_pages_and_scans_reach_all():
+    asked = Counter(islice(traces.skewed(100, Random(1)), 4000))
+    assert asked[0] > 3 * asked[9] > 6 * asked[99]
+    assert set(islice(traces.with_scans(100, Random(1)), 400)) == set(range(100))
+
+
+def test_only_a_run_with_redis_writes_the_table():
+    rows = {name: Row(name, figure, (3.0,)) for name, figure in eviction.FIGURES.items()}
+    text = eviction.pages(rows, "its source")[page.PERFORMANCE]
+    assert "| on disk, one killed | scans | 3.00 |" in text
+    assert not eviction.pages({name: rows[name] for name in rows if "redis" not in name}, "")
+
+
+@pytest.mark.program
+@pytest.mark.timeout(400)
+def test_a_quick_run_evicts_pages_and_nothing_else(tmp_path):
+    pytest.importorskip("django")
+    output = tmp_path / "latest.json"
+    main(["eviction", "--quick", f"--output={output}"])
+    found = {row["name"]: row["median"] for row in json.loads(output.read_text("utf-8"))["rows"]}
+    has_redis = not peers.how_to_install(peers.PEERS["redis"])
+    names = [name for name in eviction.FIGURES if name.startswith("eviction.memory.")]
+    assert found.keys() == {name for name in names if has_redis or "redis" not in name}
+    for name, value in found.items():
+        figure = name.split(".", 4)[-1]
+        if figure in ("wrong", "sessions", "increments"):
+            assert value == 0, name
+        elif figure in ("peak", "ratio"):
+            assert value > 0, name
+    assert sum(value for name, value in found.items() if name.endswith(".evicted")) > 0
