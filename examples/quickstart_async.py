@@ -26,7 +26,7 @@ async def main(folder: Path) -> None:
         print(sum(numbers.values()))  # 4950
         assert sum(numbers.values()) == 4950
 
-        kv_store = dynamokv.DistributedKVStore(nodes=[a.address, b.address])
+        kv_store = dynamokv.AsyncClient(nodes=[a.address, b.address])
         await kv_store.put("user:123", b"...", consistency="QUORUM")
         print(await kv_store.get("user:123", consistency="QUORUM"))  # b'...'
         assert await c.get("user:123") == b"..."
