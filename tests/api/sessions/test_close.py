@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 import dynamokv
-from dynamokv import NodeConfig
+from dynamokv import NodeConfig, limits
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.errors import ClosedError, DataDirLocked, DynamoKVError, UsageError
