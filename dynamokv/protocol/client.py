@@ -17,7 +17,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from copy import copy
-from functools import partial
 from itertools import count
 from math import inf
 from typing import Any, Final
@@ -110,7 +109,7 @@ class ClientNode:
         self.state = state
         self.pending = PendingRequests(state)
         relay = Relay(state, self.pending.new_id, self._members_for, self.why_not_ready)
-        self.feeds = FeedClient(state, relay, partial(Publisher, state, self.pending.new_id))
+        self.feeds = FeedClient(state, relay, Publisher(state, self.pending.new_id))
         self.ready = False
         self._seeds = seeds.addresses(state)
         self._next_topology_request = 0.0
@@ -175,7 +174,7 @@ class ClientNode:
         now = self.state.clock.monotonic()
         deadline = now + message.budget_ms / 1000
         origin = Origin(e.LOCAL, ticket)
-        page = PageForward(self.pending.new_id(), origin, message, deadline, self.feeds.features)
+        page = PageForward(self.pending.new_id(), origin, message, deadline)
         return self.pending.start(page, now)
 
     def attempt(self, request: Any) -> Attempt | None:
@@ -220,7 +219,7 @@ class ClientNode:
                 self._asked_epoch = message.epoch
                 effects.append(Send(peer, m.TopologyRequest(0, self.state.settings.cluster)))
             return effects
-        self.feeds.note_features(peer, message)
+        self.state.features.receive(peer, message)
         if type(message) is m.Features:
             return []
         if isinstance(message, (m.TopologyReply, m.Announce)):

@@ -8,12 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from math import inf
-from typing import Final
+from typing import Any, Final
 
 from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.process_state import ProcessState
-from dynamokv.wire.messages import Failed, FailedCode, TopologyRequest
-from dynamokv.wire.polls import ASKS_FEATURES
+from dynamokv.wire.features import ASKS_FEATURES, Feature, Features
+from dynamokv.wire.messages import Failed, FailedCode, TopologyReply, TopologyRequest
 
 ASK_AGAIN_SECONDS: Final = 0.5
 """Time after which a member that has not answered is asked again."""
@@ -26,11 +25,19 @@ class PeerFeatures:
         levels: the feature level of each member that has answered.
     """
 
-    def __init__(self, state: ProcessState) -> None:
+    def __init__(self, cluster: str) -> None:
         self.levels: dict[bytes, int] = {}
-        self._state = state
+        self._cluster = cluster
         # For each member without an answer: when it was asked first, and when last.
         self._asked: dict[bytes, tuple[float, float]] = {}
+
+    def supports(self, member: bytes, feature: Feature) -> bool:
+        """Whether a member is known to have this feature."""
+        return self.levels.get(member, 0) >= feature
+
+    def lacks(self, member: bytes, feature: Feature) -> bool:
+        """Whether a member is known not to have this feature."""
+        return self.levels.get(member, feature) < feature
 
     def ask(self, members: Iterable[bytes], now: float) -> list[Effect]:
         """Ask those of these members whose level is unknown, unless they were just asked."""
@@ -39,18 +46,22 @@ class PeerFeatures:
             first, last = self._asked.get(member, (now, -inf))
             if member not in self.levels and now >= last + ASK_AGAIN_SECONDS:
                 self._asked[member] = first, now
-                request = TopologyRequest(ASKS_FEATURES, self._state.settings.cluster)
-                effects.append(Send(member, request))
+                effects.append(Send(member, TopologyRequest(ASKS_FEATURES, self._cluster)))
         return effects
 
     def expects_answers(self, now: float) -> bool:
         """Whether a member was asked for the first time a moment ago, and has not answered."""
         return any(now < first + ASK_AGAIN_SECONDS for first, _ in self._asked.values())
 
-    def on_answer(self, member: bytes, level: int) -> None:
-        """A member has named its level; 0 if it has sent the topology instead."""
+    def receive(self, member: bytes, message: Any) -> int | None:
+        """The level that a message names, or ``None``. It is kept if the member was asked."""
+        kind = type(message)
+        if kind is not Features and (kind is not TopologyReply or message.id != ASKS_FEATURES):
+            return None
+        level: int = message.level if kind is Features else 0
         if self._asked.pop(member, None) is not None:
             self.levels[member] = level
+        return level
 
     def forget(self, member: bytes) -> None:
         """The connection to a member broke."""

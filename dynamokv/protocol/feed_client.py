@@ -5,17 +5,14 @@ Rule: a process without watches and channels does nothing here.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from math import inf
 from typing import Any, Final
 
 from dynamokv.protocol.channels.publisher import Publisher
 from dynamokv.protocol.effects import LOCAL, Effect, Origin
-from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.feeds.relay import Relay
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire import messages as m
-from dynamokv.wire.polls import ASKS_FEATURES
 
 FEED_REQUESTS: Final = frozenset({m.Poll, m.Publish})
 
@@ -25,24 +22,18 @@ _ANSWERS: Final = frozenset({m.Published, m.Failed, m.Refused, m.Refresh})
 class FeedClient:
     """The relay and the publisher of one process.
 
-    Args:
-        publisher: makes the publisher, given what it will know of the members' releases.
-
     Attributes:
-        features: what this process knows of the members' releases.
         active: whether a request is unanswered.
         due: when ``flush`` has something to do, in the clock's monotonic seconds.
     """
 
-    def __init__(
-        self, state: ProcessState, relay: Relay, publisher: Callable[[PeerFeatures], Publisher]
-    ) -> None:
+    def __init__(self, state: ProcessState, relay: Relay, publisher: Publisher) -> None:
         self.active = False
         self.due = inf
         self._clock = state.clock
         self._relay = relay
-        self.features = PeerFeatures(state)
-        self._publisher = publisher(self.features)
+        self._features = state.features
+        self._publisher = publisher
 
     def begin(self, ticket: int, request: m.Poll | m.Publish) -> list[Effect]:
         """Send a request of the application."""
@@ -52,18 +43,12 @@ class FeedClient:
 
     def receive(self, member: bytes, message: Any) -> list[Effect] | None:
         """Handle a message that concerns these requests. None for any other."""
-        kind = type(message)
-        if kind in _ANSWERS and message.id in self._publisher.calls:
+        if type(message) in _ANSWERS and message.id in self._publisher.calls:
             return self._then(self._publisher.receive(member, message))
-        self.note_features(member, message)
+        if self._features.receive(member, message) is not None:
+            return self._then(self._relay.send_waiting())
         effects = self._relay.receive(member, message)
         return None if effects is None else self._then(effects)
-
-    def note_features(self, member: bytes, message: Any) -> None:
-        """Take note if this message answers the question for a member's features."""
-        kind = type(message)
-        if kind is m.Features or (kind is m.TopologyReply and message.id == ASKS_FEATURES):
-            self.features.on_answer(member, message.level if kind is m.Features else 0)
 
     def on_undelivered(self, member: bytes, request: m.Poll | m.Publish) -> list[Effect]:
         """A request could not be sent."""
@@ -74,7 +59,7 @@ class FeedClient:
 
     def on_peer_down(self, member: bytes) -> list[Effect]:
         """The connection to a member broke, or the member closes."""
-        self.features.forget(member)
+        self._features.forget(member)
         self._publisher.on_peer_down(member)
         return self._then(self._relay.on_peer_down(member))
 

@@ -20,13 +20,14 @@ from dynamokv.protocol.channels.owner import OwnedChannels
 from dynamokv.protocol.channels.publisher import MemberPublisher
 from dynamokv.protocol.channels.subscribers import SubscribedChannels
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
-from dynamokv.protocol.features import PeerFeatures, unsupported
+from dynamokv.protocol.features import unsupported
 from dynamokv.protocol.feeds.sessions import Sessions
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.watch.keys import WatchedKeys
 from dynamokv.protocol.watch.replicas import WatchedReplicas
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
+from dynamokv.wire.features import Feature
 from dynamokv.wire.polls import Feed, Poll
 
 OWN_MESSAGES_PER_STEP: Final = 4
@@ -49,14 +50,11 @@ class FeedServer:
     ) -> None:
         self.active = False
         self.due = inf
-        self.features = PeerFeatures(state)
         self.replicas = WatchedReplicas(state)
-        self.keys = WatchedKeys(state, new_id, self.features)
-        self.channels = SubscribedChannels(state, new_id, self.features)
+        self.keys = WatchedKeys(state, new_id)
+        self.channels = SubscribedChannels(state, new_id)
         owned = OwnedChannels(state)
-        self.publisher = MemberPublisher(
-            state, new_id, self.features, self._outdated, owned.fan_out
-        )
+        self.publisher = MemberPublisher(state, new_id, self._outdated, owned.fan_out)
         self._state = state
         self._why_not = why_not
         self._for_members: dict[int, Sessions[Any]] = {
@@ -95,7 +93,6 @@ class FeedServer:
 
     def on_peer_down(self, peer: bytes) -> None:
         """The connection to a member broke."""
-        self.features.forget(peer)
         self.publisher.on_peer_down(peer)
         for sessions in self._feeds.values():
             sessions.on_peer_down(peer)
@@ -131,14 +128,15 @@ class FeedServer:
         if outdated := self._outdated():
             feeds = self._for_applications.values()
             return [it for sessions in feeds for it in sessions.end_all(outdated)]
-        unknown = state.up.difference(self.features.levels, [state.node_id])
-        return self.features.ask(sorted(unknown), now) if unknown else []
+        unknown = state.up.difference(state.features.levels, [state.node_id])
+        return state.features.ask(sorted(unknown), now) if unknown else []
 
     def _outdated(self) -> m.Failed | None:
         """The failure of every request, if a member is known to be of an earlier release."""
-        for member, level in self.features.levels.items():
-            if not level and self._state.is_member(member):
-                return unsupported(f"the member at {self._state.address_of(NodeId(member))}")
+        state = self._state
+        for member, level in state.features.levels.items():
+            if level < Feature.POLLS and state.is_member(member):
+                return unsupported(f"the member at {state.address_of(NodeId(member))}")
         return None
 
     def _for_others(self, effects: list[Effect]) -> list[Effect]:

@@ -58,7 +58,7 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import blocks, marks, rounds
 from dynamokv.wire import messages as m
-from dynamokv.wire.polls import ASKS_FEATURES, FEATURE_LEVEL
+from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.probes import PROBES
 from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
@@ -117,7 +117,7 @@ class Node:
         self.gate = RequestGate(state, lambda: life.replaced)
         self.feeds = FeedServer(state, new_id, self._why_no_feeds)
         self.stream_source = StreamSource(state, life.copies)
-        self.streams = streams = StreamReceiver(state, new_id, self.feeds.features, life.copies)
+        self.streams = streams = StreamReceiver(state, new_id, life.copies)
         streams.on_ended, streams.may_write = anti_entropy.on_stream_ended, lambda: life.identified
         anti_entropy.is_held_back = streams.holds_back
         streams.catch_up.on_ended = anti_entropy.look_again
@@ -515,15 +515,14 @@ class Node:
         return self.life.on_topology_request(peer, message)
 
     def _on_topology_reply(self, peer: bytes, message: m.TopologyReply) -> list[Effect]:
-        effects = self._on_features(peer, m.Features(0)) if message.id == ASKS_FEATURES else []
-        return effects + self.life.adopt(message.topology, peer)
+        return self._on_features(peer, message) + self.life.adopt(message.topology, peer)
 
-    def _on_features(self, peer: bytes, message: m.Features) -> list[Effect]:
-        self.feeds.features.on_answer(peer, message.level)
-        self.collector.features.on_answer(peer, message.level)
-        self.eviction.features.on_answer(peer, message.level)
-        effects = self.witnesses.on_features(NodeId(peer), message.level)
-        return effects + self.read_leases.on_features(NodeId(peer), message.level)
+    def _on_features(self, peer: bytes, message: m.Features | m.TopologyReply) -> list[Effect]:
+        level = self.state.features.receive(peer, message)
+        if level is None:
+            return []
+        effects = self.witnesses.on_features(NodeId(peer), level)
+        return effects + self.read_leases.on_features(NodeId(peer), level)
 
     def _on_mark(self, peer: bytes, message: marks.Mark) -> list[Effect]:
         self.read_leases.on_run(NodeId(peer), message.run)
@@ -576,13 +575,13 @@ class Node:
         peer = NodeId(event.peer)
         effects = self.reach.on_link(peer, up=False)
         self.state.load.queue_delay.forget(peer)
+        self.state.features.forget(peer)
         self.life.seed_check.on_link_down(peer)
         self.anti_entropy.on_peer_down(peer)
         self.streams.on_peer_down(peer)
         self.hint_delivery.on_peer_lost(peer)
         self.feeds.on_peer_down(peer)
         self.collector.resync.on_peer_down(peer)
-        self.collector.features.forget(peer)
         self.eviction.on_peer_down(peer)
         self.witnesses.on_peer_down(peer)
         self.read_leases.on_peer_down(peer)

@@ -12,6 +12,7 @@ from enum import Enum
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.ports import Clock, Rng
+from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.load_control import LoadControl
 from dynamokv.protocol.ownership import Ownership
@@ -89,6 +90,7 @@ class ProcessState(Ownership):
         stopping: members that have said that they stop, and until when they should have.
         seen_up: members that have been up before.
         greeted_by: members whose own connection to this process has worked.
+        features: what is known of the members' releases.
         read_turn: counts the reads of replicas, which rotate by it. Request ids would not do: if
             gets and puts alternate, all gets have even ids.
         writable: no disk of this process refuses writes, as far as is known.
@@ -113,6 +115,7 @@ class ProcessState(Ownership):
         self.stopping: dict[NodeId, float] = {}
         self.seen_up: set[NodeId] = set()
         self.greeted_by: set[NodeId] = set()
+        self.features = PeerFeatures(settings.cluster)
         self.read_turn = 0
         self.writable = True
         self.memory_full: Refusal | None = None

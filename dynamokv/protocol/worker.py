@@ -129,9 +129,7 @@ class WorkerNode:
         self._feeds = FeedClient(
             state,
             Relay(state, self._new_id, lambda _: [MEMBER] * self.linked, why_absent),
-            lambda features: WorkerPublisher(
-                state, self._new_id, features, lambda: MEMBER * self.linked, why_absent
-            ),
+            WorkerPublisher(state, self._new_id, lambda: MEMBER * self.linked, why_absent),
         )
 
     @property
@@ -194,7 +192,7 @@ class WorkerNode:
             return effects
         if type(message) in CALL_ANSWERS:
             return self._on_answer(message)
-        self._feeds.note_features(peer, message)
+        self.state.features.receive(peer, message)
         if type(message) is m.TopologyReply:
             return self._on_topology(message)
         if type(message) is m.Identified:
@@ -227,9 +225,8 @@ class WorkerNode:
             left_ms = request.budget_ms
         request = type(request)(id, self.state.version, left_ms, *request[3:])
         if type(request) is m.ReadPage:
-            features = self._feeds.features
-            known = understood(request, features.levels.get(MEMBER, 0))
-            return [*features.ask([MEMBER], self._now()), Send(MEMBER, known)]
+            known = understood(self.state, MEMBER, request)
+            return [*self.state.features.ask([MEMBER], self._now()), Send(MEMBER, known)]
         return [Send(MEMBER, request)]
 
     def _look_up(self, call: _Call, put: m.PutRequest) -> Lookup:

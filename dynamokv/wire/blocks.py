@@ -6,8 +6,7 @@ members pass it on as bytes::
     data = checksum u64 | CBOR [start, following, keys, records]
 
 Rules:
-    - Those of ``wire.messages``. These messages go only to members that have answered with
-      ``Features``.
+    - Those of ``wire.messages``. These messages go only to members with ``Feature.STREAMS``.
     - The checksum is made where the rows are read, and checked where their table is built. It
       covers the range too, so a block cannot pass for another one.
     - Each key and each record is validated like those of any other message.

@@ -1,16 +1,14 @@
 """Messages by which members remember how far each other's stores have come
 (``protocol/doubt/witnesses.py``).
 
-Rules: those of ``wire.messages``. They are sent only to members of feature level ``MARKS_LEVEL``.
+Rules: those of ``wire.messages``. They are sent only to members with ``Feature.MARKS``.
 """
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 from dynamokv.classes import NamedTuple
-
-MARKS_LEVEL: Final = 2
 
 
 class Mark(NamedTuple):

@@ -36,11 +36,11 @@ from dynamokv.wire.blocks import StreamMessage
 from dynamokv.wire.channels import ChannelMessage
 from dynamokv.wire.channels import Publish as Publish
 from dynamokv.wire.channels import Published as Published
+from dynamokv.wire.features import Features as Features
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.marks import MarkMessage
 from dynamokv.wire.pages import Page as Page
 from dynamokv.wire.pages import ReadPage as ReadPage
-from dynamokv.wire.polls import Features as Features
 from dynamokv.wire.polls import News as News
 from dynamokv.wire.polls import Poll as Poll
 from dynamokv.wire.polls import PollMessage
@@ -585,6 +585,7 @@ Message: TypeAlias = (
     | Touch
     | AtomicMessage
     | BatchMessage
+    | Features
     | PollMessage
     | StreamMessage
     | ChannelMessage

@@ -4,31 +4,16 @@ A *feed* is a kind of thing to subscribe to. A subscriber opens a *session* of a
 and keeps one ``Poll`` waiting there. The member answers with ``News`` as soon as it has some, or
 when the poll has waited for ``hold_ms``. So an idle session costs the same for any number of keys.
 
-Rules: those of ``wire.messages``. A member of a release without these messages would drop the whole
-frame that has one, so they are sent only to members that have answered with ``Features``.
+Rules: those of ``wire.messages``. They are sent only to members with ``Feature.POLLS``.
 """
 
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 from dynamokv.classes import NamedTuple
 from dynamokv.wire.atomic import NO_LEVEL
-
-ASKS_FEATURES: Final = 1 << 63
-"""The id of a ``TopologyRequest`` that asks for ``Features``. A member of an earlier release takes
-it for an ordinary id, and repeats it in a ``TopologyReply``."""
-
-FEATURE_LEVEL: Final = 5
-"""What this release understands. 0: no polls. 1: watches, channels, streams and pages.
-2: marks. 3: read leases. 4: busy rounds. 5: use times."""
-
-
-class Features(NamedTuple):
-    """The ``FEATURE_LEVEL`` of the sender."""
-
-    level: int
 
 
 class Feed(IntEnum):
@@ -89,4 +74,4 @@ class News(NamedTuple):
     behind: list[int]
 
 
-PollMessage: TypeAlias = Features | Poll | News
+PollMessage: TypeAlias = Poll | News

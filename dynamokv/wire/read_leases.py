@@ -5,18 +5,16 @@
     copy of an ordinary key = checksum of the context, 8 bytes | record, nothing if there is none
     copy of an atomic key   = the outcome of a read (``wire.atomic``)
 
-Rules: those of ``wire.messages``. The messages are sent only to members of feature level
-``LEASES_LEVEL``. A ``run`` tells the runs of one member apart.
+Rules: those of ``wire.messages``. The messages are sent only to members with
+``Feature.READ_LEASES``. A ``run`` tells the runs of one member apart.
 """
 
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 from dynamokv.classes import NamedTuple
-
-LEASES_LEVEL: Final = 3
 
 
 class LeaseRequest(NamedTuple):

@@ -7,12 +7,8 @@ Rules: those of ``messages``.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Final
 
 from dynamokv.classes import NamedTuple
-
-BUSY_LEVEL: Final = 4
-"""The feature level from which a member understands ``BusyRound``."""
 
 
 class RoundStep(IntEnum):

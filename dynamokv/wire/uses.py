@@ -1,6 +1,7 @@
 """When keys were last read: the messages and the timestamps of ``protocol.eviction``.
 
-Members exchange ages, not times, so their clocks need not agree.
+Members exchange ages, not times, so their clocks need not agree. The messages are sent only to
+members with ``Feature.USE_TIMES``.
 """
 
 from __future__ import annotations
@@ -10,9 +11,6 @@ from typing import Final
 from xxhash import xxh3_64_intdigest
 
 from dynamokv.classes import NamedTuple
-
-USES_LEVEL: Final = 5
-"""The feature level from which a member understands ``AskUses``."""
 
 STAMP_BYTES: Final = 4
 STAMP_MASK: Final = (1 << 8 * STAMP_BYTES) - 1

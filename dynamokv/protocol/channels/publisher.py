@@ -19,10 +19,11 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
-from dynamokv.protocol.features import PeerFeatures, unsupported
+from dynamokv.protocol.features import unsupported
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
+from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import partition_of
 
 CHANNELS_MAX: Final = 10_000
@@ -78,14 +79,11 @@ class Publisher:
         due: when ``flush`` has something to do, in the clock's monotonic seconds.
     """
 
-    def __init__(
-        self, state: ProcessState, new_id: Callable[[], int], features: PeerFeatures
-    ) -> None:
+    def __init__(self, state: ProcessState, new_id: Callable[[], int]) -> None:
         self.calls: dict[int, Call] = {}
         self.due = inf
         self._state = state
         self._new_id = new_id
-        self._features = features
         self._identity = self._bytes = 0
         self._last: OrderedDict[bytes, int] = OrderedDict()
         self._unsent: set[int] = set()
@@ -160,13 +158,13 @@ class Publisher:
         return self._fail(call, "no owner of the channel has taken the message")
 
     def _send(self, call: Call, member: bytes, now: float) -> list[Effect]:
-        level = self._features.levels.get(member)
-        if level is None:
+        features = self._state.features
+        if member not in features.levels:
             call.late = min(call.late, now + LATE_SECONDS)
             if now >= call.late and self._has_choice(call, member):
                 self._again(call, "no answer in time", member)
-            return self._features.ask([member], now)
-        if not level:
+            return features.ask([member], now)
+        if features.lacks(member, Feature.CHANNELS):
             return self._end(call, unsupported("a member"))
         self._unsent.remove(call.id)
         call.member, call.late = member, now + LATE_SECONDS
@@ -245,11 +243,10 @@ class WorkerPublisher(Publisher):
         self,
         state: ProcessState,
         new_id: Callable[[], int],
-        features: PeerFeatures,
         member: Callable[[], bytes],
         why_absent: Callable[[], str],
     ) -> None:
-        super().__init__(state, new_id, features)
+        super().__init__(state, new_id)
         self._member = member
         self._why_absent = why_absent
 
@@ -282,19 +279,18 @@ class MemberPublisher(Publisher):
         self,
         state: ProcessState,
         new_id: Callable[[], int],
-        features: PeerFeatures,
         outdated: Callable[[], m.Failed | None],
         fan_out: Callable[[m.Publish], m.Published | m.Failed],
     ) -> None:
-        super().__init__(state, new_id, features)
+        super().__init__(state, new_id)
         self._outdated = outdated
         self._fan_out = fan_out
 
     def _attempt(self, call: Call, now: float) -> list[Effect]:
-        state, features = self._state, self._features
+        state, features = self._state, self._state.features
         if failed := self._outdated():
             return self._end(call, failed)
-        asked = features.ask(sorted(state.up.difference(features.levels, [state.node_id])), now)
+        asked = features.ask(sorted(state.up - {state.node_id}), now)
         if features.expects_answers(now):
             return asked
         if call.origin.peer != LOCAL:

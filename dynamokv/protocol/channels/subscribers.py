@@ -21,7 +21,6 @@ from typing import Final
 from dynamokv.protocol.channels.publisher import owners_in_order
 from dynamokv.protocol.channels.queues import QueuedSessions
 from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.feeds.owner_polls import OwnerPolls
 from dynamokv.protocol.feeds.sessions import Contents, Session
 from dynamokv.protocol.node_state import NodeState
@@ -63,9 +62,9 @@ class Channel:
 class SubscribedChannels(QueuedSessions[Channel]):
     """The sessions of ``Feed.CHANNELS``."""
 
-    def __init__(self, state: NodeState, new_id: Callable[[], int], features: PeerFeatures) -> None:
+    def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
         super().__init__(state)
-        self.polls = OwnerPolls(state, Feed.OWNED_CHANNELS, new_id, features, self)
+        self.polls = OwnerPolls(state, Feed.OWNED_CHANNELS, new_id, self)
         self._new_id = new_id
         self._epoch = state.epoch
         self._by_name: dict[bytes, Channel] = {}

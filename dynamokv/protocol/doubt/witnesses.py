@@ -34,8 +34,8 @@ from dynamokv.protocol.effects import NO_ROWS, Effect, Received, Requeue, Send, 
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.marks import MARKS_LEVEL, Mark, Marked
-from dynamokv.wire.polls import ASKS_FEATURES
+from dynamokv.wire.features import ASKS_FEATURES, Feature
+from dynamokv.wire.marks import Mark, Marked
 from dynamokv.wire.schema import REPLICA_ANSWERS, Trait, having
 
 GRACE_SECONDS: Final = 0.5
@@ -72,6 +72,8 @@ class Witnesses:
     ) -> None:
         self.awaited: set[NodeId] = set()
         self._state = state
+        # Not ``state.features``: a start waits for these answers, so a witness is asked at each new
+        # connection without a pause. And watches must not wait for a witness that is not up yet.
         self._levels: dict[NodeId, int] = {}
         self._on_loss = on_loss
         self._on_heard = on_heard
@@ -214,7 +216,7 @@ class Witnesses:
         state, level = self._state, self._levels.get(peer)
         if level is None:
             return [Send(peer, m.TopologyRequest(ASKS_FEATURES, state.settings.cluster))]
-        if level < MARKS_LEVEL:
+        if level < Feature.MARKS:
             return self._hear(peer)
         marks, in_doubt = state.marks[peer], bool(state.doubt.partitions)
         if marks.confirmed is None:

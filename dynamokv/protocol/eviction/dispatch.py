@@ -14,14 +14,14 @@ from dynamokv.protocol.eviction.evictor import Evictor
 from dynamokv.protocol.eviction.expiry_sweep import ExpirySweep
 from dynamokv.protocol.eviction.removal import Remover
 from dynamokv.protocol.eviction.use_times import UseTimes
-from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases.replies import READS
 from dynamokv.protocol.replica import BUDGETS_OF_COPIES
+from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import ROW_PREFIX_BYTES
 from dynamokv.wire.messages import Fetch
 from dynamokv.wire.schema import is_write
-from dynamokv.wire.uses import USES_LEVEL, AskUses, Uses
+from dynamokv.wire.uses import AskUses, Uses
 
 NEAR_SHARE: Final = 1 / 2
 NEAR_BYTES: Final = 1024 * MiB
@@ -42,7 +42,6 @@ class Eviction:
         on_due: called when a message has changed ``due``.
 
     Attributes:
-        features: what this member knows of the releases of the others.
         handlers: of the messages, by their types.
     """
 
@@ -53,7 +52,6 @@ class Eviction:
         remover: Callable[[], Remover],
         on_due: Callable[[], None],
     ) -> None:
-        self.features = PeerFeatures(state)
         self._state, self._pending, self._remover, self._on_due = state, pending, remover, on_due
         self._sweep = ExpirySweep(state, remover())
         self._near: tuple[Evictor, WaitingWrites] | None = None
@@ -81,7 +79,7 @@ class Eviction:
             or store.limit_bytes * (1 - store.used_share) < NEAR_BYTES
         ):
             uses, new_id = self._uses(store.limit_bytes), self._pending.new_id
-            evictor = Evictor(state, store, uses, self._remover(), self.features, new_id)
+            evictor = Evictor(state, store, uses, self._remover(), new_id)
             self._near = evictor, WaitingWrites(state, store, evictor, self._pending)
 
     def upkeep(self, now: float) -> list[Effect]:
@@ -116,7 +114,6 @@ class Eviction:
         return []
 
     def on_peer_down(self, peer: bytes) -> None:
-        self.features.forget(peer)
         self._greeted.discard(peer)
 
     # --- messages ---------------------------------------------------------------------------------
@@ -155,12 +152,11 @@ class Eviction:
 
     def _greet(self, now: float) -> list[Effect]:
         """Have the other members note their reads, before the first of them matters."""
-        state, levels = self._state, self.features.levels
+        state, features = self._state, self._state.features
         others = sorted(state.member_ids_up() - self._greeted - {state.node_id})
-        known = [peer for peer in others if peer in levels]
-        self._greeted.update(known)
-        greetings = [Send(peer, AskUses(0, [])) for peer in known if levels[peer] >= USES_LEVEL]
-        return [*self.features.ask(others, now), *greetings]
+        self._greeted.update(peer for peer in others if peer in features.levels)
+        able = [peer for peer in others if features.supports(peer, Feature.USE_TIMES)]
+        return [*features.ask(others, now), *(Send(peer, AskUses(0, [])) for peer in able)]
 
     def _uses(self, room_bytes: float) -> UseTimes:
         state = self._state

@@ -30,10 +30,10 @@ from dynamokv.protocol.eviction.candidates import Candidate
 from dynamokv.protocol.eviction.removal import POLL_SECONDS, VICTIMS_MAX, Remover
 from dynamokv.protocol.eviction.sampling import RowScanner, Sample
 from dynamokv.protocol.eviction.use_times import UseTimes
-from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import partition_of
-from dynamokv.wire.uses import USES_LEVEL, AskUses, Uses
+from dynamokv.wire.uses import AskUses, Uses
 
 TARGET: Final = 0.87
 START: Final = 0.90
@@ -83,13 +83,12 @@ class Evictor:
         store: Bounded,
         uses: UseTimes,
         remover: Remover,
-        features: PeerFeatures,
         new_id: Callable[[], int],
     ) -> None:
         self.due = inf
         self.has_hope = True
         self._state, self._store, self._uses = state, store, uses
-        self._remover, self._features, self._new_id = remover, features, new_id
+        self._remover, self._new_id = remover, new_id
         self.start_share = self._draw_start()
         self._scanner = RowScanner(state)
         self._sample: Sample | None = None
@@ -173,13 +172,13 @@ class Evictor:
         return most - sum(count for _, count in self._small)
 
     def _ask(self, victims: list[Candidate], cutoff_ms: float, now: float) -> list[Effect]:
-        state, levels = self._state, self._features.levels
+        state = self._state
         question = _Question(self._new_id(), victims, cutoff_ms, now)
         wall_ms = state.clock.wall_ms()
         for victim in victims:
             if cutoff_ms < inf and not victim.has_expired(wall_ms):
                 for owner in state.other_owners(partition_of(victim.key)):
-                    if owner in state.up and levels.get(owner, 0) >= USES_LEVEL:
+                    if owner in state.up and state.features.supports(owner, Feature.USE_TIMES):
                         question.asked.setdefault(owner, []).append(victim)
         if not question.asked:
             return self._remove(question, now)

@@ -18,10 +18,10 @@ from math import inf
 from typing import Any, Final, Protocol
 
 from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.feeds.poller import Poller
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
+from dynamokv.wire.features import Feature
 from dynamokv.wire.polls import Feed, News, Poll
 
 RETRY_SECONDS: Final = 0.1
@@ -63,18 +63,12 @@ class OwnerPolls:
     """
 
     def __init__(
-        self,
-        state: NodeState,
-        feed: Feed,
-        new_id: Callable[[], int],
-        features: PeerFeatures,
-        listener: Listener,
+        self, state: NodeState, feed: Feed, new_id: Callable[[], int], listener: Listener
     ) -> None:
         self.due = inf
         self._state = state
         self._feed = feed
         self._new_id = new_id
-        self._features = features
         self._listener = listener
         self._links: dict[NodeId, _Link] = {}
         # Whether each link has a poll under way, and nothing has happened to any since ``flush``.
@@ -113,11 +107,11 @@ class OwnerPolls:
             return []
         effects: list[Effect] = []
         state, self.due = self._state, inf
-        is_early = self._features.expects_answers(now)
+        is_early = state.features.expects_answers(now)
         for owner, link in list(self._links.items()):
             if min(link.deadlines.values(), default=inf) <= now:
                 self._fail(owner)
-            is_able = owner in state.up and self._features.levels.get(owner, 0) > 0
+            is_able = owner in state.up and state.features.supports(owner, Feature.POLLS)
             may_begin = (is_able or owner == state.node_id) and not is_early
             may_poll = (may_begin or link.was_answered) and now >= link.retry_at
             if may_poll and (poll := link.poller.next_poll(now, hold)):

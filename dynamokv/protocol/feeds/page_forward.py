@@ -12,9 +12,9 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dynamokv.protocol.coordinator.forward import ForwardOp
-from dynamokv.protocol.effects import Effect, Origin, Send
-from dynamokv.protocol.features import PeerFeatures
+from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.process_state import ProcessState
+from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import ReadPage, Scan, scan_of
 
@@ -29,19 +29,13 @@ class PageForward(ForwardOp):
 
     request: Scan | ReadPage
 
-    def __init__(
-        self, id: int, origin: Origin, request: Any, deadline: float, features: PeerFeatures
-    ) -> None:
-        super().__init__(id, origin, request, deadline)
-        self._features = features
-        self._waits_until = deadline - request.budget_ms / 2000
-
     def start(self, state: ProcessState) -> list[Effect]:
         if type(self.request) is not ReadPage:
             return super().start(state)
         now = state.clock.monotonic()
-        effects = self._features.ask(sorted(state.up), now)
-        if now < self._waits_until and self._features.expects_answers(now):
+        effects = state.features.ask(sorted(state.up), now)
+        waits_until = self.deadline - self.request.budget_ms / 2000
+        if now < waits_until and state.features.expects_answers(now):
             self.waits_for_link, self.turn, self.epoch = True, now + FEATURES_SECONDS, 0
             return effects
         return effects + super().start(state)
@@ -50,13 +44,11 @@ class PageForward(ForwardOp):
         owners = state.owners_of(partition_of(self.request.start))
         self.untried.sort(key=lambda member: member not in owners)
         return [
-            Send(it.peer, understood(it.message, self._features.levels.get(it.peer, 0)))
-            if type(it) is Send
-            else it
+            Send(it.peer, understood(state, it.peer, it.message)) if type(it) is Send else it
             for it in super()._next(state, now)
         ]
 
 
-def understood(request: Any, level: int) -> Any:
-    """The request in a form that a member of this feature level knows."""
-    return request if level else scan_of(request)
+def understood(state: ProcessState, member: bytes, request: Any) -> Any:
+    """The request in a form that this member is known to understand."""
+    return request if state.features.supports(member, Feature.PAGES) else scan_of(request)

@@ -16,10 +16,11 @@ from typing import Any, Final
 
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import Effect, Reply, Send
-from dynamokv.protocol.features import PeerFeatures, unsupported
+from dynamokv.protocol.features import unsupported
 from dynamokv.protocol.process_state import ProcessState
-from dynamokv.wire.messages import Failed, FailedCode, Refused, TopologyReply
-from dynamokv.wire.polls import ASKS_FEATURES, Features, News, Poll
+from dynamokv.wire.features import Feature
+from dynamokv.wire.messages import Failed, FailedCode, Refused
+from dynamokv.wire.polls import News, Poll
 
 PATIENCE_SECONDS: Final = (1.0, 30.0)
 """How long subscriptions may stay unconfirmed before another member is tried: at first, and at
@@ -74,7 +75,6 @@ class Relay:
         self._new_id = new_id
         self._members = members
         self._why_absent = why_absent
-        self._features = PeerFeatures(state)
         self._routes: dict[int, _Route] = {}
         self._unsent: list[int] = []
 
@@ -93,14 +93,11 @@ class Relay:
         self.polls[id] = _Relayed(ticket, poll, route.member, deadline)
         self._unsent.append(id)
         self.due = min(self.due, deadline)
-        return self._features.ask([route.member], now) + self._send()
+        return self._state.features.ask([route.member], now) + self.send_waiting()
 
     def receive(self, member: bytes, message: Any) -> list[Effect] | None:
         """Handle a message that concerns polls. None for any other."""
         kind = type(message)
-        if kind is Features or (kind is TopologyReply and message.id == ASKS_FEATURES):
-            self._features.on_answer(member, message.level if kind is Features else 0)
-            return self._send()
         if kind not in (News, Failed, Refused) or message.id not in self.polls:
             return None
         if kind is Refused:
@@ -112,7 +109,6 @@ class Relay:
 
     def on_peer_down(self, member: bytes) -> list[Effect]:
         """The connection to a member broke, or the member closes."""
-        self._features.forget(member)
         for route in self._routes.values():
             if route.member == member:
                 route.member = b""
@@ -129,18 +125,18 @@ class Relay:
     def _fail(self, id: int, why: str) -> list[Effect]:
         return self._reply(id, Failed.because(0, FailedCode.UNAVAILABLE, why))
 
-    def _send(self) -> list[Effect]:
+    def send_waiting(self) -> list[Effect]:
+        """Send the polls whose members have named their features."""
         effects: list[Effect] = []
         unsent, self._unsent = [id for id in self._unsent if id in self.polls], []
         for id in unsent:
             _, poll, member, _ = self.polls[id]
-            level = self._features.levels.get(member)
-            if level is None:
-                self._unsent.append(id)
-            elif level:
+            if self._state.features.supports(member, Feature.POLLS):
                 effects.append(Send(member, poll._replace(id=id)))
-            else:
+            elif self._state.features.lacks(member, Feature.POLLS):
                 effects += self._reply(id, unsupported("a member"))
+            else:
+                self._unsent.append(id)
         return effects
 
     def _should_move(self, route: _Route, news: News) -> bool:

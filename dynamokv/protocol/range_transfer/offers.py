@@ -6,14 +6,15 @@ not answer in time: the exchange can wait for it as well as a stream can.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Mapping, Sequence
-from typing import Any, Final, Protocol
+from collections.abc import Callable, Container, Sequence
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.blocks import AskStreams, StreamsOffered
+from dynamokv.wire.features import Feature
 
 ASK_AGAIN_SECONDS: Final = 0.5
 """Time after which an owner that has not answered is asked again."""
@@ -22,22 +23,12 @@ PATIENCE_SECONDS: Final = limits.EXCHANGE_RETRY_SECONDS * limits.EXCHANGE_TRIES
 """Time for which copies wait for an owner's offer."""
 
 
-class Features(Protocol):
-    """What is known of the releases of members: ``features.py``."""
-
-    @property
-    def levels(self) -> Mapping[bytes, int]: ...
-
-    def ask(self, members: Sequence[bytes], now: float) -> list[Effect]: ...
-
-
 class Offers:
     """Which owners can stream which partitions, and the unanswered ``AskStreams`` requests."""
 
-    def __init__(self, state: NodeState, new_id: Callable[[], int], features: Features) -> None:
+    def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
         self._state = state
         self._new_id = new_id
-        self._features = features
         self._offered: dict[bytes, Container[int]] = {}
         self._since: dict[bytes, float] = {}
         # The open question to each owner: its id, and when it was sent.
@@ -54,14 +45,16 @@ class Offers:
 
     def ask(self, owners: Sequence[NodeId], now: float) -> list[Effect]:
         """Ask those of these owners whose offer is unknown, first for their release."""
+        features = self._state.features
         unknown = [owner for owner in owners if owner not in self._offered]
-        effects = self._features.ask(unknown, now)
+        effects = features.ask(unknown, now)
         for owner in unknown:
             self._since.setdefault(owner, now)
-            level, question = self._features.levels.get(owner), self._open.get(owner)
-            if level == 0:
+            question = self._open.get(owner)
+            is_due = question is None or now >= question[1] + ASK_AGAIN_SECONDS
+            if features.lacks(owner, Feature.STREAMS):
                 self._offered[owner] = ()
-            elif level and (question is None or now >= question[1] + ASK_AGAIN_SECONDS):
+            elif is_due and features.supports(owner, Feature.STREAMS):
                 # With the same id, a slow answer to the first question still counts.
                 id = question[0] if question is not None else self._new_id()
                 self._open[owner] = id, now

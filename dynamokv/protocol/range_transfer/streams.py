@@ -35,7 +35,7 @@ from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.catch_up import CatchUp
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
-from dynamokv.protocol.range_transfer.offers import Features, Offers
+from dynamokv.protocol.range_transfer.offers import Offers
 from dynamokv.types import NodeId
 from dynamokv.wire.blocks import Block, BlockFetched, BlockSummary, FetchBlock
 from dynamokv.wire.keys import partition_of, partition_range
@@ -117,7 +117,6 @@ class StreamReceiver:
         self,
         state: NodeState,
         new_id: Callable[[], int],
-        features: Features,
         copies: PartitionCopies,
     ) -> None:
         self.state = state
@@ -128,7 +127,7 @@ class StreamReceiver:
         self.may_write: Callable[[], bool] = lambda: True
         self._new_id = new_id
         self._copies = copies
-        self._offers = Offers(state, new_id, features)
+        self._offers = Offers(state, new_id)
         self._request: _Request | None = None
         self._fetch_at = 0.0
         self._pieces: list[_Piece] = []

@@ -22,12 +22,11 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.ports import CopyTable
 from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases.balance import COPIES_AT_ONCE, COPIES_PER_SECOND, Balance
 from dynamokv.types import NodeId
+from dynamokv.wire.features import Feature
 from dynamokv.wire.read_leases import (
-    LEASES_LEVEL,
     LeaseGranted,
     LeaseRefused,
     LeaseRequest,
@@ -81,7 +80,6 @@ class Holder:
         self.due = inf
         self.misses = 0
         self.why_not = NOT_READ
-        self.features = PeerFeatures(state)
         self._state = state
         self._table = table
         self._run = run
@@ -130,7 +128,7 @@ class Holder:
         if self.why_not:
             return self._ask((), now)
         others = [peer for peer in state.member_ids if peer != state.node_id]
-        effects = self.features.ask(filter(state.up.__contains__, others), now)
+        effects = state.features.ask(filter(state.up.__contains__, others), now)
         self._outdated.intersection_update(others)
         if self._outdated:
             self.why_not = f"{state.address_of(min(self._outdated))} runs an earlier release"
@@ -171,7 +169,7 @@ class Holder:
         state = self._state
         if peer not in state.up:
             return "is down"
-        if peer in state.unheard or peer not in self.features.levels:
+        if peer in state.unheard or peer not in state.features.levels:
             return "has not answered yet"
         until, text = self._refusals.get(peer, (now, ""))
         return text if now < until else ""
@@ -242,8 +240,7 @@ class Holder:
 
     def on_features(self, peer: NodeId, level: int) -> None:
         """A member has named its release. That is remembered while it is down."""
-        self.features.on_answer(peer, level)
-        (self._outdated.add if level < LEASES_LEVEL else self._outdated.discard)(peer)
+        (self._outdated.add if level < Feature.READ_LEASES else self._outdated.discard)(peer)
 
     def on_run(self, peer: NodeId, run: int) -> None:
         """A member names its run. A new one does not know what the last has granted."""
@@ -252,8 +249,7 @@ class Holder:
             self._forget([peer])
 
     def on_peer_down(self, peer: NodeId) -> None:
-        """The member may return with another release, or with other settings."""
-        self.features.forget(peer)
+        """The member may return with other settings."""
         self._refusals.pop(peer, None)
 
     def on_topology_changed(self) -> None:

@@ -22,7 +22,6 @@ from collections.abc import Callable
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.protocol.effects import NO_ROWS, Effect, Send, Write, WriteBarrier
-from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.tombstone_gc.busy_round import BusyRoundDriver
 from dynamokv.protocol.tombstone_gc.horizon_gossip import HorizonGossip
@@ -32,7 +31,8 @@ from dynamokv.protocol.tombstone_gc.read_barrier import ReadBarrier
 from dynamokv.protocol.tombstone_gc.resync import Resync
 from dynamokv.protocol.tombstone_gc.round import RoundDriver, agreed
 from dynamokv.protocol.tombstone_gc.sweeper import TombstoneSweeper
-from dynamokv.wire.rounds import BUSY_LEVEL, Agreed, BusyRound, Horizons, Round, RoundStep
+from dynamokv.wire.features import Feature
+from dynamokv.wire.rounds import Agreed, BusyRound, Horizons, Round, RoundStep
 
 SHOW_GRACES = 10
 """Horizons are sent at most once in this many grace periods."""
@@ -45,7 +45,6 @@ class Collector:
         sweeper: deletes dead rows.
         gossip: exchanges horizons.
         resync: brings partitions up to date whose horizon is behind.
-        features: what this member knows of the releases of the others.
     """
 
     def __init__(
@@ -62,7 +61,6 @@ class Collector:
         self.sweeper = TombstoneSweeper(state, trees)
         self.resync = Resync(state, new_id)
         self.gossip = HorizonGossip(state, trees, self.sweeper, self.resync)
-        self.features = PeerFeatures(state)
         self._notes = ChangeNotes(state)
         # The partitions that have left a plain round, with their roots at its end.
         self._dropped: dict[int, bytes | None] = {}
@@ -124,10 +122,10 @@ class Collector:
         if not partitions or not all_up:
             return []
         others = [member for member in state.member_ids if member != state.node_id]
-        is_busy, levels = self._is_busy(partitions), self.features.levels
-        effects = self.features.ask(others, now) if is_busy else []
+        is_busy, features = self._is_busy(partitions), state.features
+        effects = features.ask(others, now) if is_busy else []
         new_id, serve = self._new_id, self.serve_round
-        if is_busy and all(levels.get(member, 0) >= BUSY_LEVEL for member in others):
+        if is_busy and all(features.supports(member, Feature.BUSY_ROUNDS) for member in others):
             self._driver = BusyRoundDriver(state, new_id, self._notes, serve, time, partitions)
         else:
             self._driver = RoundDriver(state, new_id, self.trees, serve, time, partitions)

@@ -28,7 +28,6 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.protocol.coordinator.read_repair import repair
 from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.feeds.owner_polls import OwnerPolls
 from dynamokv.protocol.feeds.sessions import Contents, Session, Sessions, is_full
 from dynamokv.protocol.node_state import NodeState
@@ -98,9 +97,9 @@ class Watch:
 class WatchedKeys(Sessions[Watch]):
     """The sessions of ``Feed.KEYS``."""
 
-    def __init__(self, state: NodeState, new_id: Callable[[], int], features: PeerFeatures) -> None:
+    def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
         super().__init__(state)
-        self.polls = OwnerPolls(state, Feed.REPLICAS, new_id, features, self)
+        self.polls = OwnerPolls(state, Feed.REPLICAS, new_id, self)
         self._new_id = new_id
         self._version = state.version
         self._bytes = 0

@@ -28,8 +28,8 @@ from dynamokv.transport.sockets import LOCAL_DOMAIN, Watched
 from dynamokv.wire import codec
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
+from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.message_size import chunks
-from dynamokv.wire.polls import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.schema import Trait, having
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from dynamokv.protocol.channels.publisher import owners_in_order
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from dynamokv.wire.channels import encode_message
-from dynamokv.wire.polls import ASKS_FEATURES
+from dynamokv.wire.features import ASKS_FEATURES
 from tests.protocol.single_node import NAME, SingleNode, of
 from tests.ring.records import ids, owned_by, ring_record, with_all_voters
 

@@ -6,8 +6,8 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.channels import publisher
 from dynamokv.protocol.worker import MEMBER
 from dynamokv.wire import messages as m
+from dynamokv.wire.features import ASKS_FEATURES
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.polls import ASKS_FEATURES
 from tests.protocol.channels.members import ME, A, B, C, Member, publish
 from tests.protocol.single_client import MEMBERS, RING, Asking, shown
 from tests.protocol.single_node import CLIENT, NAME, failed, no_reply, of, only, reply, sent

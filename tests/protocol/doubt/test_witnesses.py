@@ -13,9 +13,9 @@ from dynamokv.protocol.doubt.partitions import Cause
 from dynamokv.protocol.doubt.witnesses import GRACE_SECONDS
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
+from dynamokv.wire.features import ASKS_FEATURES, Feature
 from dynamokv.wire.keys import marks_row
-from dynamokv.wire.marks import MARKS_LEVEL, Mark, Marked
-from dynamokv.wire.polls import ASKS_FEATURES
+from dynamokv.wire.marks import Mark, Marked
 from tests.protocol.doubt.forgetful_ring import GOLDEN_MARKS, NAME, ForgetfulRing
 from tests.protocol.single_node import ACTOR, CLIENT, SingleNode, of, only, reply, request_id, sent
 from tests.ring import rings
@@ -99,7 +99,7 @@ class Restarted(SingleNode):
         self.ids = count(1)
 
     def answer(self, peer, mark=0, **fields):
-        self.receive(peer, m.Features(MARKS_LEVEL))
+        self.receive(peer, m.Features(Feature.MARKS))
         return self.receive(peer, Marked(self.run, mark, self.state.epoch)._replace(**fields))
 
     def fetch(self, peer):
@@ -215,7 +215,7 @@ def test_an_answer_to_another_run_or_under_a_later_topology_does_not_count(field
 
 def test_a_mark_is_sent_only_when_it_is_stored():
     lone = Restarted()
-    lone.receive(lone.peers[0], m.Features(MARKS_LEVEL))
+    lone.receive(lone.peers[0], m.Features(Feature.MARKS))
     assert not sent(Mark, lone.receive(lone.peers[0], Marked(lone.run, 0, lone.state.epoch)))
     assert not sent(Mark, lone.durable(failing="full"))
     lone.after(1.0)

@@ -5,7 +5,8 @@ import pytest
 from dynamokv.protocol.effects import Received
 from dynamokv.protocol.eviction import dispatch, evictor
 from dynamokv.wire import messages as m
-from dynamokv.wire.uses import USES_LEVEL, AskUses, Uses
+from dynamokv.wire.features import Feature
+from dynamokv.wire.uses import AskUses, Uses
 from tests.protocol.eviction.caching import BYTES_MAX, FITTING, PAGE_BYTES, Cache
 
 both_kinds = pytest.mark.parametrize("is_atomic", [False, True])
@@ -120,7 +121,7 @@ def test_a_member_of_an_earlier_release_is_not_asked():
     cache = Cache(bounds=(BYTES_MAX, None, None))
     earlier = cache.members[1]
     earlier.core._messages[m.TopologyRequest] = lambda peer, _: [
-        dispatch.Send(peer, m.Features(USES_LEVEL - 1))
+        dispatch.Send(peer, m.Features(Feature.USE_TIMES - 1))
     ]
     old = cache.fill_to_start()
     cache.run(2.5)

@@ -6,8 +6,8 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.features import ASK_AGAIN_SECONDS
 from dynamokv.protocol.feeds.page_forward import FEATURES_SECONDS
 from dynamokv.wire import messages as m
+from dynamokv.wire.features import ASKS_FEATURES
 from dynamokv.wire.pages import Content
-from dynamokv.wire.polls import ASKS_FEATURES
 from tests.protocol.single_client import MEMBERS, RING, Asking, shown
 from tests.protocol.single_node import failed, of, only, sent
 from tests.protocol.test_worker import Worker

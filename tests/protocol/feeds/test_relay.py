@@ -6,7 +6,8 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.worker import MEMBER
 from dynamokv.wire import messages as m
-from dynamokv.wire.polls import ASKS_FEATURES, Feed
+from dynamokv.wire.features import ASKS_FEATURES
+from dynamokv.wire.polls import Feed
 from tests.protocol.single_client import MEMBERS, RING, Asking, shown
 from tests.protocol.single_node import NAME, failed, no_reply, only, reply, sent
 from tests.protocol.test_worker import Worker
@@ -109,9 +110,8 @@ def test_a_client_stays_with_a_member_whose_new_subscriptions_start_in_turn():
 
 
 def test_a_member_is_asked_for_its_features_at_any_time_of_the_clock():
-    state = Asking().client.state
     for milliseconds in range(500):
-        assert PeerFeatures(state).ask(MEMBERS[:1], milliseconds / 1000)
+        assert PeerFeatures("test").ask(MEMBERS[:1], milliseconds / 1000)
 
 
 def test_a_worker_polls_its_member_and_fails_the_poll_when_that_is_lost():

@@ -20,8 +20,8 @@ from dynamokv.wire.blocks import (
     StreamsOffered,
     decode_block,
 )
+from dynamokv.wire.features import ASKS_FEATURES
 from dynamokv.wire.keys import partition_of, partition_range
-from dynamokv.wire.polls import ASKS_FEATURES
 from tests.protocol.range_transfer.streaming import NAMES, Streaming, lost
 from tests.protocol.single_node import ELSE, record
 from tests.simulation.campaign.trees import wrong_trees

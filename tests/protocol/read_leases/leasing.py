@@ -5,7 +5,7 @@ from itertools import count
 from dynamokv.protocol import effects as e
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
-from dynamokv.wire.polls import FEATURE_LEVEL
+from dynamokv.wire.features import FEATURE_LEVEL
 from dynamokv.wire.read_leases import LeaseGranted, LeaseRequest
 from tests.protocol.atomic.coordinating import Coordinator
 from tests.protocol.single_node import ELSE, NAME, NOW, SingleNode, of, record, reply, sent

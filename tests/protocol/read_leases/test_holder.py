@@ -9,9 +9,9 @@ from dynamokv.protocol.read_leases.holder import NOT_READ
 from dynamokv.ring.record import MemberState
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
+from dynamokv.wire.features import Feature
 from dynamokv.wire.marks import Mark
 from dynamokv.wire.read_leases import (
-    LEASES_LEVEL,
     LeaseGranted,
     LeaseRefused,
     LeaseRequest,
@@ -161,7 +161,7 @@ def test_with_a_member_down_other_partitions_keep_their_leases():
 
 def test_no_lease_is_asked_for_while_any_member_runs_an_earlier_release():
     lone = Leasing()
-    assert lone.ask_for_leases(level=LEASES_LEVEL - 1) == {}
+    assert lone.ask_for_leases(level=Feature.READ_LEASES - 1) == {}
     assert "earlier release" in lone.holder.why_not
     for peer in lone.peers:
         lone.step(e.PeerDown(peer))

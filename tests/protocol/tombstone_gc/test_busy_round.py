@@ -16,10 +16,11 @@ from dynamokv.protocol.tombstone_gc.collector import Collector
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire import messages as m
 from dynamokv.wire.blocks import BlockSummary
+from dynamokv.wire.features import Feature
 from dynamokv.wire.horizon_rules import part_below
 from dynamokv.wire.keys import name_of, partition_of
 from dynamokv.wire.record import ABSENT
-from dynamokv.wire.rounds import BUSY_LEVEL, BusyRound, RoundStep
+from dynamokv.wire.rounds import BusyRound, RoundStep
 from tests.protocol.single_node import SingleNode
 from tests.protocol.tombstone_gc.collecting_members import (
     GONE,
@@ -48,7 +49,7 @@ class BusyCouncil(Council):
         sent: the steps of busy rounds that were sent so far.
     """
 
-    def __init__(self, count: int = 3, level: int = BUSY_LEVEL) -> None:
+    def __init__(self, count: int = 3, level: int = Feature.BUSY_ROUNDS) -> None:
         super().__init__(count)
         for seat in self.seats:
             state = seat.state
@@ -56,7 +57,7 @@ class BusyCouncil(Council):
                 state.trees.begin_empty(partition)
             seat.store.change_listener = state.trees
             seat.collector = Collector(state, state.trees, seat.hints, seat.reads, seat.new_id)
-            seat.collector.features.levels = dict.fromkeys(self.by_id, level)
+            seat.collector.state.features.levels = dict.fromkeys(self.by_id, level)
         self.tombstone, self.hot, self.key = self.keys_in(self.partition, 3)
         self.owners = [self.by_id[it] for it in self.driver.state.owners[self.partition]]
         self.sent: list[int] = []
@@ -151,7 +152,7 @@ def test_owners_that_differ_without_writes_keep_plain_rounds() -> None:
 def test_a_member_of_an_earlier_release_is_sent_no_busy_round() -> None:
     council = BusyCouncil(5)
     outsider = next(seat for seat in council.seats if seat not in council.owners)
-    council.driver.collector.features.levels[outsider.id] = BUSY_LEVEL - 1
+    council.driver.collector.state.features.levels[outsider.id] = Feature.BUSY_ROUNDS - 1
     assert not council.collects(5 * GRACE)
     assert council.count("rounds_given_up") > 2
     assert not council.sent
@@ -159,7 +160,7 @@ def test_a_member_of_an_earlier_release_is_sent_no_busy_round() -> None:
 
 def test_members_are_asked_for_their_release_first() -> None:
     council = BusyCouncil()
-    council.driver.collector.features.levels.clear()
+    council.driver.collector.state.features.levels.clear()
     assert not council.collects(4 * GRACE)
     assert {type(message) for message in council.answers} == {m.TopologyRequest}
     assert not council.sent
@@ -167,10 +168,10 @@ def test_members_are_asked_for_their_release_first() -> None:
 
 def test_a_member_may_return_with_another_release() -> None:
     lone = SingleNode(3)
-    peer, features = lone.peers[0], lone.node.collector.features
+    peer, features = lone.peers[0], lone.node.collector.state.features
     features.ask([peer], 0.0)
-    lone.receive(peer, m.Features(BUSY_LEVEL))
-    assert features.levels == {peer: BUSY_LEVEL}
+    lone.receive(peer, m.Features(Feature.BUSY_ROUNDS))
+    assert features.levels == {peer: Feature.BUSY_ROUNDS}
     lone.step(e.PeerDown(peer))
     assert features.levels == {}
 

@@ -9,8 +9,9 @@ from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.context import token_of
+from dynamokv.wire.features import ASKS_FEATURES
 from dynamokv.wire.keys import name_of
-from dynamokv.wire.polls import ASKS_FEATURES, Feed
+from dynamokv.wire.polls import Feed
 from tests.protocol.single_node import ELSE, NOW, SingleNode, of, record, sent
 from tests.ring.records import renewed
 

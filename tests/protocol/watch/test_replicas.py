@@ -6,8 +6,9 @@ from dynamokv import limits
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.feeds import sessions
 from dynamokv.wire import messages as m
+from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.keys import name_of, partition_of
-from dynamokv.wire.polls import ASKS_FEATURES, FEATURE_LEVEL, Feed
+from dynamokv.wire.polls import Feed
 from tests.protocol.single_node import CLIENT, ELSE, NAME, NOW, SingleNode, of, only, record, sent
 from tests.ring.records import renewed
 

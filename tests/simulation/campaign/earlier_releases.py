@@ -12,8 +12,8 @@ from typing import get_args
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
-from dynamokv.wire.polls import ASKS_FEATURES
-from dynamokv.wire.read_leases import LEASES_LEVEL, LeaseMessage
+from dynamokv.wire.features import ASKS_FEATURES, Feature
+from dynamokv.wire.read_leases import LeaseMessage
 
 
 def make_earlier(member: Process, report: Callable[[str], None]) -> None:
@@ -23,7 +23,7 @@ def make_earlier(member: Process, report: Callable[[str], None]) -> None:
 
     def name_level(peer: bytes, message: m.TopologyRequest) -> list[Effect]:
         if message.id == ASKS_FEATURES:
-            return [Send(peer, m.Features(LEASES_LEVEL - 1))]
+            return [Send(peer, m.Features(Feature.READ_LEASES - 1))]
         return on_topology_request(peer, message)
 
     def on_unknown(_: bytes, message: LeaseMessage) -> list[Effect]:

@@ -312,7 +312,7 @@ BUSY_ROUNDS: Final = (
     Mutant(
         "an earlier release is sent a busy round",
         "a ring with a member of an earlier release has plain rounds",
-        (Edit(Collector._begin, ">= BUSY_LEVEL", ">= 0"),),
+        (Edit(Collector._begin, "features.supports(member, Feature.BUSY_ROUNDS)", "True"),),
         trial=shown_by(busy.test_a_member_of_an_earlier_release_is_sent_no_busy_round),
     ),
     Mutant(

@@ -116,7 +116,10 @@ STREAMS: Final = (
     Mutant(
         "an owner of an earlier release is asked for streams",
         "new messages go only to members that know them",
-        (Edit(Offers.ask, "self._features.levels.get(owner)", "1"),),
+        (
+            Edit(Offers.ask, "features.lacks(owner, Feature.STREAMS)", "False"),
+            Edit(Offers.ask, "features.supports(owner, Feature.STREAMS)", "True"),
+        ),
         trial=shown_by(tests.test_owners_of_an_earlier_release_get_no_message_of_streams),
     ),
 )

@@ -1,0 +1,36 @@
+"""Feature levels: which release understands which messages, and how a member is asked for its own.
+
+Rule: a member drops a whole frame that has a message which it does not know. So the messages of a
+feature are sent only to members that have named its level, or a higher one.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final
+
+from dynamokv.classes import NamedTuple
+
+
+class Feature(IntEnum):
+    """The level that brought each feature. A release without any has level 0. Append only."""
+
+    POLLS = CHANNELS = STREAMS = PAGES = 1
+    MARKS = 2
+    READ_LEASES = 3
+    BUSY_ROUNDS = 4
+    USE_TIMES = 5
+
+
+FEATURE_LEVEL: Final = max(Feature).value
+"""The level of this release."""
+
+ASKS_FEATURES: Final = 1 << 63
+"""The id of a ``TopologyRequest`` that asks for ``Features``. A member of level 0 takes it for an
+ordinary id, and repeats it in a ``TopologyReply``."""
+
+
+class Features(NamedTuple):
+    """The ``FEATURE_LEVEL`` of the sender."""
+
+    level: int
