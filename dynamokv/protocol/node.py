@@ -100,36 +100,39 @@ class Node:
         self.fast_path = FastPath(state, pending)
         self.atomic = AtomicCoordinator(state, pending)
         self.fast_path.messages |= self.atomic.fast_handlers(self.fast_path.answer)
+        new_id = pending.new_id
         self.reach = reach = Reachability(state)
-        self.life = life = Lifecycle(state, stored_topology, votes, pending.new_id, reach)
+        self.collector = collector = Collector(state, state.trees, state.hints, pending, new_id)
+        greet = collector.gossip.greet
+        self.life = life = Lifecycle(state, stored_topology, votes, new_id, reach, greet)
         self.why_not_ready: Callable[[], str] = lambda: readiness.why_not_ready(life)
         self.builder = TreeBuilder(state)
-        new_id = pending.new_id
         self.scans = Scans(state, new_id)
-        self.anti_entropy = anti_entropy = AntiEntropyScheduler(state, new_id)
+        self.anti_entropy = anti_entropy = AntiEntropyScheduler(
+            state, new_id, life.copies.on_equal, life.copies.on_step, self._is_streamed
+        )
         self.hint_delivery = hint_delivery = HintDelivery(state, new_id)
-        self.collector = collector = Collector(state, state.trees, state.hints, pending, new_id)
         reach.on_return += [anti_entropy.on_return, hint_delivery.on_return]
-        for part in (pending, anti_entropy, hint_delivery, collector):
-            state.topology_listeners.append(part.on_topology_changed)
-        anti_entropy.on_equal, anti_entropy.on_step = life.copies.on_equal, life.copies.on_step
-        life.gossip.greet = collector.gossip.greet
         self.gate = RequestGate(state, lambda: life.replaced)
         self.feeds = FeedServer(state, new_id, self._why_no_feeds)
         self.stream_source = StreamSource(state, life.copies)
-        self.streams = streams = StreamReceiver(state, new_id, life.copies)
-        streams.on_ended, streams.may_write = anti_entropy.on_stream_ended, lambda: life.identified
-        anti_entropy.is_held_back = streams.holds_back
-        streams.catch_up.on_ended = anti_entropy.look_again
+        self.streams = streams = StreamReceiver(
+            state,
+            new_id,
+            life.copies,
+            on_ended=anti_entropy.on_stream_ended,
+            on_caught_up=anti_entropy.look_again,
+            may_write=lambda: life.identified,
+        )
         self.catching_up = CatchingUp(state, collector.resync.is_open)
         self.witnesses = Witnesses(state, self._on_loss, anti_entropy.look_again)
-        for side in (self.stream_source, streams, streams.catch_up):
-            state.topology_listeners.append(side.on_topology_changed)
         self.read_leases = read_leases = ReadLeases(state, self._reschedule)
         self.fast_path.messages |= read_leases.handlers
         self._reads = read_leases.reads
-        for listener in (self.catching_up, self.witnesses, read_leases):
-            state.topology_listeners.append(listener.on_topology_changed)
+        repair = (anti_entropy, hint_delivery, collector)
+        transfer = (self.stream_source, streams, streams.catch_up)
+        for part in (pending, *repair, *transfer, self.catching_up, self.witnesses, read_leases):
+            state.topology_listeners.append(part.on_topology_changed)
         remover = partial(Remover, state, pending, self._coordinate, self._may_write)
         self.eviction = Eviction(state, pending, remover, self._reschedule)
         self._steady, self._next_upkeep = False, 0.0
@@ -400,6 +403,9 @@ class Node:
                 self.eviction.due,
             )
         return min(self._background_due, self.pending.next_deadline(), self.state.answers.due)
+
+    def _is_streamed(self, partition: int) -> bool:
+        return self.streams.holds_back(partition)
 
     def _reschedule(self) -> None:
         self._background_due = None

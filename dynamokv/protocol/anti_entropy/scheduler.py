@@ -110,18 +110,28 @@ TREE_WAIT_SECONDS: Final = 0.2
 class AntiEntropyScheduler:
     """Schedules the exchanges of one node.
 
+    Args:
+        on_equal: called when this node has all that a peer holds of a partition. It returns whether
+            the partition need not be compared with others.
+        on_step: called after each step of an exchange, with whether it is stalled, and over.
+        is_held_back: whether a partition is not to be exchanged yet; see ``look_again``.
+
     Attributes:
         asked: sessions that await an answer, by message id.
         sessions: exchanges in progress, by peer and partition.
         rounds: the comparisons that no difference has asked for.
-        on_equal: called when this node has all that a peer holds of a partition. It returns whether
-            the partition need not be compared with others.
-        is_held_back: whether a partition is not to be exchanged yet; see ``look_again``.
-        on_step: called after each step of an exchange, with whether it is stalled, and over.
     """
 
-    def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        state: NodeState,
+        new_id: Callable[[], int],
+        on_equal: Callable[[NodeId, int], bool],
+        on_step: Callable[[NodeId, int, bool, bool], None],
+        is_held_back: Callable[[int], bool],
+    ) -> None:
         self.state = state
+        self.on_equal, self.on_step, self.is_held_back = on_equal, on_step, is_held_back
         self.responder = ExchangeResponder(state)
         self.asked: dict[int, ExchangeSession] = {}
         self.sessions: dict[tuple[NodeId, int], ExchangeSession] = {}
@@ -137,9 +147,6 @@ class AntiEntropyScheduler:
         self._step_at = 0.0
         self._start_at = 0.0
         self._roots = RootComparison(state, new_id, self._on_equal_root, self.look_again)
-        self.on_equal: Callable[[NodeId, int], bool] = lambda _peer, _partition: False
-        self.is_held_back: Callable[[int], bool] = lambda _partition: False
-        self.on_step: Callable[[NodeId, int, bool, bool], None] = lambda *_: None
 
     # --- what to compare --------------------------------------------------------------------------
 

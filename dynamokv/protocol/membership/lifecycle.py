@@ -155,6 +155,7 @@ class Lifecycle:
         votes: AcceptorState | None,
         new_id: Callable[[], int],
         reach: Reachability,
+        greet: Callable[[NodeId], list[Effect]],
     ) -> None:
         self.state = state
         self.reach = reach
@@ -168,7 +169,7 @@ class Lifecycle:
         self.manager = Manager(state, self.join_server, self.recovery, new_id)
         self.move = Move(state, self.changes)
         self.former = FormerMembers(state)
-        self.gossip = TopologyGossip(state)
+        self.gossip = TopologyGossip(state, greet)
         self.seed_check = SeedCheck(state, self.gossip.topology_for)
         self.identity = IdentityRows(state)
         self.own_rows = OwnRowRepair(

@@ -21,13 +21,13 @@ from dynamokv.wire.messages import KnownEpoch, TopologyReply, TopologyRequest
 class TopologyGossip:
     """The gossip of one node.
 
-    Attributes:
+    Args:
         greet: returns what a member that greets for the first time has to know besides.
     """
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: NodeState, greet: Callable[[NodeId], list[Effect]]) -> None:
         self.state = state
-        self.greet: Callable[[NodeId], list[Effect]] = lambda _: []
+        self._greet = greet
         self._next_at = 0.0
 
     def tick(self, now: float) -> list[Effect]:
@@ -67,5 +67,5 @@ class TopologyGossip:
         elif is_first and member in state.linked:
             effects = [Send(member, KnownEpoch(state.epoch))]
         if (is_first or message.greet) and state.is_member(peer):
-            effects += self.greet(member)
+            effects += self._greet(member)
         return effects

@@ -37,23 +37,26 @@ class _Page(NamedTuple):
 
 
 class CatchUp:
-    """The partitions of one node that catch up.
+    """The partitions of one node that catch up. It calls ``on_ended`` when some leave ``behind``.
 
     Attributes:
         sources: for each partition whose stream has ended, the owner that sent its last block.
         behind: the same for the joint partitions that have yet to catch up.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
-        on_ended: called when partitions have left ``behind``.
     """
 
     def __init__(
-        self, state: NodeState, new_id: Callable[[], int], copies: PartitionCopies
+        self,
+        state: NodeState,
+        new_id: Callable[[], int],
+        copies: PartitionCopies,
+        on_ended: Callable[[], None],
     ) -> None:
         self.state = state
         self.sources: dict[int, NodeId] = {}
         self.behind: dict[int, NodeId] = {}
         self.due = math.inf
-        self.on_ended: Callable[[], None] = lambda: None
+        self._on_ended = on_ended
         self._new_id = new_id
         self._copies = copies
         self._page: _Page | None = None
@@ -122,4 +125,4 @@ class CatchUp:
         for partition in request.partitions:
             if following <= request.start or partition.to_bytes(2) < following[:2]:
                 self.behind.pop(partition, None)
-        self.on_ended()
+        self._on_ended()

@@ -104,13 +104,16 @@ class _Table:
 class StreamReceiver:
     """The incoming streams of one node.
 
+    Args:
+        on_ended: called with a partition, and the source of its last block; ``None`` if its stream
+            was given up.
+        on_caught_up: called when partitions have left ``catch_up.behind``.
+        may_write: whether the store's mark of a clean shutdown is gone, with the trees it kept.
+
     Attributes:
         by_partition: the streams that have not ended, in key order.
         catch_up: what follows a stream that has ended.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
-        on_ended: called with a partition, and the source of its last block; ``None`` if its stream
-            was given up.
-        may_write: whether the store's mark of a clean shutdown is gone, with the trees it kept.
     """
 
     def __init__(
@@ -118,13 +121,15 @@ class StreamReceiver:
         state: NodeState,
         new_id: Callable[[], int],
         copies: PartitionCopies,
+        on_ended: Callable[[int, NodeId | None], None],
+        on_caught_up: Callable[[], None],
+        may_write: Callable[[], bool],
     ) -> None:
         self.state = state
         self.by_partition: dict[int, Stream] = {}
-        self.catch_up = CatchUp(state, new_id, copies)
+        self.catch_up = CatchUp(state, new_id, copies, on_caught_up)
         self.due = math.inf
-        self.on_ended: Callable[[int, NodeId | None], None] = lambda *_: None
-        self.may_write: Callable[[], bool] = lambda: True
+        self._on_ended, self._may_write = on_ended, may_write
         self._new_id = new_id
         self._copies = copies
         self._offers = Offers(state, new_id)
@@ -168,7 +173,7 @@ class StreamReceiver:
 
     def _end(self, stream: Stream, source: NodeId | None) -> None:
         self._forget(self.by_partition.pop(stream.partition))
-        self.on_ended(stream.partition, source)
+        self._on_ended(stream.partition, source)
 
     def _forget(self, stream: Stream) -> None:
         """Drop the blocks of a stream that no table has yet, and the request for the next one."""
@@ -221,7 +226,7 @@ class StreamReceiver:
         """Ask for a block of the first stream that can go on. Those before it that no owner offers
         are left to the exchange."""
         state, effects = self.state, list[Effect]()
-        for stream in list(self.by_partition.values()) if self.may_write() else ():
+        for stream in list(self.by_partition.values()) if self._may_write() else ():
             partition = stream.partition
             owners = [owner for owner in state.owners[partition] if owner in state.up]
             if stream.start == stream.end or not owners:
