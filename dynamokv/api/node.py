@@ -174,7 +174,7 @@ class AsyncNode(RealMember, AsyncMemberRole, AsyncClosing):
         await self._session.close()
 
     def _told(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
-        return self._running().told(part)
+        return self._running().last_report(part)
 
     async def _refresh(self) -> None:
         await refresh(self)

@@ -184,7 +184,7 @@ class Exchange:
     def on_repaired(self) -> Next:
         """The fetched and the pushed records are durable."""
         assert isinstance(self.next, Repair)
-        self.next = self._go_on()
+        self.next = self._next_step()
         return self.next
 
     def _descend(self, branches: list[int]) -> Next:
@@ -233,9 +233,9 @@ class Exchange:
         push = [page[index].key for index in answer.missing if is_before(page[index].key, end)]
         self._page = [] if end == question.end else [row for row in page if row.key >= end]
         self._start = end
-        return Repair(answer.keys, push) if answer.keys or push else self._go_on()
+        return Repair(answer.keys, push) if answer.keys or push else self._next_step()
 
-    def _go_on(self) -> Next:
+    def _next_step(self) -> Next:
         if self._start != self._end:
             return self._compare_page()
         return Read(self._end) if self._end != EDGE else Done()

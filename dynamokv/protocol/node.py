@@ -121,11 +121,11 @@ class Node:
             new_id,
             life.copies,
             on_ended=anti_entropy.on_stream_ended,
-            on_caught_up=anti_entropy.look_again,
+            on_caught_up=anti_entropy.wake,
             may_write=lambda: life.identified,
         )
         self.catching_up = CatchingUp(state, collector.resync.is_open)
-        self.witnesses = Witnesses(state, self._on_loss, anti_entropy.look_again)
+        self.witnesses = Witnesses(state, self._on_loss, anti_entropy.wake)
         self.read_leases = read_leases = ReadLeases(state, self._reschedule)
         self.fast_path.messages |= read_leases.handlers
         self._reads = read_leases.reads
@@ -200,7 +200,7 @@ class Node:
             m.Replicate: serve(serve_replicate),
             m.Fetch: serve(serve_fetch),
             m.Hint: serve(serve_hint),
-            m.CopyReport: serve(lambda _, *told: life.changes.on_report(*told)),
+            m.CopyReport: serve(lambda _, *received: life.changes.on_report(*received)),
             m.SlowDown: partial(on_slow_down, state),
             m.ChangeRequest: lambda peer, message: life.join_server.on_change_request(
                 Origin(peer, message.id), message
@@ -237,7 +237,7 @@ class Node:
             m.Identified: life.on_identified,
             **dict.fromkeys(
                 (rounds.Round, rounds.BusyRound),
-                serve(lambda _, *told: collector.serve_round(*told)),
+                serve(lambda _, *received: collector.serve_round(*received)),
             ),
             rounds.Agreed: collector.on_agreed,
             rounds.Horizons: collector.gossip.on_horizons,
@@ -249,12 +249,14 @@ class Node:
             **dict.fromkeys(PROBES, self.reach.on_message),
             **dict.fromkeys(
                 get_args(VoteRequest),
-                self.gate.vote(lambda _, *told: life.ballots.on_request(*told)),
+                self.gate.vote(lambda _, *received: life.ballots.on_request(*received)),
             ),
             **dict.fromkeys(get_args(VoteAnswer), life.on_vote_answer),
             **dict.fromkeys(get_args(Question), serve(self.anti_entropy.on_question)),
             **dict.fromkeys(get_args(Answer), self.anti_entropy.on_reply),
-            CompareRoots: serve(lambda _, *told: self.anti_entropy.responder.on_roots(*told)),
+            CompareRoots: serve(
+                lambda _, *received: self.anti_entropy.responder.on_roots(*received)
+            ),
             SameRoots: self._on_reply,
             blocks.AskStreams: serve(self.stream_source.offer),
             blocks.FetchBlock: serve(self.stream_source.on_fetch),

@@ -134,7 +134,7 @@ class ClientRuntime(DirectRuntime):
         # Also after the call has ended: only its answer shows that the owner is no longer silent.
         seconds = attempt.request.budget_ms / 1000 + limits.ANSWER_LOST_SECONDS
         on_frame, on_lost = partial(self._on_late, attempt, line), partial(self._on_lost, attempt)
-        Watch(self.transport, line, seconds, on_frame, on_lost).look(unfinished.frame)
+        Watch(self.transport, line, seconds, on_frame, on_lost).read(unfinished.frame)
         if attempt.owners[0] not in self.state.up:
             on_lost()  # its link broke before the core knew of the attempt
         self.flush()

@@ -118,7 +118,7 @@ class Runtime:
         if self.has_lost_place:
             callback()
 
-    def told(self, part: str) -> dict[str, Any] | None:
+    def last_report(self, part: str) -> dict[str, Any] | None:
         """The shared member's last status or metrics reply; None without a shared member."""
         return None
 
@@ -170,7 +170,7 @@ class Runtime:
         self.executor.perform(handover.begin())
         self.flush()
         for _ in range(HANDOVER_POLLS):
-            if handover.look() or self.loop.time() > deadline:
+            if handover.poll_done() or self.loop.time() > deadline:
                 return
             await asyncio.sleep(HANDOVER_POLL_SECONDS)
 

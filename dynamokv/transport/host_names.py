@@ -79,7 +79,7 @@ class HostNames:
             self._waiting[host] = {}
             self._queue.append(host)
         self._waiting[host][then] = None
-        self._go_on()
+        self._start_queued()
 
     async def find(self, host: str) -> tuple[str, ...]:
         """The addresses of a host, looked up if necessary; empty if it has none."""
@@ -90,7 +90,7 @@ class HostNames:
         await asked.wait()
         return self.known.get(host, ())
 
-    def _go_on(self) -> None:
+    def _start_queued(self) -> None:
         while self._queue and self._under_way < limits.LOOKUPS_MAX:
             host = self._queue.popleft()
             self._under_way += 1
@@ -126,4 +126,4 @@ class HostNames:
             del self.known[next(iter(self.known))]
         for then in self._waiting.pop(host):
             then()
-        self._go_on()
+        self._start_queued()

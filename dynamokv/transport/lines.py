@@ -217,9 +217,9 @@ class Watch:
         self._timer = self._loop.call_later(seconds, self._give_up)
         self._watches.add(self)
         for descriptor in self._descriptors:
-            self._loop.add_reader(descriptor, self.look)
+            self._loop.add_reader(descriptor, self.read)
 
-    def look(self, frame: bytes | None = None) -> None:
+    def read(self, frame: bytes | None = None) -> None:
         """Handle this frame, and all that have arrived."""
         line = self._line
         try:

@@ -119,7 +119,7 @@ class Watched:
         self.waits = waits = nonblocking.readable(self.socket)
         return waits
 
-    def look_again(self) -> None:
+    def check_after_send(self) -> None:
         """Check for messages after a send, because a send may consume the signal of an arrival."""
         if self.readable():
             self.loop.call_soon(self.drain)

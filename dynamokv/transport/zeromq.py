@@ -265,7 +265,7 @@ class ZeroMQTransport:
             return False
         if self._router is None:
             # Only a client gets its answers on its links. A member gets them on its ROUTER.
-            connection.look_again()
+            connection.check_after_send()
         return True
 
     def _send_by_route(self, router: Router, peer: bytes, frame: bytes) -> bool:
@@ -277,7 +277,7 @@ class ZeroMQTransport:
                 raise
             self._routes.pop(peer, None)
             return False
-        router.look_again()
+        router.check_after_send()
         return True
 
     def has_frames(self) -> bool:

@@ -94,8 +94,8 @@ def _fetch(message: Any) -> Written:
     if len(keys) != 1 or len(digests) != 1 or id <= U32_MAX or digests[0] <= U32_MAX:
         return None
     key = keys[0]
-    told = _epoch_and_budget(epoch, budget_ms)
-    fields = (_long(id), told, _before(len(key)), key, _long(digests[0]))
+    head = _epoch_and_budget(epoch, budget_ms)
+    fields = (_long(id), head, _before(len(key)), key, _long(digests[0]))
     return (b"\x86\x03\x1b%b%b\x81%b%b\x81\x1b%b" % fields,)
 
 
@@ -104,8 +104,8 @@ def _replicate(message: Any) -> Written:
     if len(keys) != 1 or id <= U32_MAX:
         return None
     key, record = keys[0], records[0]
-    told = _epoch_and_budget(epoch, budget_ms)
-    fields = (_long(id), told, _before(len(key)), key, _before(len(record)))
+    head = _epoch_and_budget(epoch, budget_ms)
+    fields = (_long(id), head, _before(len(key)), key, _before(len(record)))
     # The record stays a separate part, because copying a large one costs more than all the rest.
     return b"\x86\x01\x1b%b%b\x81%b%b\x81%b" % fields, record
 
@@ -115,17 +115,17 @@ def _propose(message: Any) -> Written:
     if len(keys) != 1 or len(records) != 1:
         return None
     key, record = keys[0], records[0]
-    told = _epoch_and_budget(epoch, budget_ms)
+    head = _epoch_and_budget(epoch, budget_ms)
     fields = (_before(len(term)), term, _before(len(key)), key, _before(len(record)))
-    return b"\x87\x18\x41%b%b%b%b\x81%b%b\x81%b" % (_time(id), told, *fields), record
+    return b"\x87\x18\x41%b%b%b%b\x81%b%b\x81%b" % (_time(id), head, *fields), record
 
 
 def _atomic_request(message: Any) -> Written:
     id, epoch, budget_ms, names, action, content, expected, ttl_ms, keeps, token, again = message
     if len(names) != 1:
         return None
-    name, told = names[0], _epoch_and_budget(epoch, budget_ms)
-    first = (_time(id), told, _before(len(name)), name, _number(action), _before(len(content)))
+    name, head = names[0], _epoch_and_budget(epoch, budget_ms)
+    first = (_time(id), head, _before(len(name)), name, _number(action), _before(len(content)))
     rest = (_time(expected), _number(ttl_ms), _FLAGS[keeps], _before(len(token)), token)
     return b"\x8c\x18\x3c%b%b\x81%b%b%b%b" % first, content, *rest, _FLAGS[again]
 

@@ -18,7 +18,7 @@ from tests.nemesis.history import Call, Outcome, Recorder, Repeats
 from tests.nemesis.verdict import Verdict
 from tests.nemesis.workloads import WORKLOADS
 from tests.nemesis.workloads.locks import TTL_SECONDS
-from tests.nemesis.workloads.watches import QUIET_LOOKS
+from tests.nemesis.workloads.watches import QUIET_POLLS
 from tests.simulation import linearizability
 
 REFUSED, UNKNOWN = Outcome.REFUSED, Outcome.UNKNOWN
@@ -224,7 +224,7 @@ def quiet(moment, count, result=None, action="watch"):
 
 
 B = put(2, 3, "b")
-ALMOST = QUIET_LOOKS - 1
+ALMOST = QUIET_POLLS - 1
 WATCHES = {
     "skips a state": ([state(-1), A, B, state(4, "b")], None),
     "late state": ([state(-1), A, B, state(4, "a"), state(5, "b")], None),
@@ -252,7 +252,7 @@ WATCHES = {
     ),
     "missing without a delete": ([A, state(2, "a"), state(3)], "went back"),
     "back to an old delete": ([delete(0, 1), B, state(4, "b"), state(5)], "went back"),
-    "silent after a put": ([A, state(1, "a"), B, *quiet(4, QUIET_LOOKS)], "says nothing"),
+    "silent after a put": ([A, state(1, "a"), B, *quiet(4, QUIET_POLLS)], "says nothing"),
     "silent after a delete": ([A, state(1, "a"), delete(2, 3), *quiet(4, 20)], "says nothing"),
     "old first state": ([A, B, state(4, "a")], "old state"),
     "no first state": (quiet(0, 1), "present state"),

@@ -226,11 +226,11 @@ def _states_of(member: MemberProcess, seen_by: tuple[MemberProcess, ...]) -> lis
     return [other.call("ring")["states"][member.node_id] for other in seen_by]
 
 
-def _soon(story: Story, look: Callable[[], Any], wanted: Any, statement: str) -> float:
+def _soon(story: Story, fetch: Callable[[], Any], wanted: Any, statement: str) -> float:
     """Poll until the result is as wanted, for up to ``SOON_SECONDS``. Returns the seconds that it
     took."""
     began = time.perf_counter()
-    while (found := look()) != wanted and time.perf_counter() - began < SOON_SECONDS:
+    while (found := fetch()) != wanted and time.perf_counter() - began < SOON_SECONDS:
         time.sleep(0.002)
     story.check(found == wanted, statement, found)
     return time.perf_counter() - began

@@ -57,12 +57,12 @@ class Worker:
     ) -> Result:
         """Write a value."""
         seen = bytes.fromhex(context) or None
-        return _told(self._store(bucket).put(key, value, consistency=level, context=seen))
+        return _result_of(self._store(bucket).put(key, value, consistency=level, context=seen))
 
     def read(self, key: str, level: Level, bucket: str = "") -> Result:
         """The value, its siblings and the context."""
         entry = self._store(bucket).read(key, consistency=level)
-        return {**_told(entry.receipt), "value": entry.value, "values": entry.values}
+        return {**_result_of(entry.receipt), "value": entry.value, "values": entry.values}
 
     def read_many(self, keys: list[str], level: Level) -> Result:
         """Many keys at once."""
@@ -72,7 +72,7 @@ class Worker:
 
     def append(self, key: str, item: str, level: Level, bucket: str) -> Result:
         """Append an item to a list by ``update``, which also merges its siblings."""
-        return _told(
+        return _result_of(
             self._store(bucket).update(key, lambda items: [*items, item], consistency=level)
         )
 
@@ -100,7 +100,7 @@ class Worker:
         return self.node.bucket(bucket, resolver="union") if bucket else self.node
 
 
-def _told(receipt: Receipt) -> Result:
+def _result_of(receipt: Receipt) -> Result:
     return {
         "context": receipt.context.hex(),
         "needed": receipt.needed,

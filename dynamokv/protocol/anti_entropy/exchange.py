@@ -184,7 +184,7 @@ class ExchangeSession:
             return self._repair(now)
         if type(waits) is Settle:
             self._exchange.on_settled()
-        return self._go_on(now)
+        return self._prepare_next(now)
 
     def give_up(self) -> list[Effect]:
         """End the session without a result."""
@@ -217,7 +217,7 @@ class ExchangeSession:
                 except ValueError:
                     self._state.counters["poison_answers"] += 1
                     return self.give_up()
-                return self._go_on(now)
+                return self._prepare_next(now)
         return self.give_up()
 
     def on_stored(self, *, stored: bool, now: float) -> list[Effect]:
@@ -283,7 +283,7 @@ class ExchangeSession:
 
     # --- what comes next --------------------------------------------------------------------------
 
-    def _go_on(self, now: float) -> list[Effect]:
+    def _prepare_next(self, now: float) -> list[Effect]:
         """Prepare what the exchange needs next. Reads, repairs and pauses get a step of their
         own."""
         match self._exchange.next:
@@ -308,7 +308,7 @@ class ExchangeSession:
             return self.give_up()
         self._state.load.background_rate.spend(now, len(rows) * COMPARED_ROW_BYTES)
         self._exchange.on_rows(rows, following)
-        return self._go_on(now)
+        return self._prepare_next(now)
 
     def _repair(self, now: float) -> list[Effect]:
         """Fetch the next keys; when none are left, push the next ones; when both lists are empty,
@@ -325,7 +325,7 @@ class ExchangeSession:
             background_rate.spend(now, message_bytes(message), len(message.keys))
             return self._send(message, now)
         self._exchange.on_repaired()
-        return self._go_on(now)
+        return self._prepare_next(now)
 
     def _to_push(self) -> tuple[list[bytes], list[bytes]]:
         """The next keys to push, without those that the peer already holds, and their records. Only

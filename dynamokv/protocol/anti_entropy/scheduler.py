@@ -114,7 +114,7 @@ class AntiEntropyScheduler:
         on_equal: called when this node has all that a peer holds of a partition. It returns whether
             the partition need not be compared with others.
         on_step: called after each step of an exchange, with whether it is stalled, and over.
-        is_held_back: whether a partition is not to be exchanged yet; see ``look_again``.
+        is_held_back: whether a partition is not to be exchanged yet; see ``wake``.
 
     Attributes:
         asked: sessions that await an answer, by message id.
@@ -146,7 +146,7 @@ class AntiEntropyScheduler:
         self._new_rounds = False
         self._step_at = 0.0
         self._start_at = 0.0
-        self._roots = RootComparison(state, new_id, self._on_equal_root, self.look_again)
+        self._roots = RootComparison(state, new_id, self._on_equal_root, self.wake)
 
     # --- what to compare --------------------------------------------------------------------------
 
@@ -170,7 +170,7 @@ class AntiEntropyScheduler:
         if source is not None:
             self._equal(source, partition)
 
-    def look_again(self) -> None:
+    def wake(self) -> None:
         """A scheduled comparison that had to wait may be able to start now."""
         self._startable = True
 

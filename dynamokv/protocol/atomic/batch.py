@@ -86,11 +86,11 @@ class AtomicBatchOp(AtomicSteps):
             return self._repeat("the keys have other owners now")
         self.owners = owners
         try:
-            return self._look(state, dict.fromkeys(self.keys))
+            return self._read_own(state, dict.fromkeys(self.keys))
         except StorageError:
             return self._repeat(UNREADABLE)
 
-    def _look(self, state: NodeState, keys: Iterable[bytes]) -> list[Effect]:
+    def _read_own(self, state: NodeState, keys: Iterable[bytes]) -> list[Effect]:
         """Read what this node holds, and take the first step."""
         assert state.topology is not None
         newest = state.reader.newest

@@ -45,7 +45,7 @@ class AtomicReadsOp(AtomicBatchOp):
 
     request: Any
 
-    def _look(self, state: NodeState, keys: Iterable[bytes]) -> list[Effect]:
+    def _read_own(self, state: NodeState, keys: Iterable[bytes]) -> list[Effect]:
         """Read what this node holds, and ask the other owners about what may be decided."""
         assert state.topology is not None
         versions, visible = state.topology.versions, state.reader.visible

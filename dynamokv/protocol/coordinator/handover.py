@@ -20,7 +20,7 @@ Handler: TypeAlias = Callable[[bytes, Any], list[Effect]]
 
 HANDED_OVER: Final = having(Trait.HANDED_OVER)
 
-QUIET_LOOKS: Final = 10
+QUIET_POLLS: Final = 10
 """Clients have moved on if none has called during this many polls. Polls count, and not seconds,
 because a loop that stalls hears nothing meanwhile."""
 
@@ -47,29 +47,29 @@ class Handover:
         self._refuse = refuse
         self._return_leases = return_leases
         self._handlers = handlers
-        self._looks_due = 0
+        self._polls_left = 0
 
     def begin(self) -> list[Effect]:
         """Refuse new requests, and say so. A lone member has no other to hand over to."""
         returned = self._return_leases()
         if not self._state.member_ids_up() - {self._state.node_id}:
             return returned
-        self._looks_due = QUIET_LOOKS
+        self._polls_left = QUIET_POLLS
         for handlers in self._handlers:
             handlers.update(dict.fromkeys(HANDED_OVER, self._decline))
         notice = m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING)
         return returned + [Send(peer, notice) for peer in self._state.load.queue_delay.senders]
 
-    def look(self) -> bool:
+    def poll_done(self) -> bool:
         """Whether no client asks any more, and each has its answer. Call it again and again, with a
         pause in which messages can arrive."""
-        if self._looks_due:
-            self._looks_due -= 1
+        if self._polls_left:
+            self._polls_left -= 1
             return False
         held = [it.operation for it in self._state.answers.held.values()]
         operations = [*self._pending.operations.values(), *held]
         return all(o.origin.peer == e.LOCAL or getattr(o, "replied", False) for o in operations)
 
     def _decline(self, peer: bytes, request: Any) -> list[Effect]:
-        self._looks_due = QUIET_LOOKS
+        self._polls_left = QUIET_POLLS
         return self._refuse(peer, request)

@@ -69,9 +69,9 @@ def make(
         return PutError.CONTEXT
     own = own_dot(token)
     key_state = records.decode(held) if held else EMPTY
-    told = join_contexts(seen, {own.actor: own.time}) if own else seen
-    _check_amnesia(state, key, told, key_state.context)
-    version = _version(state, request, value, key_state.context, told)
+    claimed = join_contexts(seen, {own.actor: own.time}) if own else seen
+    _check_amnesia(state, key, claimed, key_state.context)
+    version = _version(state, request, value, key_state.context, claimed)
     record = records.encode(update(key_state, seen, version, own))
     if _has_too_many_siblings(state, key_state, record):
         state.counters["sibling_cap_refused"] += 1
@@ -138,8 +138,8 @@ def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -
     # the version.
     seen = join_contexts(records.context_of(made.record), shown)
     after = records.encode(update(records.decode(held), seen, version))
-    told = token_of(records.encode(KeyState((), seen)), bytes(SEAL_BYTES))
-    return NewVersion(after, token_after(told, version.dot, key, _context_key(state)))
+    token = token_of(records.encode(KeyState((), seen)), bytes(SEAL_BYTES))
+    return NewVersion(after, token_after(token, version.dot, key, _context_key(state)))
 
 
 def _replace_all(state: NodeState, key: bytes, version: Version, context: Context) -> NewVersion:
@@ -160,9 +160,9 @@ def _expires_ms(request: PutRequest, wall_ms: int) -> int:
     return wall_ms + request.ttl_ms if request.ttl_ms else request.expires_ms
 
 
-def _check_amnesia(state: NodeState, key: bytes, told: Context, known: Context) -> None:
+def _check_amnesia(state: NodeState, key: bytes, claimed: Context, known: Context) -> None:
     """Take a new actor id if other replicas know writes of this one that the local store lacks."""
-    if state.horizons.forgets(key, told.get(state.actor, 0), known.get(state.actor, 0)):
+    if state.horizons.forgets(key, claimed.get(state.actor, 0), known.get(state.actor, 0)):
         state.take_new_actor()
 
 

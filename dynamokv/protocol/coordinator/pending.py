@@ -167,7 +167,7 @@ class PendingRequests(Generic[State]):
         if not operation.origin.peer:
             self.by_ticket[operation.origin.id] = id
         heapq.heappush(self._timers, (min(operation.turn, operation.deadline), id))
-        return self._went_on(id, operation, effects, now)
+        return self._account(id, operation, effects, now)
 
     def enter(self, operation: FastOperation, size: int, *, reads: bool) -> None:
         """Register a fast operation that has passed admission control."""
@@ -189,7 +189,7 @@ class PendingRequests(Generic[State]):
             return []
         if type(message) in HEAVY_ANSWERS:
             load.admission.grow(id, message_bytes(message))
-        return self._went_on(id, operation, operation.on_reply(self.state, peer, message), now)
+        return self._account(id, operation, operation.on_reply(self.state, peer, message), now)
 
     def fail(self, id: int, peer: bytes, reason: str, *, untouched: bool) -> list[Effect]:
         """Tell a request that this peer will not answer."""
@@ -201,7 +201,7 @@ class PendingRequests(Generic[State]):
         if operation is None:
             return []
         effects = operation.on_failure(self.state, peer, reason, untouched=untouched)
-        return self._went_on(id, operation, effects, now)
+        return self._account(id, operation, effects, now)
 
     def refresh(self, id: int, peer: bytes, epoch: int) -> list[Effect]:
         """A peer refused a request, because it knows later owners, of this epoch. Restart the
@@ -228,7 +228,7 @@ class PendingRequests(Generic[State]):
             operation = self._full_operation(id)
             if operation is not None and operation.epoch != state.epoch:
                 now = state.clock.monotonic()
-                effects += self._went_on(id, operation, operation.start(state), now)
+                effects += self._account(id, operation, operation.start(state), now)
                 if isinstance(operation, ForwardOp) and operation.waits_for_link:
                     heapq.heappush(self._timers, (operation.turn, id))
         return effects
@@ -239,7 +239,7 @@ class PendingRequests(Generic[State]):
         for operation in self._all():
             if not isinstance(operation, ForwardOp):
                 id, now = operation.id, state.clock.monotonic()
-                effects += self._went_on(id, operation, operation.start(state), now)
+                effects += self._account(id, operation, operation.start(state), now)
         return effects
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
@@ -313,7 +313,7 @@ class PendingRequests(Generic[State]):
             operation = self._full_operation(id)
             if operation is None:
                 continue
-            effects += self._went_on(id, operation, operation.on_timer(self.state, now), now)
+            effects += self._account(id, operation, operation.on_timer(self.state, now), now)
             if not operation.done and operation.id == id:
                 again = min(operation.turn, operation.deadline)
                 heapq.heappush(timers, (again if again > now else operation.deadline, operation.id))
@@ -326,7 +326,7 @@ class PendingRequests(Generic[State]):
             heapq.heappop(timers)
         return timers[0][0] if timers else inf
 
-    def _went_on(
+    def _account(
         self, id: int, operation: Operation[State], effects: list[Effect], now: float
     ) -> list[Effect]:
         """Account for one step of a request: take credit for what it sent, and free its slot once

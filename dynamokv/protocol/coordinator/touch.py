@@ -46,25 +46,25 @@ class TouchOp:
         self.id, self.turn, self.epoch = id, self._part.turn, 0
 
     def start(self, state: NodeState) -> list[Effect]:
-        return self._went_on(state, self._part.start(state))
+        return self._advance(state, self._part.start(state))
 
     def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
-        return self._went_on(state, self._part.on_reply(state, peer, message))
+        return self._advance(state, self._part.on_reply(state, peer, message))
 
     def on_failure(
         self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
     ) -> list[Effect]:
         effects = self._part.on_failure(state, peer, reason, untouched=untouched)
-        return self._went_on(state, effects)
+        return self._advance(state, effects)
 
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
-        return self._went_on(state, self._part.on_timer(state, now))
+        return self._advance(state, self._part.on_timer(state, now))
 
     def waits_for(self, peer: bytes) -> bool:
         """Whether an answer of this peer is awaited."""
         return self._part.waits_for(peer)
 
-    def _went_on(self, state: NodeState, effects: list[Effect]) -> list[Effect]:
+    def _advance(self, state: NodeState, effects: list[Effect]) -> list[Effect]:
         """After the read follows the write, and after the write the answer."""
         passed: list[Effect] = []
         for effect in effects:
@@ -98,7 +98,7 @@ class TouchOp:
         # would fire forever.
         put.deadline = put.turn = self.deadline
         self._part = put
-        return self._went_on(state, put.start(state))
+        return self._advance(state, put.start(state))
 
     def _answer(self, epoch: int, needed: int, replicas: list[bytes]) -> list[Effect]:
         shown = [self._touched and records.without_values(self._touched)]

@@ -146,9 +146,9 @@ class Manager:
             return []
         effects: list[Effect] = []
         for origin, request in list(self._waiting.items()):
-            effects += self._go_on(origin, request)
+            effects += self._pursue(origin, request)
         for request in list(self._background.values()):
-            effects += self._go_on_in_background(request)
+            effects += self._pursue_in_background(request)
         is_busy = self._waiting or self._background
         self.due = now + limits.UPKEEP_SECONDS if is_busy else math.inf
         return effects
@@ -163,7 +163,7 @@ class Manager:
         self.state.calls[request.id] = self._on_answer
         return request
 
-    def _go_on(self, origin: Origin, request: ChangeRequest) -> list[Effect]:
+    def _pursue(self, origin: Origin, request: ChangeRequest) -> list[Effect]:
         member = self._member(request)
         if member is None:
             self._end(origin)
@@ -173,7 +173,7 @@ class Manager:
             return _not_here(origin)
         return [] if _is_granted(request, member) else self._ask_leader(request)
 
-    def _go_on_in_background(self, request: ChangeRequest) -> list[Effect]:
+    def _pursue_in_background(self, request: ChangeRequest) -> list[Effect]:
         state, member = self.state, self._member(request)
         is_back = request.state == MemberState.LOST and request.node_id in state.up
         is_over = member is None or _is_granted(request, member) or is_back

@@ -145,7 +145,7 @@ class PartitionCopies:
         done = {
             partition: copy.mark
             for partition, copy in self.moving.items()
-            if copy.done or self._look(partition, copy, now)
+            if copy.done or self._check_done(partition, copy, now)
         }
         waits = limits.TREE_STEP_SECONDS if self.leftovers.partitions else limits.UPKEEP_SECONDS
         self.due = now + waits if self.leftovers.partitions or self.moving else math.inf
@@ -206,7 +206,7 @@ class PartitionCopies:
             return [Requeue(Received(leader, message))]
         return [Send(leader, message)]
 
-    def _look(self, partition: int, copy: PartitionCopy, now: float) -> bool:
+    def _check_done(self, partition: int, copy: PartitionCopy, now: float) -> bool:
         """Whether the copy is done now."""
         state, topology = self.state, self.state.topology
         assert topology is not None

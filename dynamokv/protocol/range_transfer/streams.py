@@ -198,9 +198,9 @@ class StreamReceiver:
         self.state.load.background_rate.is_streaming = bool(
             self.by_partition or self.catch_up.behind
         )
-        return self._go_on(now) if now >= self.due else []
+        return self._fetch_and_build(now) if now >= self.due else []
 
-    def _go_on(self, now: float) -> list[Effect]:
+    def _fetch_and_build(self, now: float) -> list[Effect]:
         """Fetch the next block, and build or install the next table."""
         effects: list[Effect] = []
         if self._request is not None and now >= self._request.until:
@@ -278,7 +278,7 @@ class StreamReceiver:
             stream.start = block.following
         else:
             self._failed(stream, now)
-        return self._go_on(now)
+        return self._fetch_and_build(now)
 
     def _take_request(self) -> _Request:
         request, self._request = self._request, None
@@ -307,9 +307,9 @@ class StreamReceiver:
         table, now = self._table, self.state.clock.monotonic()
         assert table is not None
         if event.error:
-            return self._give_up(table, event.error, now) + self._go_on(now)
+            return self._give_up(table, event.error, now) + self._fetch_and_build(now)
         table.summaries, table.due = event.summaries, now
-        return self._go_on(now)
+        return self._fetch_and_build(now)
 
     def _install(self, table: _Table, now: float) -> list[Effect]:
         state, summaries = self.state, table.summaries
@@ -333,7 +333,7 @@ class StreamReceiver:
             effects += [e.DiscardTable(), *self._give_up(table, event.error, now)]
         else:
             table.due = now + RETRY_SECONDS
-        return effects + self._go_on(now)
+        return effects + self._fetch_and_build(now)
 
     def _take_in(self, table: _Table, staged: Iterable[bytes], now: float) -> list[Effect]:
         """Account for the rows of an installed table, whether or not their streams still run."""

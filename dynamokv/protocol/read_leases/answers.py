@@ -231,7 +231,7 @@ class HeldAnswers:
                     effects += self._without(holder, held, now)
         self.due = inf
         for held in [*self.held.values()]:
-            effects += self._go_on(held, now)
+            effects += self._remind_or_fail(held, now)
         return effects
 
     def _outwaited(self, holder: NodeId, lease: Lease, now: float) -> None:
@@ -242,7 +242,7 @@ class HeldAnswers:
         if self._grants.leases.get(holder) is lease:
             self._grants.end(holder)
 
-    def _go_on(self, held: _Held, now: float) -> list[Effect]:
+    def _remind_or_fail(self, held: _Held, now: float) -> list[Effect]:
         operation, late = held.operation, held.since + self._late
         if now >= operation.deadline:
             return self._fail(held, now)

@@ -187,16 +187,16 @@ class Horizons:
             return shown
         return horizon_rules.admit(shown, records.context_of(held) if held else {}, horizon)
 
-    def forgets(self, key: bytes, told: int, known: int) -> bool:
+    def forgets(self, key: bytes, claimed: int, known: int) -> bool:
         """Whether a peer's knowledge proves that this node lost some of its own writes to a key.
 
-        ``told`` is the time up to which the peer knows them, and ``known`` the time up to which
+        ``claimed`` is the time up to which the peer knows them, and ``known`` the time up to which
         this node does. Writes below the horizon prove nothing, because their row may have been
         collected.
         """
-        if told <= known:
+        if claimed <= known:
             return False
-        return told >= self.adopted.get(row_keys.partition_of(key), 0)
+        return claimed >= self.adopted.get(row_keys.partition_of(key), 0)
 
     # --- raising horizons -------------------------------------------------------------------------
 

@@ -100,7 +100,7 @@ class RoundDriver:
         effects = self._drop(set(asked) - set(message.partitions))
         if not self.left:
             return effects + self.give_up()
-        return effects if self._asked else effects + self._go_on(peer)
+        return effects if self._asked else effects + self._finish_step(peer)
 
     def on_fenced(self, message: Round | BusyRound, fenced: list[int]) -> list[Effect]:
         """This node has set its fences, and applied all earlier writes. Ask the other owners to
@@ -145,7 +145,7 @@ class RoundDriver:
         self.dropped |= dropped
         return effects
 
-    def _go_on(self, last: bytes) -> list[Effect]:
+    def _finish_step(self, last: bytes) -> list[Effect]:
         match self.step:
             case RoundStep.SETTLE if last != self.state.node_id:
                 return self._settle()

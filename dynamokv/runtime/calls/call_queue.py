@@ -68,8 +68,8 @@ class CallQueue:
         calls: tickets of all unanswered calls, the queued ones among them.
         begin: starts a call.
         refuse: answers a call that will not be started.
-        soon: schedules ``go_on`` for when the present event is handled.
-        within: schedules ``go_on`` within this many seconds.
+        soon: schedules ``admit`` for when the present event is handled.
+        within: schedules ``admit`` within this many seconds.
 
     Attributes:
         room: calls that may be in flight before the next one has to enter the queue. It is 0 while
@@ -150,7 +150,7 @@ class CallQueue:
             self._scheduled = True
             self._soon()
 
-    def go_on(self) -> None:
+    def admit(self) -> None:
         """Refuse the calls whose time is over, and start as many others as the limits allow."""
         self._scheduled = False
         now, deadlines = self._state.clock.monotonic(), self._deadlines

@@ -196,7 +196,7 @@ class Calls:
             self._executor.flush()
 
     def _run_queue(self) -> None:
-        self.queue.go_on()
+        self.queue.admit()
         self._flush_soon()
 
     def _refuse(self, ticket: int, message: Message) -> None:

@@ -341,7 +341,7 @@ class WorkerRuntime(DirectWorker):
             for request in self.limits.values():
                 self._send_limit(request)
 
-    def told(self, part: str) -> dict[str, Any] | None:
+    def last_report(self, part: str) -> dict[str, Any] | None:
         """The last answer. The next call gets a newer one."""
         if self._asking is None or self._asking.done():
             self._asking = self.loop.create_task(self.refresh())

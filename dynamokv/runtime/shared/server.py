@@ -111,7 +111,7 @@ class Workers(Watched):
     def bind_again(self) -> None:
         """Create the socket's file again. Connected workers stay connected."""
         _bind(self.socket, self._path)
-        self.look_again()
+        self.check_after_send()
 
     def take(self) -> None:
         route, *received = nonblocking.receive(self.socket)
@@ -197,7 +197,7 @@ class Workers(Watched):
                 # The worker is gone.
                 self._routes.discard(route)
         if outbox:
-            self.look_again()
+            self.check_after_send()
 
     def _send_frame(self, route: bytes, frame: bytes) -> None:
         nonblocking.send(self.socket, route, more=True)

@@ -313,10 +313,10 @@ class Opening:
         So the tail stays until there is some (``WriteStall.make_room``)."""
         active = Memtable(logs.rows)
         *active.logs, last = logs.logs
-        self._store.manifest.go_on_in(
+        self._store.manifest.resume(
             manifest.number, manifest.salt, manifest.size_bytes, manifest.sequence
         )
-        self._wal.go_on(last, logs.last_salt, torn=logs.cut_bytes > 0)
+        self._wal.resume(last, logs.last_salt, torn=logs.cut_bytes > 0)
         self._store.begin(tree.apply(Edit(forgot=self.forgot)), tables, active)
 
     def _begin_log(self, proven: int) -> None:

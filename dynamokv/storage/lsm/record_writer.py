@@ -87,7 +87,7 @@ class RecordWriter:
         """Bytes that this writer has written, over all files."""
         return self._written_before + self.size_bytes - self._begun_at
 
-    def go_on_in(
+    def switch_to(
         self, file: AppendFile, number: int, salt: bytes, size_bytes: int, sequence: int
     ) -> None:
         """Switch to this file; the next record gets this sequence. The previous file must be

@@ -83,7 +83,7 @@ class Endpoint:
         if link is None or link.address != address:
             self.disconnect(peer)
             self.links[peer] = link = Link(self, peer, address)
-            self.network.look(link)
+            self.network.update_link(link)
 
     def disconnect(self, peer: bytes) -> None:
         """Drop the link, if there is one."""
@@ -212,7 +212,7 @@ class Network:
             for link in list(endpoint.links.values()) if endpoint is not None else ():
                 if link.address == address and link.to is not None:
                     self.unmake(link)
-                    self.look(link)
+                    self.update_link(link)
 
     def silence(self, address: str, *, silent: bool) -> None:
         """Stop or resume the heartbeats of this address."""
@@ -280,9 +280,9 @@ class Network:
         """Connect or break links after a change of the network."""
         for endpoint in self._at.values():
             for link in endpoint.links.values():
-                self.look(link)
+                self.update_link(link)
 
-    def look(self, link: Link) -> None:
+    def update_link(self, link: Link) -> None:
         """If the state of a link has to change, do so after the usual delay."""
         if link.to is not self._reached(link):
             delay_ns = self.connect_ns if link.to is None else self.notice_ns
@@ -302,7 +302,7 @@ class Network:
             return
         if link.to is not None:
             self.unmake(link)
-            self.look(link)
+            self.update_link(link)
             return
         assert reached is not None
         self._made += 1

@@ -26,7 +26,7 @@ WRITING_SECONDS = 6.0
 TIMEOUT_SECONDS = 1.0
 """Of the watched bucket. A watch raises after 1.5 s without a confirmation, and this time."""
 LOOK_SECONDS = 0.5
-QUIET_LOOKS = 8
+QUIET_POLLS = 8
 """So many looks in a row may not say "no change" after a write. They are counted, and not timed,
 because a paused process has no chance to notice anything."""
 
@@ -160,8 +160,8 @@ def _behind(looks, writes):
         last, quiet = (look, []) if look.result else (last, [*quiet, look])
         if last is None:
             yield Finding("a watch did not begin with the present state", (look,))
-        elif is_new or len(quiet) >= QUIET_LOOKS:
-            write = writes.last_before((look if is_new else quiet[-QUIET_LOOKS]).begin)
+        elif is_new or len(quiet) >= QUIET_POLLS:
+            write = writes.last_before((look if is_new else quiet[-QUIET_POLLS]).begin)
             if writes.is_before(_values(last), look, write):
                 text = "began with an old state" if is_new else "is behind, and says nothing"
                 yield Finding(f"a {look.action} {text}", (last, write, look))

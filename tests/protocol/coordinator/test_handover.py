@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from dynamokv.protocol.coordinator.handover import QUIET_LOOKS
+from dynamokv.protocol.coordinator.handover import QUIET_POLLS
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import AtomicRequest
 from dynamokv.wire.keys import atomic_name
@@ -22,23 +22,23 @@ from tests.protocol.single_node import (
 )
 
 
-def looks(lone: SingleNode, count: int = QUIET_LOOKS) -> list[bool]:
+def looks(lone: SingleNode, count: int = QUIET_POLLS) -> list[bool]:
     """What so many looks say."""
-    return [lone.node.handover.look() for _ in range(count)]
+    return [lone.node.handover.poll_done() for _ in range(count)]
 
 
 @pytest.mark.parametrize("fast_path", [True, False])
 def test_the_last_write_of_a_client_is_answered(fast_path: bool) -> None:
     lone = SingleNode(3, fast_path=fast_path)
     handover = lone.node.handover
-    assert handover.look(), "before it begins, there is nothing to wait for"
+    assert handover.poll_done(), "before it begins, there is nothing to wait for"
     copies = sent(m.Replicate, lone.receive(CLIENT, put_request(id=7)))
     handover.begin()
-    assert not any(looks(lone, 2 * QUIET_LOOKS))
+    assert not any(looks(lone, 2 * QUIET_POLLS))
     lone.durable()
     peer, copy = next(iter(copies.items()))
     assert only(m.PutDone, lone.receive(peer, m.Replicated(copy.id))).id == 7
-    assert handover.look()
+    assert handover.poll_done()
 
 
 def atomic_read(**fields: Any) -> AtomicRequest:
@@ -53,11 +53,11 @@ def touch(id: int) -> m.Touch:
 def test_new_requests_are_refused_until_no_client_asks_any_more(request_of) -> None:
     lone = SingleNode(3)
     lone.node.handover.begin()
-    assert not any(looks(lone, QUIET_LOOKS - 1))
+    assert not any(looks(lone, QUIET_POLLS - 1))
     refused = only(m.Refused, lone.receive(CLIENT, request_of(id=7)))
     assert (refused.id, refused.detail) == (7, "closing")
     assert not any(looks(lone))
-    assert lone.node.handover.look()
+    assert lone.node.handover.poll_done()
 
 
 def test_a_loop_that_stalls_has_not_heard_that_no_client_asks() -> None:
@@ -66,7 +66,7 @@ def test_a_loop_that_stalls_has_not_heard_that_no_client_asks() -> None:
     lone = SingleNode(3)
     lone.node.handover.begin()
     lone.wait(10)
-    assert not lone.node.handover.look()
+    assert not lone.node.handover.poll_done()
 
 
 def test_all_that_have_asked_are_told() -> None:
@@ -81,6 +81,6 @@ def test_all_that_have_asked_are_told() -> None:
 def test_a_lone_member_serves_to_the_end() -> None:
     lone = SingleNode(1)
     assert lone.node.handover.begin() == []
-    assert lone.node.handover.look()
+    assert lone.node.handover.poll_done()
     assert no_reply(lone.receive(CLIENT, put_request(id=7)))
     assert only(m.PutDone, lone.durable()).id == 7

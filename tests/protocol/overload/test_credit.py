@@ -264,7 +264,7 @@ def test_a_request_that_ended_for_want_of_it_hears_no_more_of_it() -> None:
     lone.node.pending.operations[operation.id] = operation
     lone.state.load.admission.enter(operation.id, 0.0, 0, reads=True)
     lone.get(name, level=ALL, ticket=2)
-    again = lone.node.pending._went_on(operation.id, operation, effects, 0.0)
+    again = lone.node.pending._account(operation.id, operation, effects, 0.0)
     assert of(e.Send, again) == []
     assert failed(again) == FailedCode.READ_FAILED
 

@@ -54,8 +54,8 @@ class Process:
             self.unanswered,
             begin=self.begun.__setitem__,
             refuse=self._refuse,
-            soon=lambda: schedule.after(0, self.queue.go_on),
-            within=lambda seconds: schedule.after(nanoseconds(seconds), self.queue.go_on),
+            soon=lambda: schedule.after(0, self.queue.admit),
+            within=lambda seconds: schedule.after(nanoseconds(seconds), self.queue.admit),
         )
         self.tickets = 0
 

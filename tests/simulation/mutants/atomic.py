@@ -191,12 +191,12 @@ _MUTANTS: Final = (
     Mutant(
         "an owner reads alone",
         "a value is decided if a majority holds it",
-        (Edit(AtomicReadsOp._look, "self._claim(state) if self.records else ", ""),),
+        (Edit(AtomicReadsOp._read_own, "self._claim(state) if self.records else ", ""),),
     ),
     Mutant(
         "an owner reads values of any term",
         "a value is decided if a majority has promised no later term",
-        (Edit(AtomicReadsOp._look, "register.term == term", "True"),),
+        (Edit(AtomicReadsOp._read_own, "register.term == term", "True"),),
         trial=shown_by(
             test_reads.test_a_value_of_another_term_is_left_to_the_coordinator, LATER_TERM
         ),

@@ -117,7 +117,7 @@ ROUNDS: Final = (
         (
             Edit(
                 Horizons.forgets,
-                "return told >= self.adopted.get(row_keys.partition_of(key), 0)",
+                "return claimed >= self.adopted.get(row_keys.partition_of(key), 0)",
                 "return True",
             ),
         ),

@@ -102,7 +102,7 @@ EXCHANGES: Final = (
         "at the end both sides hold what either had",
         (
             Edit(
-                ExchangeSession._go_on,
+                ExchangeSession._prepare_next,
                 "self._fetch, self._push, self._equal = list(fetch), list(push), set()",
                 "self._fetch, self._push, self._equal = [], list(push), set()",
             ),

@@ -290,7 +290,7 @@ MOVES: Final = (
         "all owners that are up are read, so what one of them alone has acknowledged is copied",
         (
             Edit(
-                PartitionCopies._look,
+                PartitionCopies._check_done,
                 "owner in equal or owner not in state.up or timed_out",
                 "bool(owner)",
             ),

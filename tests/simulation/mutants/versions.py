@@ -76,7 +76,7 @@ VERSIONS: Final = (
             Edit(
                 new_versions.make,
                 "record = records.encode(update(key_state, seen, version, own))",
-                "record = records.encode(update(key_state, told, version))",
+                "record = records.encode(update(key_state, claimed, version))",
             ),
         ),
     ),

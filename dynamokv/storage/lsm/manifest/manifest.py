@@ -63,7 +63,7 @@ class Manifest:
         self._has_reserve = False
         self.writer = RecordWriter(directory, RecordType.EDIT)
 
-    def go_on_in(self, number: int, salt: bytes, size_bytes: int, sequence: int) -> None:
+    def resume(self, number: int, salt: bytes, size_bytes: int, sequence: int) -> None:
         """Append to an existing manifest, after its last valid record.
 
         Raises:
@@ -71,7 +71,7 @@ class Manifest:
         """
         path = self._directory / file_name(Kind.MANIFEST, number)
         file = self._files.open_append(path)
-        self.writer.go_on_in(file, number, salt, size_bytes, sequence)
+        self.writer.switch_to(file, number, salt, size_bytes, sequence)
         if file.size() > size_bytes:
             file.truncate(size_bytes)
         # Needed even without a cut: edits of a killed process may be in the page cache only.
@@ -106,7 +106,7 @@ class Manifest:
             raise
         previous = self.writer.number
         size_bytes = sum(map(len, pieces))
-        self.writer.go_on_in(file, number, salt, size_bytes, 1)
+        self.writer.switch_to(file, number, salt, size_bytes, 1)
         self._rewrite_above = max(self._bytes_max, 2 * size_bytes)
         if previous:
             with suppress(OSError):  # the next opening deletes it

@@ -66,10 +66,10 @@ class WriteAheadLog:
                 # The directory was not even opened, so no sync has failed.
                 raise
             raise writer.fail("a sync of the directory", error) from error
-        writer.go_on_in(file, number, salt, len(header), writer.sequence)
+        writer.switch_to(file, number, salt, len(header), writer.sequence)
         self._first_sequence = writer.sequence
 
-    def go_on(self, last: LogPart, salt: bytes, *, torn: bool) -> None:
+    def resume(self, last: LogPart, salt: bytes, *, torn: bool) -> None:
         """Append to a recovered log, after its last valid record. If any recovered log is ``torn``,
         the first write must wait for ``cut``.
 
@@ -77,7 +77,7 @@ class WriteAheadLog:
             OSError: the file cannot be opened or synced.
         """
         file = self._files.open_append(self._directory / file_name(Kind.WAL, last.number))
-        self.writer.go_on_in(file, last.number, salt, last.size_bytes, last.end_sequence)
+        self.writer.switch_to(file, last.number, salt, last.size_bytes, last.end_sequence)
         # Rows and names from a killed process may be in the page cache only. From here on they are
         # served, so they must be durable.
         file.sync()

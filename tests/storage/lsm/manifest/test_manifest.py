@@ -84,7 +84,7 @@ def test_a_manifest_is_gone_on_with() -> None:
     found = recovered(disk)
     assert found.cut_bytes == 4
     manifest = new_manifest(disk)
-    manifest.go_on_in(found.number, found.salt, found.size_bytes, found.sequence)
+    manifest.resume(found.number, found.salt, found.size_bytes, found.sequence)
     manifest.append(adding(3))
     found = recovered(disk.survivor(CUT))
     assert (found.tree, found.cut_bytes, found.faults) == (tree_of(1, 2, 3), 0, [])
@@ -107,7 +107,7 @@ def test_it_wants_a_rewrite_when_it_has_grown_to_twice_its_tree() -> None:
     found = recovered(disk)
     size_bytes = found.size_bytes
     manifest = new_manifest(disk, bytes_max=500)
-    manifest.go_on_in(found.number, found.salt, size_bytes, found.sequence)
+    manifest.resume(found.number, found.salt, size_bytes, found.sequence)
     assert not manifest.wants_rewrite
 
 
