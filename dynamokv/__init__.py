@@ -54,9 +54,8 @@ from dynamokv.version import VERSION as _VERSION
 # store of a member are imported at the first use of ``join`` or another of their names, which
 # ``from dynamokv import join`` is.
 #
-# In two kinds of processes, everything is imported at its first use, because they import the
-# package without using it. Worker processes of the store need half of the memory and start-up time
-# that way. pytest loads the plug-in of every installed package in every run.
+# The worker processes of the store import the package without using it. There everything is
+# imported at its first use, which halves their memory and start-up time.
 if _typing.TYPE_CHECKING:
     from dynamokv.api.public import (
         AsyncAtomicBucket,
@@ -113,7 +112,7 @@ else:
         # ``create_autospec`` uses it to find the names of a module.
         return sorted({*globals(), *__all__})
 
-    if not ("_DYNAMOKV_WORKER" in _os.environ or "pytest" in _sys.modules):
+    if "_DYNAMOKV_WORKER" not in _os.environ:
         # The only further modules of the standard library that a member needs. A service may drop
         # its privileges before it joins, and then cannot read a Python that belongs to root.
         import fractions as _fractions  # noqa: F401

@@ -1,8 +1,8 @@
 """The pytest plug-in: fixtures for simulated rings in virtual time.
 
 pytest imports this file in every run of every project in whose environment dynamokv is installed.
-So it imports nothing expensive until a test uses a fixture (``dynamokv/__init__.py`` does its
-part), and it has no effect on other tests.
+So it imports no more than ``import dynamokv`` does until a test uses a fixture, and it has no
+effect on other tests.
 
 Rules:
     - A test with a ring runs once for each seed, and its id ends with the seed: ``[seed0]``.

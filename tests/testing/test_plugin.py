@@ -201,21 +201,22 @@ def test_a_marker_that_says_nothing_is_refused(tmp_path: Path, marker: str) -> N
 
 @pytest.mark.slow
 def test_who_does_not_use_it_does_not_notice_it(tmp_path: Path) -> None:
-    """Neither sockets nor event loops are imported, and names come when they are used."""
+    """The package is imported as in any other program: without a store, and without the kit."""
     (tmp_path / "test_it.py").write_text(
         """
 import sys
 
 def test_light():
     assert "dynamokv.testing.plugin" in sys.modules
-    heavy = ["zmq", "cbor2", "dynamokv.api", "dynamokv.protocol", "dynamokv.runtime"]
+    assert "dynamokv.api.client" in sys.modules
+    heavy = ["dynamokv.protocol.node", "dynamokv.storage", "dynamokv.testing.ring"]
     assert not set(heavy) & set(sys.modules)
 
 def test_names_come_when_they_are_used():
     import dynamokv
 
     assert dynamokv.Node.__name__ == "Node"
-    assert "zmq" in sys.modules
+    assert "dynamokv.protocol.node" in sys.modules
     assert all(hasattr(dynamokv, name) for name in dynamokv.__all__)
     assert not hasattr(dynamokv, "no_such_name")
 """

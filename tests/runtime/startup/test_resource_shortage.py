@@ -13,7 +13,7 @@ import pytest
 
 import dynamokv
 from dynamokv import resources
-from dynamokv.api import public  # now: under pytest its first use would import it, and open files
+from dynamokv.api import public  # now: its first use would import it, and open files
 from tests.shortage import descriptors_left, nothing_left, threads_left
 
 ROOT = Path(__file__).resolve().parents[3]
