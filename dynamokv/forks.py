@@ -22,7 +22,7 @@ from typing import Final, Generic, TypeVar
 T = TypeVar("T")
 
 
-class Origin:
+class HomeProcess:
     """The process in which something was made.
 
     Attributes:
@@ -42,18 +42,18 @@ class Origin:
         return self.is_parent or self._pid != os.getpid()
 
 
-_origin = Origin()
+_origin = HomeProcess()
 _actions: Final[list[Callable[[], object]]] = []
 _locks: Final[dict[int, RLock]] = {}
 """By process id, because a child may inherit its parent's while that is held."""
 
 
-def origin() -> Origin:
+def origin() -> HomeProcess:
     """This process. The first call in a child runs the actions, and other threads wait for that."""
     global _origin
     with _locks.setdefault(os.getpid(), RLock()):
         if _origin.is_inherited:
-            _origin.is_parent, _origin = True, Origin()
+            _origin.is_parent, _origin = True, HomeProcess()
             with ExitStack() as stack:
                 for action in reversed(_actions):
                     stack.callback(action)
@@ -80,7 +80,7 @@ class PerProcess(Generic[T]):
 
     def __init__(self, make: Callable[[], T]) -> None:
         self._make = make
-        self._made: dict[Origin, T] = {}
+        self._made: dict[HomeProcess, T] = {}
 
     def get(self) -> T:
         """The object of this process."""

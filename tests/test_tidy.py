@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 import configparser
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cache
@@ -258,6 +259,29 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
         graph.remove_import(importer=f"{package}.blocking", imported=f"{package}.asynchronous")
     imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
     assert len(list(TopologicalSorter(imports).static_order())) > 100
+
+
+SHARED_CLASS_NAMES: Final = frozenset({"DynamoKVCache", "Monitor"})
+"""Public twins: the same adapter for two frameworks."""
+
+NOT_YET_RENAMED: Final = frozenset(
+    {"Claim", "Feed", "Found", "Listener", "Mark", "Session", "Source", "State", "Store"}
+    | {"Subscription", "Wait", "_Answer"}
+)
+"""An internal class of ``api/`` or ``contrib/`` has each of these names. Add none."""
+
+
+def test_a_class_name_is_defined_once() -> None:
+    """So a search for a name finds one class, and a traceback names it."""
+    homes = defaultdict[str, list[str]](list)
+    for source in read_tree("dynamokv"):
+        for name in re.findall(r"^class (\w+)", source.text, re.MULTILINE):
+            homes[name].append(source.name)
+    shared = {name: files for name, files in homes.items() if len(files) > 1}
+    assert shared.keys() >= SHARED_CLASS_NAMES
+    for name in SHARED_CLASS_NAMES | NOT_YET_RENAMED:
+        shared.pop(name, None)
+    assert not shared, "give each of these classes a name of its own"
 
 
 def test_every_folder_is_a_package() -> None:

@@ -12,7 +12,7 @@ from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
 from dynamokv.ports import Clock, CopyTable, Reader, Staged
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import Settings
 from dynamokv.ring.legacy.conversion import convert
@@ -136,7 +136,7 @@ def node(
     *,
     table: CopyTable | None = None,
     read_lease: float = 0.0,
-) -> tuple[Node, bytes]:
+) -> tuple[MemberNode, bytes]:
     """A ready, connected member of a ring of three, and the row key of ``NAME``. Without a
     ``store``, that row holds ``PLAIN``."""
     ring, clock, rows = topology(NODES), clock or SystemClock(), Rows()
@@ -151,7 +151,7 @@ def node(
         hybrid=HybridClock(last=EARLIER, drift_max_ms=CLOCK_DRIFT_MAX_MS),
         table=table,
     )
-    core = Node(state, ring)
+    core = MemberNode(state, ring)
     core.start()
     core.step(e.IdentityStored(time_at(clock.wall_ms() + HOUR_MS)))
     for peer in NODES:

@@ -30,8 +30,8 @@ from typing import Any, Final
 
 from dynamokv.backup import frames, lists
 from dynamokv.backup.folders import BACKUP_NAME, AccessDenied
-from dynamokv.backup.frames import Kind
-from dynamokv.backup.lists import Entry
+from dynamokv.backup.frames import BackupFileKind
+from dynamokv.backup.lists import ListedKey
 from dynamokv.backup.partitions import Partition, partitions_in
 from dynamokv.backup.targets import FILE_NAME, Target
 from dynamokv.classes import NamedTuple
@@ -49,7 +49,7 @@ _FIELDS: Final = [bytes, str, int, int, int, list, list, list]
 _log = get_logger("dynamokv.backup")
 
 
-class Manifest(NamedTuple):
+class BackupManifest(NamedTuple):
     """What a finished backup consists of.
 
     Attributes:
@@ -158,17 +158,17 @@ class Catalog:
             )
         return name
 
-    def manifest(self, backup: str) -> Manifest:
+    def manifest(self, backup: str) -> BackupManifest:
         """The manifest of a finished backup. Raises ``BackupDamaged``."""
         name = f"{backup}/{MANIFEST}"
         data = self.target.read(name)
         try:
-            (item,) = frames.items_in(data, Kind.MANIFEST)
+            (item,) = frames.items_in(data, BackupFileKind.MANIFEST)
             return manifest_in(item)
         except ValueError as error:
             raise damaged(name, error) from error
 
-    def check(self, manifest: Manifest) -> None:
+    def check(self, manifest: BackupManifest) -> None:
         """Check that all files of a backup are there, with their sizes.
 
         Raises:
@@ -182,12 +182,12 @@ class Catalog:
                 )
                 raise BackupDamaged(f"backup file {name} {state}: {CURE}")
 
-    def entries(self, names: list[str]) -> Iterator[Entry]:
+    def entries(self, names: list[str]) -> Iterator[ListedKey]:
         """The keys in these lists. Raises ``BackupDamaged``."""
         for name in names:
             data = self.target.read(name)
             try:
-                for item in frames.items_in(data, Kind.LIST):
+                for item in frames.items_in(data, BackupFileKind.LIST):
                     yield from lists.entries_in(item)
             except ValueError as error:
                 raise damaged(name, error) from error
@@ -257,7 +257,7 @@ class Catalog:
             )
 
 
-def manifest_in(item: Any) -> Manifest:
+def manifest_in(item: Any) -> BackupManifest:
     """The manifest in its item.
 
     Raises:
@@ -267,7 +267,7 @@ def manifest_in(item: Any) -> Manifest:
         item = [*item, []]  # version 1
     if type(item) is not list or [type(field) for field in item] != _FIELDS:
         raise ValueError("the backup manifest does not have the expected fields")
-    manifest = Manifest(*item)
+    manifest = BackupManifest(*item)
     for column, types in ((manifest.lists, [str, int]), (manifest.data, [str, int, int])):
         for file in column:
             if type(file) is not list or [type(field) for field in file] != types:

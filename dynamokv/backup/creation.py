@@ -20,10 +20,10 @@ from typing import Final
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.backup.catalog import Catalog
 from dynamokv.backup.earlier import Earlier
-from dynamokv.backup.pace import Pace
+from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.targets import open_target
-from dynamokv.backup.writer import Writer
+from dynamokv.backup.writer import BackupWriter
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import BackupDamaged, UsageError
 from dynamokv.wire import record as records
@@ -104,13 +104,13 @@ def create(
     """
     if keep is not None and (type(keep) is not int or keep < 1):
         raise UsageError(f"keep must be the number of backups to retain, 1 or more, not {keep!r}")
-    pace = Pace(store, share)
+    pace = Pacer(store, share)
     with closing(open_target(place, writes=True)) as target:
         catalog, rows = Catalog(target), RingRows(store, pace)
         ring, clock = rows.ring, rows.scope.clock
         began_ms = clock.wall_ms()
         name = catalog.new_name(began_ms)
-        with closing(Writer(target, name)) as writer:
+        with closing(BackupWriter(target, name)) as writer:
             copier = _Copier(rows, writer, Earlier(catalog, ring[0], began_ms, rows.confirmed))
             for done in copier.steps():
                 progress(Progress(done, writer.keys, writer.copied))
@@ -137,7 +137,7 @@ class _Copier:
         read: keys whose records were copied.
     """
 
-    def __init__(self, rows: RingRows, writer: Writer, earlier: Earlier) -> None:
+    def __init__(self, rows: RingRows, writer: BackupWriter, earlier: Earlier) -> None:
         self.read = 0
         self._rows = rows
         self._writer = writer

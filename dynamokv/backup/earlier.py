@@ -24,9 +24,9 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from dynamokv.backup import frames, lists
-from dynamokv.backup.catalog import Catalog, Manifest, damaged
-from dynamokv.backup.frames import Kind
-from dynamokv.backup.lists import Entry
+from dynamokv.backup.catalog import BackupManifest, Catalog, damaged
+from dynamokv.backup.frames import BackupFileKind
+from dynamokv.backup.lists import ListedKey
 from dynamokv.backup.partitions import Extent, Partition
 from dynamokv.causality.vector_clock import Dot
 from dynamokv.errors import BackupDamaged
@@ -87,7 +87,7 @@ class Earlier:
         self._entries = self._merged(extents)
         self._next = next(self._entries, None)
 
-    def find(self, key: bytes, record: bytes) -> Entry | None:
+    def find(self, key: bytes, record: bytes) -> ListedKey | None:
         """The entry for this key, if its record has not changed. Keys have to come in order, and
         from partitions that are not ``unchanged``."""
         while self._next is not None and self._next.key < key:
@@ -111,13 +111,13 @@ class Earlier:
         content = self._list[1]
         found = content[offset : offset + length]
         try:
-            frames.check_header(content, Kind.LIST)
+            frames.check_header(content, BackupFileKind.LIST)
             frames.check(found, length)
         except ValueError as error:
             raise damaged(name, error) from error
         return found
 
-    def _last_of(self, ring: bytes) -> tuple[str, Manifest | None]:
+    def _last_of(self, ring: bytes) -> tuple[str, BackupManifest | None]:
         for name in reversed(self._catalog.finished):
             try:
                 manifest = self._catalog.manifest(name)
@@ -151,7 +151,7 @@ class Earlier:
         except BackupDamaged:
             return False  # reported when its keys are looked for
 
-    def _merged(self, extents: list[Extent]) -> Iterator[Entry]:
+    def _merged(self, extents: list[Extent]) -> Iterator[ListedKey]:
         last, reported = b"", set[str]()
         for extent in extents:
             try:
@@ -164,7 +164,7 @@ class Earlier:
                     reported.add(extent.file)
                     _log.warning(_COPIED_AGAIN, error)
 
-    def _entries_at(self, extent: Extent) -> Iterator[Entry]:
+    def _entries_at(self, extent: Extent) -> Iterator[ListedKey]:
         found = self.frames_at(extent)
         try:
             for frame in frames.split(found):
@@ -173,7 +173,7 @@ class Earlier:
             raise damaged(extent.file, error) from error
 
 
-def _surplus_files(manifest: Manifest) -> set[str]:
+def _surplus_files(manifest: BackupManifest) -> set[str]:
     """If a backup needs data of too many backups, the files of those that it needs least of."""
     needed = Counter[str]()
     for name, _, size in manifest.data:

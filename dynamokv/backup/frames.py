@@ -43,7 +43,7 @@ _TRUNCATED: Final = "a frame of the backup file is truncated"
 HEADER_BYTES: Final = _HEADER.size
 
 
-class Kind(IntEnum):
+class BackupFileKind(IntEnum):
     """What a file of a backup holds. The store's own files have the numbers below 16."""
 
     DATA = 16
@@ -51,11 +51,11 @@ class Kind(IntEnum):
     MANIFEST = 18
 
 
-VERSIONS: Final = {Kind.DATA: 1, Kind.LIST: 1, Kind.MANIFEST: 2}
+VERSIONS: Final = {BackupFileKind.DATA: 1, BackupFileKind.LIST: 1, BackupFileKind.MANIFEST: 2}
 """The version that is written of each kind. All earlier ones are read."""
 
 
-def header(kind: Kind) -> bytes:
+def header(kind: BackupFileKind) -> bytes:
     """The start of a file."""
     return _HEADER.pack(MAGIC, VERSIONS[kind], kind)
 
@@ -82,7 +82,7 @@ def item_in(data: bytes) -> Any:
     return codec.decode(raw)
 
 
-def items_in(data: bytes, kind: Kind) -> Iterator[Any]:
+def items_in(data: bytes, kind: BackupFileKind) -> Iterator[Any]:
     """The items of a whole file.
 
     Raises:
@@ -92,7 +92,7 @@ def items_in(data: bytes, kind: Kind) -> Iterator[Any]:
     yield from map(item_in, split(data, _HEADER.size))
 
 
-def check_header(data: bytes, kind: Kind) -> None:
+def check_header(data: bytes, kind: BackupFileKind) -> None:
     """Raise ``ValueError`` unless this is the start of a file of this kind that can be read."""
     if len(data) < _HEADER.size:
         raise ValueError("the backup file is shorter than its header")

@@ -32,7 +32,7 @@ class Frame(NamedTuple):
     records: int
 
 
-class Entry(NamedTuple):
+class ListedKey(NamedTuple):
     """One key of a backup.
 
     Attributes:
@@ -47,7 +47,7 @@ class Entry(NamedTuple):
     index_in_frame: int
 
 
-def item_of(entries: Iterable[Entry]) -> Any:
+def item_of(entries: Iterable[ListedKey]) -> Any:
     """The item of a list frame."""
     frames: dict[Frame, int] = {}
     keys, heads, refs, indexes = [], [], [], []
@@ -59,7 +59,7 @@ def item_of(entries: Iterable[Entry]) -> Any:
     return [[list(frame) for frame in frames], keys, heads, refs, indexes]
 
 
-def entries_in(item: Any) -> Iterator[Entry]:
+def entries_in(item: Any) -> Iterator[ListedKey]:
     """The entries of a list frame.
 
     Raises:
@@ -83,7 +83,7 @@ def entries_in(item: Any) -> Iterator[Entry]:
                 "a key in the backup's key list refers to a record that does not exist"
             )
         records.check(record)
-        yield Entry(key, record, frames[ref], index)
+        yield ListedKey(key, record, frames[ref], index)
 
 
 def _frame_in(fields: Any) -> Frame:

@@ -37,7 +37,7 @@ LAST_PAUSE_SECONDS: Final = 5.0
 _log = get_logger("dynamokv.backup")
 
 
-class Pace:
+class Pacer:
     """Runs the calls of one task.
 
     Args:

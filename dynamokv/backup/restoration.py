@@ -17,10 +17,10 @@ from typing import Final
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.backup import frames
-from dynamokv.backup.catalog import Catalog, Manifest, damaged
+from dynamokv.backup.catalog import BackupManifest, Catalog, damaged
 from dynamokv.backup.creation import Progress, Report
-from dynamokv.backup.lists import Entry, Frame
-from dynamokv.backup.pace import Pace
+from dynamokv.backup.lists import Frame, ListedKey
+from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.backup.targets import open_target
 from dynamokv.causality.vector_clock import KeyState
@@ -117,13 +117,13 @@ def restore(
             were written.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
-    writes = RingWrites(store, Pace(store, share), overwrite=overwrite, unique=True)
+    writes = RingWrites(store, Pacer(store, share), overwrite=overwrite, unique=True)
     with closing(open_target(place)) as target:
         catalog = Catalog(target)
         name = catalog.chosen(name)
         manifest = catalog.manifest(name)
         try:
-            for number, (key, record) in enumerate(Reader(catalog, manifest).rows(), 1):
+            for number, (key, record) in enumerate(BackupReader(catalog, manifest).rows(), 1):
                 writes.add(key, record)
                 if not number % KEYS_A_REPORT:
                     progress(Progress(number / manifest.keys, number, 0))
@@ -159,7 +159,7 @@ def verify(
         catalog = Catalog(target)
         name = catalog.chosen(name)
         manifest = catalog.manifest(name)
-        for number, _ in enumerate(Reader(catalog, manifest).rows(), 1):
+        for number, _ in enumerate(BackupReader(catalog, manifest).rows(), 1):
             if not number % KEYS_A_REPORT:
                 progress(Progress(number / manifest.keys, number, 0))
         progress(Progress(1.0, manifest.keys, 0))
@@ -170,14 +170,14 @@ FRAMES_CACHED: Final = 128
 """Data frames in memory: 64 MiB, unless records are large."""
 
 
-class Reader:
+class BackupReader:
     """Reads one backup.
 
     Raises:
         BackupDamaged: one of its files is missing.
     """
 
-    def __init__(self, catalog: Catalog, manifest: Manifest) -> None:
+    def __init__(self, catalog: Catalog, manifest: BackupManifest) -> None:
         catalog.check(manifest)
         self._catalog = catalog
         self._manifest = manifest
@@ -200,7 +200,7 @@ class Reader:
                 "another backup, and make a new backup"
             )
 
-    def _record(self, entry: Entry) -> bytes:
+    def _record(self, entry: ListedKey) -> bytes:
         found = self._frames.get(entry.frame)
         if found is None:
             found = self._frames[entry.frame] = self._read(entry.frame)
@@ -215,7 +215,7 @@ class Reader:
             return record
         return self._with_expiries(entry, record)
 
-    def _with_expiries(self, entry: Entry, record: bytes) -> bytes:
+    def _with_expiries(self, entry: ListedKey, record: bytes) -> bytes:
         """The record, with the expiries that the list has: they were extended later."""
         (versions, context), listed = records.decode(record), records.decode(entry.record).versions
         if [it.dot for it in versions] != [it.dot for it in listed]:

@@ -29,7 +29,7 @@ from dynamokv.api.read_ahead import ReadAhead, Span
 from dynamokv.api.record_reads import read_records
 from dynamokv.api.resolvers import keep_all
 from dynamokv.api.sessions.access import Access
-from dynamokv.backup.pace import Pace
+from dynamokv.backup.pace import Pacer
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.types import ACTOR_BYTES, Actor, ClusterId, Consistency
 from dynamokv.wire import messages as m
@@ -67,7 +67,7 @@ class RingRows:
             ``UNKNOWN`` if they show no single state.
     """
 
-    def __init__(self, store: BlockingStore, pace: Pace) -> None:
+    def __init__(self, store: BlockingStore, pace: Pacer) -> None:
         self.scope = store._scope._replace(prefix=b"", resolver=keep_all)
         self.done = 0.0
         self.with_values = True

@@ -44,7 +44,7 @@ from dynamokv.api.replies import error_of, put_error
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sets.stored import is_set
 from dynamokv.backup import sets
-from dynamokv.backup.pace import Pace
+from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_rows import NO_ACTOR, ask_atomic, single_version, split_name
 from dynamokv.backup.written_names import WrittenNames
 from dynamokv.causality.hlc import wall_ms_of
@@ -121,7 +121,7 @@ def check_limits(name: bytes, record: bytes, wall_ms: int) -> None:
             )
 
 
-class _Batch(NamedTuple):
+class _RowBatch(NamedTuple):
     """Rows that are being written.
 
     Attributes:
@@ -155,7 +155,7 @@ class RingWrites:
     """
 
     def __init__(
-        self, store: BlockingStore, pace: Pace, *, overwrite: bool, unique: bool = False
+        self, store: BlockingStore, pace: Pacer, *, overwrite: bool, unique: bool = False
     ) -> None:
         self.written = self.kept = self.expired = 0
         self._scope = store._scope
@@ -164,7 +164,7 @@ class RingWrites:
         self._overwrite = overwrite
         self._own = None if unique else WrittenNames()
         self._at_once = min(FEWEST_AT_ONCE, WRITE_AT_ONCE)
-        self._under_way: deque[_Batch] = deque()
+        self._under_way: deque[_RowBatch] = deque()
         self._rows: dict[bytes, bytes] = {}
         self._bytes = self._singles = 0
         self._catch_up_seconds = CATCH_UP_SECONDS
@@ -228,9 +228,9 @@ class RingWrites:
             written.update(self._restore_atomic(atomic, replaced))
         began = self._scope.clock.monotonic()
         end = self._pace.begin(lambda: self._write(plain, wall_ms, replaced, written))
-        under_way.append(_Batch(set(rows), set(living), again, written, began, end))
+        under_way.append(_RowBatch(set(rows), set(living), again, written, began, end))
 
-    def _count(self, batch: _Batch) -> None:
+    def _count(self, batch: _RowBatch) -> None:
         """Wait for the end of a batch, count its keys, and choose the size of the next one."""
         batch.end.result()
         seconds = max(self._scope.clock.monotonic() - batch.began, BATCH_SECONDS / 2)

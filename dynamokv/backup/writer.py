@@ -21,9 +21,9 @@ from typing import Any, Final
 
 from dynamokv.backup import frames, lists
 from dynamokv.backup.background import in_background
-from dynamokv.backup.catalog import MANIFEST, Manifest
-from dynamokv.backup.frames import Kind
-from dynamokv.backup.lists import Entry, Frame
+from dynamokv.backup.catalog import MANIFEST, BackupManifest
+from dynamokv.backup.frames import BackupFileKind
+from dynamokv.backup.lists import Frame, ListedKey
 from dynamokv.backup.partitions import Extent, Partition, table_of
 from dynamokv.backup.targets import Target
 from dynamokv.errors import BackupDamaged
@@ -44,7 +44,7 @@ LIST_BYTES: Final = 4 * MiB
 """Size of a list, compressed: some 100,000 keys."""
 
 
-class Writer:
+class BackupWriter:
     """Writes one backup.
 
     Attributes:
@@ -60,8 +60,8 @@ class Writer:
         self._entries: list[tuple[bytes, bytes, Frame | None, int]] = []
         self._records: list[bytes] = []
         self._records_bytes = 0
-        self._data = bytearray(frames.header(Kind.DATA))
-        self._list = bytearray(frames.header(Kind.LIST))
+        self._data = bytearray(frames.header(BackupFileKind.DATA))
+        self._list = bytearray(frames.header(BackupFileKind.LIST))
         self._lists: list[list[Any]] = []
         self._sizes: dict[str, int] = {}
         self._storing: list[Future[None]] = []
@@ -71,7 +71,7 @@ class Writer:
         """Wait until no file is being written any more, also after an error."""
         wait(self._storing)
 
-    def keep(self, entry: Entry) -> None:
+    def keep(self, entry: ListedKey) -> None:
         """Add a key whose record is in an earlier backup."""
         self._entries.append(entry)
         self._end_frame_if_full()
@@ -98,7 +98,7 @@ class Writer:
         ring: tuple[bytes, str],
         times_ms: tuple[int, int],
         fingerprints: Sequence[bytes],
-    ) -> Manifest:
+    ) -> BackupManifest:
         """Write what is left, and the manifest.
 
         Args:
@@ -129,8 +129,8 @@ class Writer:
                 )
         data = [[name, known[name], round(size)] for name, size in needed.items()]
         table = table_of(partitions, [name for name, _ in self._lists], list(needed))
-        manifest = Manifest(*ring, *times_ms, self.keys, self._lists, data, table)
-        content = frames.header(Kind.MANIFEST) + frames.frame(manifest)
+        manifest = BackupManifest(*ring, *times_ms, self.keys, self._lists, data, table)
+        content = frames.header(BackupFileKind.MANIFEST) + frames.frame(manifest)
         self._write(f"{self._backup}/{MANIFEST}", content)
         return manifest
 
@@ -154,13 +154,14 @@ class Writer:
             new = Frame(self._name("data"), len(self._data), len(body), len(self._records))
             self._data += body
         entries = [
-            Entry(key, listed, frame or new, index) for key, listed, frame, index in self._entries
+            ListedKey(key, listed, frame or new, index)
+            for key, listed, frame, index in self._entries
         ]
         for number, alike in groupby(entries, lambda entry: partition_of(entry.key)):
             self._list_keys(number, list(alike))
         self._entries, self._records, self._records_bytes = [], [], 0
 
-    def _list_keys(self, number: int, entries: list[Entry]) -> None:
+    def _list_keys(self, number: int, entries: list[ListedKey]) -> None:
         """Add a frame with these keys of one partition to the list."""
         partition = self._partitions[number]
         partition.keys += len(entries)
@@ -182,8 +183,8 @@ class Writer:
         if len(self._list) > frames.HEADER_BYTES:
             self._lists.append([self._name("list"), len(self._list)])
         self._storing.append(in_background(lambda: self._store(files)))
-        self._data = bytearray(frames.header(Kind.DATA))
-        self._list = bytearray(frames.header(Kind.LIST))
+        self._data = bytearray(frames.header(BackupFileKind.DATA))
+        self._list = bytearray(frames.header(BackupFileKind.LIST))
 
     def _await_piece(self) -> None:
         if self._storing:

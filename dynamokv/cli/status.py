@@ -283,14 +283,14 @@ def page_arguments(parser: argparse.ArgumentParser) -> None:
 def serve_page(arguments: argparse.Namespace) -> int:
     with (
         connection.connected(arguments, arguments.addresses) as client,
-        serving(Ring(client, arguments.addresses), PAGE_HOST, arguments.port) as url,
+        serving(WholeRing(client, arguments.addresses), PAGE_HOST, arguments.port) as url,
     ):
         print(url, flush=True)
         threading.Event().wait()
     return 0
 
 
-class Ring:
+class WholeRing:
     """A whole ring as one store: the status of one member, and the metrics of all."""
 
     def __init__(self, client: connection.Store, addresses: list[str]) -> None:

@@ -23,13 +23,13 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.channels.publisher import Publisher
+from dynamokv.protocol.channels.publisher import ChannelPublisher
 from dynamokv.protocol.coordinator.forward import ForwardOp, route
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.feeds.page_forward import PAGE_REQUESTS, PageForward
-from dynamokv.protocol.feeds.relay import Relay
+from dynamokv.protocol.feeds.relay import PollRelay
 from dynamokv.protocol.membership import seeds
 from dynamokv.protocol.membership.former_members import FormerMembers
 from dynamokv.protocol.process_state import ProcessState
@@ -108,8 +108,8 @@ class ClientNode:
     def __init__(self, state: ProcessState) -> None:
         self.state = state
         self.pending = PendingRequests(state)
-        relay = Relay(state, self.pending.new_id, self._members_for, self.why_not_ready)
-        self.feeds = FeedClient(state, relay, Publisher(state, self.pending.new_id))
+        relay = PollRelay(state, self.pending.new_id, self._members_for, self.why_not_ready)
+        self.feeds = FeedClient(state, relay, ChannelPublisher(state, self.pending.new_id))
         self.ready = False
         self._seeds = seeds.addresses(state)
         self._next_topology_request = 0.0

@@ -8,9 +8,9 @@ from __future__ import annotations
 from math import inf
 from typing import Any, Final
 
-from dynamokv.protocol.channels.publisher import Publisher
+from dynamokv.protocol.channels.publisher import ChannelPublisher
 from dynamokv.protocol.effects import LOCAL, Effect, Origin
-from dynamokv.protocol.feeds.relay import Relay
+from dynamokv.protocol.feeds.relay import PollRelay
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire import messages as m
 
@@ -27,7 +27,7 @@ class FeedClient:
         due: when ``flush`` has something to do, in the clock's monotonic seconds.
     """
 
-    def __init__(self, state: ProcessState, relay: Relay, publisher: Publisher) -> None:
+    def __init__(self, state: ProcessState, relay: PollRelay, publisher: ChannelPublisher) -> None:
         self.active = False
         self.due = inf
         self._clock = state.clock

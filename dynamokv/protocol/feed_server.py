@@ -21,9 +21,9 @@ from dynamokv.protocol.channels.publisher import MemberPublisher
 from dynamokv.protocol.channels.subscribers import SubscribedChannels
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.features import unsupported
-from dynamokv.protocol.feeds.sessions import Sessions
+from dynamokv.protocol.feeds.sessions import FeedSessions
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.watch.keys import WatchedKeys
+from dynamokv.protocol.watch.keys import KeySessions
 from dynamokv.protocol.watch.replicas import WatchedReplicas
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
@@ -51,23 +51,23 @@ class FeedServer:
         self.active = False
         self.due = inf
         self.replicas = WatchedReplicas(state)
-        self.keys = WatchedKeys(state, new_id)
+        self.keys = KeySessions(state, new_id)
         self.channels = SubscribedChannels(state, new_id)
         owned = OwnedChannels(state)
         self.publisher = MemberPublisher(state, new_id, self._outdated, owned.fan_out)
         self._state = state
         self._why_not = why_not
-        self._for_members: dict[int, Sessions[Any]] = {
+        self._for_members: dict[int, FeedSessions[Any]] = {
             Feed.REPLICAS: self.replicas,
             Feed.OWNED_CHANNELS: owned,
         }
-        self._for_applications: dict[int, Sessions[Any]] = {
+        self._for_applications: dict[int, FeedSessions[Any]] = {
             Feed.KEYS: self.keys,
             Feed.CHANNELS: self.channels,
         }
         self._feeds = self._for_members | self._for_applications
         # The feeds that have sessions or deadlines. Only a poll gives a feed its first.
-        self._in_use: list[Sessions[Any]] = []
+        self._in_use: list[FeedSessions[Any]] = []
         self._own_messages: deque[Any] = deque()
 
     def on_poll(self, origin: Origin, poll: Poll) -> list[Effect]:

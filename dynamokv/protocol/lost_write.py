@@ -55,7 +55,7 @@ class Next(Enum):
     """The outcome is unknown."""
 
 
-class Lookup:
+class LostPutLookup:
     """The search for one lost put.
 
     Args:

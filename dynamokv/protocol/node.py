@@ -27,7 +27,7 @@ from dynamokv.protocol.coordinator.fast_path import FastPath
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.handover import Handover
-from dynamokv.protocol.coordinator.pending import Operation, PendingRequests
+from dynamokv.protocol.coordinator.pending import PendingOperation, PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.touch import TouchOp
@@ -53,7 +53,7 @@ from dynamokv.protocol.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.range_transfer.streams import StreamReceiver
 from dynamokv.protocol.read_leases.dispatch import ReadLeases
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
-from dynamokv.protocol.tombstone_gc.collector import Collector
+from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import blocks, marks, rounds
@@ -66,7 +66,7 @@ from dynamokv.wire.votes import VoteAnswer, VoteRequest
 ANSWERED: Final = having(Trait.ANSWERED_AT_CLOSE)
 """Requests whose senders must be told if they were never sent or served."""
 
-_OPERATIONS: Final[dict[type[Any], type[Operation[NodeState]]]] = {
+_OPERATIONS: Final[dict[type[Any], type[PendingOperation[NodeState]]]] = {
     m.GetRequest: GetOp,
     m.PutRequest: PutOp,
     m.Touch: TouchOp,
@@ -79,7 +79,7 @@ _MessageHandler = Callable[[bytes, Any], list[Effect]]
 _OF_FEEDS: Final = frozenset({m.Poll, m.News, m.Publish, m.Published})
 
 
-class Node:
+class MemberNode:
     """The core of one member. Pass it events, and carry out the effects that it returns.
 
     Attributes:
@@ -102,7 +102,9 @@ class Node:
         self.fast_path.messages |= self.atomic.fast_handlers(self.fast_path.answer)
         new_id = pending.new_id
         self.reach = reach = Reachability(state)
-        self.collector = collector = Collector(state, state.trees, state.hints, pending, new_id)
+        self.collector = collector = TombstoneCollector(
+            state, state.trees, state.hints, pending, new_id
+        )
         greet = collector.gossip.greet
         self.life = life = Lifecycle(state, stored_topology, votes, new_id, reach, greet)
         self.why_not_ready: Callable[[], str] = lambda: readiness.why_not_ready(life)

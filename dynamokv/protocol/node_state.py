@@ -19,7 +19,7 @@ from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng
 from dynamokv.protocol.anti_entropy.trees import MerkleTrees
 from dynamokv.protocol.atomic.late_attempts import LateAttempts
 from dynamokv.protocol.atomic.leases import LeaseTimers
-from dynamokv.protocol.atomic.terms import Terms
+from dynamokv.protocol.atomic.terms import NodeTerms
 from dynamokv.protocol.doubt.marks import MarkTable
 from dynamokv.protocol.doubt.partitions import Cause, PartitionsInDoubt
 from dynamokv.protocol.effects import Effect
@@ -29,9 +29,9 @@ from dynamokv.protocol.hinted_handoff.hint_store import HintStore
 from dynamokv.protocol.identity import new_actor
 from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.protocol.read_leases.answers import HeldAnswers
-from dynamokv.protocol.read_leases.copies import Copies
+from dynamokv.protocol.read_leases.copies import LeasedCopies
 from dynamokv.protocol.read_leases.grants import Grants
-from dynamokv.protocol.tombstone_gc.horizons import Horizons, KeptOut, has_ended
+from dynamokv.protocol.tombstone_gc.horizons import HorizonTable, KeptOut, has_ended
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire import keys as row_keys
@@ -119,12 +119,12 @@ class NodeState(ProcessState):
         self.amnesia = self.lacks_writes = False
         self.closing = False
         self.trees = MerkleTrees(reader)
-        self.horizons = Horizons(reader, clock, self.counters)
-        self.terms = Terms(reader)
+        self.horizons = HorizonTable(reader, clock, self.counters)
+        self.terms = NodeTerms(reader)
         self.leases = LeaseTimers(clock)
         self.late_attempts = LateAttempts()
         self.grants = Grants(self)
-        self.copies = Copies(self, reader, table)
+        self.copies = LeasedCopies(self, reader, table)
         self.answers = HeldAnswers(self, self.grants, self.copies)
         self.calls: dict[int, Answered] = {}
         self.subscriptions = 0

@@ -11,10 +11,10 @@ Rules:
       names that it has not written. If that cannot be known, the put ends as ``INDETERMINATE``.
     - A write whose member was lost never fails as "not applied", whatever the next member says.
     - A member that closes answers what it has begun, and refuses the rest, which waits.
-    - The runtime may send a request past this core, and passes it in as ``Lost`` if no answer
-      comes. Such a request must not overtake one that was sent from here and is not waited for: a
-      change of a rate limit, or a call that was given up. The answer to any later request shows
-      that the member has read those.
+    - The runtime may send a request past this core, and passes it in as ``LostRequest`` if no
+      answer comes. Such a request must not overtake one that was sent from here and is not waited
+      for: a change of a rate limit, or a call that was given up. The answer to any later request
+      shows that the member has read those.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ from dynamokv.protocol.channels.publisher import WorkerPublisher
 from dynamokv.protocol.effects import Effect, Event, Send
 from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.feeds.page_forward import understood
-from dynamokv.protocol.feeds.relay import Relay
-from dynamokv.protocol.lost_write import Lookup, Next
+from dynamokv.protocol.feeds.relay import PollRelay
+from dynamokv.protocol.lost_write import LostPutLookup, Next
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
@@ -54,7 +54,7 @@ _UNKNOWN: Final = f"{_LOST}, and the key does not show whether the write was app
 _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
 
 
-class Lost(NamedTuple):
+class LostRequest(NamedTuple):
     """A request that a member may have applied, and has not answered. Its budget is the time that
     is left. ``began`` and ``began_ms`` are the monotonic and the wall-clock time of its call."""
 
@@ -86,7 +86,7 @@ class _Call:
     ) -> None:
         self.ticket = ticket
         self.began, self.began_ms = began, began_ms
-        self.lookup: Lookup | None = None
+        self.lookup: LostPutLookup | None = None
         self.regroup: m.Failed | None = None
         self.request = request
         self.deadline = deadline
@@ -128,7 +128,7 @@ class WorkerNode:
         self._receipts: deque[tuple[float, bytes]] = deque(maxlen=RECEIPTS_MAX)
         self._feeds = FeedClient(
             state,
-            Relay(state, self._new_id, lambda _: [MEMBER] * self.linked, why_absent),
+            PollRelay(state, self._new_id, lambda _: [MEMBER] * self.linked, why_absent),
             WorkerPublisher(state, self._new_id, lambda: MEMBER * self.linked, why_absent),
         )
 
@@ -174,7 +174,7 @@ class WorkerNode:
         """``step`` for a ``Request``, without the event object."""
         if type(message) in FEED_REQUESTS:
             return self._feeds.begin(ticket, message)
-        is_lost, now = type(message) is Lost, self._now()
+        is_lost, now = type(message) is LostRequest, self._now()
         request, began, at_ms = message if is_lost else (message, now, self.state.clock.wall_ms())
         deadline = now + request.budget_ms / 1000
         self._last_id = id = self._last_id + 1
@@ -229,10 +229,10 @@ class WorkerNode:
             return [*self.state.features.ask([MEMBER], self._now()), Send(MEMBER, known)]
         return [Send(MEMBER, request)]
 
-    def _look_up(self, call: _Call, put: m.PutRequest) -> Lookup:
+    def _look_up(self, call: _Call, put: m.PutRequest) -> LostPutLookup:
         # A copy, because other threads append.
         earlier = [context for at, context in self._receipts.copy() if at <= call.began]
-        return Lookup(self.state, put, call.began, call.began_ms, self.member, earlier)
+        return LostPutLookup(self.state, put, call.began, call.began_ms, self.member, earlier)
 
     def _on_answer(self, message: Any) -> list[Effect]:
         if message.id > self._unread_id:
@@ -257,7 +257,7 @@ class WorkerNode:
         is_behind = getattr(message, "epoch", 0) > self.state.epoch
         return [*answered, self.ask_topology()] if is_behind else answered
 
-    def _on_looked_up(self, call: _Call, lookup: Lookup, answer: Any) -> list[Effect]:
+    def _on_looked_up(self, call: _Call, lookup: LostPutLookup, answer: Any) -> list[Effect]:
         """Go on with the lookup of a put, or repeat the names that it has not written."""
         step = lookup.on_answer(answer)
         if step is Next.PAUSE:

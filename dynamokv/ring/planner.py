@@ -38,7 +38,7 @@ from dynamokv.ring.owner_table import COPY, OwnerTable
 from dynamokv.types import NodeId
 
 
-class State(Enum):
+class PlannedState(Enum):
     """Whether a member may own partitions, and whether its copies count."""
 
     UP = "up"
@@ -49,14 +49,14 @@ class State(Enum):
     """Its copies are lost permanently."""
 
 
-class Candidate(NamedTuple):
+class PlannedMember(NamedTuple):
     """A member, as far as the planner has to know it.
 
     Attributes:
         node_id: unique among the members.
         zone: failure domain; "" if the member shares none with others.
         weight: relative share of the data, 1 or more.
-        state: see ``State``.
+        state: see ``PlannedState``.
         replaces: the member whose partitions it inherits, unless they still have an owner that is
             ``UP``. The predecessor need not be among the members any more.
         visitor: a member in memory, in a ring that was founded with data directories. It owns
@@ -67,7 +67,7 @@ class Candidate(NamedTuple):
     node_id: NodeId
     zone: str = ""
     weight: int = 1
-    state: State = State.UP
+    state: PlannedState = PlannedState.UP
     replaces: NodeId | None = None
     visitor: bool = False
 
@@ -80,7 +80,7 @@ class Move(NamedTuple):
 
 
 def plan(
-    members: Iterable[Candidate],
+    members: Iterable[PlannedMember],
     owners: Sequence[Sequence[NodeId]],
     n: int,
     *,
@@ -130,7 +130,7 @@ def plan(
     for partition, (present, held) in enumerate(zip(owners, table.held, strict=True)):
         target = [chosen[index].node_id for index in held]
         if partition not in moving and set(target) != set(present):
-            alive = [o for o in present if o in known and known[o].state is not State.LOST]
+            alive = [o for o in present if o in known and known[o].state is not PlannedState.LOST]
             following[partition] = _next_owners(alive, target, known)
             copied = sum([owner not in present for owner in following[partition]])
             urgency.append((min(0, len(alive) - replicas), copied, partition))
@@ -142,14 +142,16 @@ def plan(
     )
 
 
-def _may_own(members: Iterable[Candidate], n: int) -> list[Candidate]:
+def _may_own(members: Iterable[PlannedMember], n: int) -> list[PlannedMember]:
     """The members that may own partitions, by id."""
-    up = sorted([m for m in members if m.state is State.UP], key=lambda m: m.node_id)
+    up = sorted([m for m in members if m.state is PlannedState.UP], key=lambda m: m.node_id)
     residents = [member for member in up if not member.visitor]
     return residents if len(residents) >= n else up
 
 
-def _heirs(chosen: Sequence[Candidate], known: Mapping[NodeId, Candidate]) -> dict[NodeId, int]:
+def _heirs(
+    chosen: Sequence[PlannedMember], known: Mapping[NodeId, PlannedMember]
+) -> dict[NodeId, int]:
     """Owner -> the index of the member that counts as the holder of its partitions: itself, or its
     replacement, or the replacement's replacement."""
     heirs = {member.node_id: index for index, member in enumerate(chosen)}
@@ -167,7 +169,7 @@ def _holders(present: Sequence[NodeId], heirs: Mapping[NodeId, int]) -> list[int
 
 
 def _next_owners(
-    alive: Sequence[NodeId], target: Sequence[NodeId], known: Mapping[NodeId, Candidate]
+    alive: Sequence[NodeId], target: Sequence[NodeId], known: Mapping[NodeId, PlannedMember]
 ) -> list[NodeId]:
     """The owners after one move (rule 4).
 

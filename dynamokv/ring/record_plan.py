@@ -36,13 +36,13 @@ def plan_moves(record: RingRecord, up: set[NodeId]) -> dict[int, tuple[NodeId, .
     return {move.partition: move.owners for move in moves}
 
 
-def candidate(member: RingMember, *, durable: bool) -> planner.Candidate:
+def candidate(member: RingMember, *, durable: bool) -> planner.PlannedMember:
     """A member, as the planner sees it. ``durable``: the ring was founded with data directories."""
-    return planner.Candidate(
+    return planner.PlannedMember(
         member.node_id,
         member.zone,
         member.weight,
-        planner.State[member.state.name],
+        planner.PlannedState[member.state.name],
         visitor=durable and not member.durable,
     )
 

@@ -25,7 +25,7 @@ from dynamokv.protocol.client import Attempt, ClientNode
 from dynamokv.runtime.direct import DirectRuntime, Unfinished
 from dynamokv.runtime.greenlets import is_patched
 from dynamokv.runtime.thread import ThreadFuture
-from dynamokv.transport.lines import Broken, ClientTransport, Line, Watch
+from dynamokv.transport.lines import Broken, ClientTransport, Line, LineReader
 from dynamokv.transport.parts import PART_BYTES
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
@@ -134,7 +134,7 @@ class ClientRuntime(DirectRuntime):
         # Also after the call has ended: only its answer shows that the owner is no longer silent.
         seconds = attempt.request.budget_ms / 1000 + limits.ANSWER_LOST_SECONDS
         on_frame, on_lost = partial(self._on_late, attempt, line), partial(self._on_lost, attempt)
-        Watch(self.transport, line, seconds, on_frame, on_lost).read(unfinished.frame)
+        LineReader(self.transport, line, seconds, on_frame, on_lost).read(unfinished.frame)
         if attempt.owners[0] not in self.state.up:
             on_lost()  # its link broke before the core knew of the attempt
         self.flush()

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 
 class Core(Protocol):
-    """The protocol core of a process: ``protocol.node.Node`` or ``protocol.client.ClientNode``."""
+    """The protocol core of a process: ``MemberNode``, ``ClientNode`` or ``WorkerNode``."""
 
     @property
     def state(self) -> ProcessState:
@@ -97,7 +97,7 @@ class Writes(Protocol):
         ...
 
 
-class Listener(Protocol):
+class ExecutorListener(Protocol):
     """The owner of the executor, which gets the replies and the progress of the join."""
 
     def on_reply(self, ticket: int, message: Message) -> None:
@@ -153,7 +153,7 @@ class Executor:
         core: Core,
         transport: Transport,
         committer: Writes | None,
-        listener: Listener,
+        listener: ExecutorListener,
         on_bug: Callable[[Exception], None] = carry_on,
     ) -> None:
         self.core = core

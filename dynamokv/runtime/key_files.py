@@ -22,7 +22,7 @@ from dynamokv.errors import ConfigError
 from dynamokv.logs import get_logger
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.thread import in_thread
-from dynamokv.security.keyring import KeyPair, Keyring, Role, read_authorized, shown
+from dynamokv.security.keyring import KeyPair, Keyring, KeyRole, read_authorized, shown
 from dynamokv.security.secret import Secret
 
 log = get_logger("dynamokv.runtime")
@@ -39,7 +39,7 @@ SECRETS_MAX: Final = 8
 _FILE_BYTES_MAX: Final = 1 << 20
 
 
-class Keys:
+class ProcessKeys:
     """The key settings of one process, and the keyring that was made of them."""
 
     def __init__(self, config: NodeConfig | ClientConfig) -> None:
@@ -89,7 +89,7 @@ class Keys:
                 "secret"
             )
 
-    def _read(self) -> tuple[tuple[Secret, ...], dict[bytes, Role] | None]:
+    def _read(self) -> tuple[tuple[Secret, ...], dict[bytes, KeyRole] | None]:
         config = self._config
         secrets = config.secret
         if config.secret_file is not None:
@@ -110,7 +110,7 @@ class Keys:
             )
 
 
-async def open_keys(config: NodeConfig | ClientConfig) -> Keys | None:
+async def open_keys(config: NodeConfig | ClientConfig) -> ProcessKeys | None:
     """The keys of a process; None if it has none.
 
     Raises:
@@ -118,7 +118,7 @@ async def open_keys(config: NodeConfig | ClientConfig) -> Keys | None:
     """
     if not config.secret and config.secret_file is None:
         return None
-    return await in_thread("dynamokv-keys", lambda: Keys(config))
+    return await in_thread("dynamokv-keys", lambda: ProcessKeys(config))
 
 
 def read_secrets(file: Path) -> tuple[Secret, ...]:

@@ -22,16 +22,16 @@ from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.startup.readiness import Starting, Startup
 from dynamokv.runtime.startup.seeds import SeedLookUps
 from dynamokv.runtime.thread import in_thread
-from dynamokv.runtime.timers import Background, Timer
+from dynamokv.runtime.timers import Background, DeadlineTimer
 from dynamokv.transport.probes import why_refused
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import JoinReason
 
 if TYPE_CHECKING:
-    from dynamokv.protocol.node import Node
+    from dynamokv.protocol.node import MemberNode
     from dynamokv.runtime.committer import Committer
-    from dynamokv.runtime.read_table.files import MemberTable
+    from dynamokv.runtime.read_table.files import MemberCopyTable
 
 log = get_logger("dynamokv.runtime")
 
@@ -70,7 +70,7 @@ class Runtime:
         self.background = Background(loop)
         self.closed = False
         self.table: CopyReader | None = None
-        self.member_table: MemberTable | None = None
+        self.member_table: MemberCopyTable | None = None
         self.on_place_lost: Callable[[], None] | None = None
         self.on_ring_lost: Callable[[], None] = lambda: None
         self.has_lost_place = False
@@ -79,7 +79,7 @@ class Runtime:
         self.client: Runtime | None = None
         self._describe = describe
         self.startup = Startup(loop, core, member=committer is not None, refusal=self._why_refused)
-        self.timer = Timer(loop, self._tick)
+        self.timer = DeadlineTimer(loop, self._tick)
         self._tick_due = math.inf
         self._flushing = False
         self.transport = transport
@@ -92,7 +92,7 @@ class Runtime:
         transport.listener = self
         self.state.load.queue_delay.more_waits = transport.has_frames
         if committer is not None:
-            self.member = cast("Node", core)
+            self.member = cast("MemberNode", core)
             committer.release = self.executor.release
             committer.on_job_done = self.flush
             committer.change_listener = self.member.state.trees

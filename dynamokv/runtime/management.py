@@ -53,14 +53,14 @@ coordinates are finished. Five seconds is their default timeout."""
 _DEPARTURES: Final = (Management.LEAVE, Management.LEAVE_IF_SPARE, Management.REMOVE)
 
 
-class View(NamedTuple):
+class RingView(NamedTuple):
     """Members and changes by id, as one member sees them. Empty if no member has answered."""
 
     members: dict[str, dict[str, Any]]
     changes: dict[str, dict[str, Any]]
 
     @classmethod
-    def decode(cls, document: bytes) -> View:
+    def decode(cls, document: bytes) -> RingView:
         """The view in a status document."""
         status = codec.decode(document)["status"]
         return cls(status["members"], status["changes"])
@@ -91,14 +91,14 @@ class View(NamedTuple):
         return "; ".join(lines) or "waiting for the other members"
 
 
-class Wait(NamedTuple):
+class TicketWait(NamedTuple):
     """A wait of at most ``seconds``. The generator receives the ticket's reply, or None."""
 
     seconds: float
     ticket: int | None = None
 
 
-Steps: TypeAlias = Generator[Wait, Message | None, T]
+Steps: TypeAlias = Generator[TicketWait, Message | None, T]
 
 
 class Caller(Protocol):
@@ -115,7 +115,7 @@ class Caller(Protocol):
     def forget(self, ticket: int) -> None:
         """Drop a request, whether it was answered or not."""
 
-    def own_view(self) -> View | None:
+    def own_view(self) -> RingView | None:
         """The view of this process; None if it has to ask a member."""
 
     def is_coordinating(self) -> bool:
@@ -172,7 +172,7 @@ def change(
                 "no member answers, so it is unknown whether the membership change has started: "
                 "check status() when the ring is reachable again"
             )
-        yield Wait(RETRY_SECONDS)
+        yield TicketWait(RETRY_SECONDS)
     view = yield from _view(caller)
     raise ChangeTimeout(
         f"the membership change was not done within {seconds:g} s, and "
@@ -180,7 +180,7 @@ def change(
     )
 
 
-def _outlook(action: Management, view: View, wanted: Sequence[str]) -> str:
+def _outlook(action: Management, view: RingView, wanted: Sequence[str]) -> str:
     """What becomes of a change that no caller waits for."""
     if not view.members or action not in _DEPARTURES:
         return "has to be repeated unless status() shows it"
@@ -193,7 +193,7 @@ def _reply(caller: Caller, request: m.ManageRequest, until: float) -> Steps[Mess
     ticket = caller.send(request)
     try:
         while (left := until - caller.time()) > 0:
-            if (reply := (yield Wait(min(left, REMIND_SECONDS), ticket))) is not None:
+            if (reply := (yield TicketWait(min(left, REMIND_SECONDS), ticket))) is not None:
                 return reply
             if left > REMIND_SECONDS:
                 view = yield from _view(caller)
@@ -203,22 +203,22 @@ def _reply(caller: Caller, request: m.ManageRequest, until: float) -> Steps[Mess
         caller.forget(ticket)
 
 
-def _view(caller: Caller) -> Steps[View]:
+def _view(caller: Caller) -> Steps[RingView]:
     """The view of this member, or, for a client, of any member that answers."""
     if (view := caller.own_view()) is not None:
         return view
     ticket = caller.send(m.StatusRequest(0, 0, VIEW_MS))
     try:
-        reply = yield Wait(VIEW_MS / 1000, ticket)
+        reply = yield TicketWait(VIEW_MS / 1000, ticket)
     finally:
         caller.forget(ticket)
-    return View.decode(reply.document) if type(reply) is m.StatusReply else View({}, {})
+    return RingView.decode(reply.document) if type(reply) is m.StatusReply else RingView({}, {})
 
 
 def _finish_requests(caller: Caller) -> Steps[None]:
     until = caller.time() + REQUESTS_SECONDS
     while caller.is_coordinating() and caller.time() < until:
-        yield Wait(POLL_SECONDS)
+        yield TicketWait(POLL_SECONDS)
 
 
 # --- on an event loop -----------------------------------------------------------------------------
@@ -266,9 +266,9 @@ class _LoopCaller:
         if self._replies.pop(ticket).cancel():
             self._runtime.calls.forget(ticket)
 
-    def own_view(self) -> View | None:
+    def own_view(self) -> RingView | None:
         runtime = self._runtime
-        return None if runtime.committer is None else View.decode(runtime.describe())
+        return None if runtime.committer is None else RingView.decode(runtime.describe())
 
     def is_coordinating(self) -> bool:
         return bool(self._runtime.member.pending.operations)
@@ -283,7 +283,7 @@ class _LoopCaller:
                 result: T = done.value
                 return result
 
-    async def _wait(self, wait: Wait) -> Message | None:
+    async def _wait(self, wait: TicketWait) -> Message | None:
         if wait.ticket is None:
             await asyncio.sleep(wait.seconds)
             return None

@@ -31,7 +31,7 @@ from dynamokv.version import VERSION
 from dynamokv.wire import codec
 
 if TYPE_CHECKING:
-    from dynamokv.protocol.node import Node
+    from dynamokv.protocol.node import MemberNode
 
 WATCHED = (
     "read_repairs", "damaged_reads", "partitions_mended", "amnesia", "doubts", "abstentions",
@@ -76,7 +76,7 @@ def node_metrics(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
 
 
 def metrics_of(
-    core: Node,
+    core: MemberNode,
     *,
     reads: Window,
     writes: Window,

@@ -7,7 +7,7 @@ from typing import Any, Protocol
 from dynamokv.protocol.process_state import ProcessState
 
 
-class Process(Protocol):
+class RunningProcess(Protocol):
     """A running process: the real runtime, or a simulated one."""
 
     @property
@@ -16,7 +16,7 @@ class Process(Protocol):
         ...
 
 
-def ring(process: Process) -> dict[str, Any]:
+def ring(process: RunningProcess) -> dict[str, Any]:
     """The owners of each partition, the primary first, and the number of partitions that each
     member owns."""
     state = process.state

@@ -31,10 +31,10 @@ from dynamokv.ring.record_plan import newcomers
 from dynamokv.runtime.loop import Runtime
 from dynamokv.types import NodeId
 from dynamokv.version import VERSION
-from dynamokv.wire.polls import FEATURE_LEVEL
+from dynamokv.wire.features import FEATURE_LEVEL
 
 if TYPE_CHECKING:
-    from dynamokv.protocol.node import Node
+    from dynamokv.protocol.node import MemberNode
 
 
 def members(state: NodeState) -> dict[str, dict[str, Any]]:
@@ -53,7 +53,7 @@ def members(state: NodeState) -> dict[str, dict[str, Any]]:
     }
 
 
-def _with_feature_levels(core: Node) -> dict[str, dict[str, Any]]:
+def _with_feature_levels(core: MemberNode) -> dict[str, dict[str, Any]]:
     """``members``, with the levels of their releases; None for one that has not named it."""
     levels = {**core.feeds.features.levels, core.state.node_id: FEATURE_LEVEL}
     return {
@@ -124,7 +124,7 @@ def horizons(state: NodeState) -> dict[str, Any]:
     }
 
 
-def read_counters(core: Node) -> dict[str, int]:
+def read_counters(core: MemberNode) -> dict[str, int]:
     """The keys that this member and its workers have read from its copies, and those of its own
     that they had to ask other owners for."""
     holder, table = core.read_leases.holder, core.state.copies.table
@@ -134,7 +134,7 @@ def read_counters(core: Node) -> dict[str, int]:
     }
 
 
-def read_leases(core: Node) -> dict[str, Any]:
+def read_leases(core: MemberNode) -> dict[str, Any]:
     """The leases that this member holds and grants, and what they have saved and cost since its
     start. ``paused`` has the seconds for which each slow holder is still refused."""
     state, holder = core.state, core.read_leases.holder
@@ -174,7 +174,7 @@ def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[dict[str, A
     return {**found, "keys_error": runtime.keys_error}, levels
 
 
-def _why_not_ready(core: Node, config: NodeConfig, phase: str, levels: list[int]) -> str:
+def _why_not_ready(core: MemberNode, config: NodeConfig, phase: str, levels: list[int]) -> str:
     """Why a member does not serve requests at its default level; empty if it does."""
     if phase == "joining":
         return f"joining: {core.why_not_ready()}"
@@ -192,7 +192,7 @@ def _why_not_ready(core: Node, config: NodeConfig, phase: str, levels: list[int]
     return f"{text}; {cause}" if cause else text
 
 
-def phase_of(core: Node) -> str:
+def phase_of(core: MemberNode) -> str:
     """``joining``, ``serving``, ``left`` or ``replaced``."""
     if core.life.replaced:
         return "left" if core.life.left else "replaced"
@@ -200,7 +200,7 @@ def phase_of(core: Node) -> str:
 
 
 def status_of(
-    core: Node,
+    core: MemberNode,
     config: NodeConfig,
     *,
     phase: str,

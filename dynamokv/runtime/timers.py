@@ -1,9 +1,9 @@
 """Timers on the event loop: one for the deadlines of the core, and periodic background jobs.
 
 Rules:
-    - ``Timer`` keeps a late deadline armed while an earlier one is pending. Most requests are
-      answered within milliseconds. Otherwise each of them would cancel and re-arm the timer of the
-      next background job, which costs as much as a message.
+    - ``DeadlineTimer`` keeps a late deadline armed while an earlier one is pending. Most requests
+      are answered within milliseconds. Otherwise each of them would cancel and re-arm the timer of
+      the next background job, which costs as much as a message.
     - A ``Background`` job that raises is logged, counted, and runs again at its next turn.
       ``healthy`` is False while the last run of any job has failed.
     - Every periodic task is registered in ``Background``, so ``stop`` ends all of them.
@@ -23,7 +23,7 @@ APART_SECONDS = 0.05
 """Timers that are closer than this replace each other, so that there are few."""
 
 
-class Timer:
+class DeadlineTimer:
     """Calls ``on_due`` at the earliest time that was requested since its last call, or up to
     ``FINEST_SECONDS`` later. It may also call when no requested time is left."""
 

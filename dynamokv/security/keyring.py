@@ -26,7 +26,7 @@ from dynamokv.security.secret import PUBLIC_PREFIX, Secret, decoded, encoded
 _CURVE: Final = b"dynamokv curve"
 
 
-class Role(Enum):
+class KeyRole(Enum):
     """What a key may be used for."""
 
     MEMBER = "member"
@@ -75,28 +75,28 @@ class Keyring:
     """
 
     def __init__(
-        self, secrets: Sequence[Secret], authorized: Mapping[bytes, Role] | None = None
+        self, secrets: Sequence[Secret], authorized: Mapping[bytes, KeyRole] | None = None
     ) -> None:
         pairs = [KeyPair(secret) for secret in secrets]
         self.own = pairs[0]
-        self.roles: dict[str, Role] = {}
+        self.roles: dict[str, KeyRole] = {}
         self.doors: tuple[Door, ...] = ()
         self.adopt(pairs, authorized)
 
-    def adopt(self, pairs: Sequence[KeyPair], authorized: Mapping[bytes, Role] | None) -> None:
+    def adopt(self, pairs: Sequence[KeyPair], authorized: Mapping[bytes, KeyRole] | None) -> None:
         """Take over other keys. The served one stays."""
         if authorized is None:
-            authorized = dict.fromkeys([pair.public for pair in pairs], Role.MEMBER)
+            authorized = dict.fromkeys([pair.public for pair in pairs], KeyRole.MEMBER)
             self.doors = tuple(Door(pair.public, pair) for pair in pairs)
         else:
-            members = [key for key, role in authorized.items() if role is Role.MEMBER]
+            members = [key for key, role in authorized.items() if role is KeyRole.MEMBER]
             self.doors = tuple(Door(key, pairs[0]) for key in members)
         self.roles = {key.decode(): role for key, role in authorized.items()}
 
     @property
     def serves_revoked_key(self) -> bool:
         """Whether the others do not accept this process as a member any more."""
-        return self.roles.get(self.own.public.decode()) is not Role.MEMBER
+        return self.roles.get(self.own.public.decode()) is not KeyRole.MEMBER
 
 
 def shown(public: bytes) -> str:
@@ -106,7 +106,7 @@ def shown(public: bytes) -> str:
     return encoded(z85.decode(public), PUBLIC_PREFIX)
 
 
-def read_authorized(text: str) -> dict[bytes, Role]:
+def read_authorized(text: str) -> dict[bytes, KeyRole]:
     """The keys of a list: a role and a public key on each line, and a comment after them.
 
     Raises:
@@ -114,13 +114,13 @@ def read_authorized(text: str) -> dict[bytes, Role]:
     """
     from zmq.utils import z85
 
-    found: dict[bytes, Role] = {}
+    found: dict[bytes, KeyRole] = {}
     for number, line in enumerate(text.splitlines(), 1):
         words = line.partition("#")[0].split()
         if not words:
             continue
         try:
-            role = Role(words[0].lower())
+            role = KeyRole(words[0].lower())
         except ValueError:
             raise ValueError(f"line {number} begins with neither 'member' nor 'client'") from None
         if len(words) < 2 or not words[1].lower().startswith(PUBLIC_PREFIX):
@@ -132,7 +132,7 @@ def read_authorized(text: str) -> dict[bytes, Role]:
             found[z85.encode(decoded(words[1], PUBLIC_PREFIX))] = role
         except ValueError as error:
             raise ValueError(f"line {number}: the public key {error}") from None
-    if Role.MEMBER not in found.values():
+    if KeyRole.MEMBER not in found.values():
         raise ValueError(
             "the list names no member: add a line 'member <public key>' for each member"
         )

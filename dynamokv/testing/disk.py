@@ -34,11 +34,11 @@ from typing import Any, Final
 from dynamokv.testing.disk_faults import SECTOR_BYTES, Call, Crash, Fault, Operation, os_error
 from dynamokv.testing.disk_image import (
     Directory,
-    Entry,
+    FileWrite,
     Image,
     Inode,
+    NameChange,
     Resize,
-    Write,
     distinct,
 )
 from dynamokv.testing.disk_loss import Loss, first_part, losses, survivor
@@ -95,7 +95,7 @@ class SimulatedDisk:
                 node = self.image.find(at)
                 if node is None:
                     with _TrackedCall(self, Operation.MAKE_DIR, at):
-                        self.image.step(Entry(self.image.parent(at), at.name, Directory()))
+                        self.image.step(NameChange(self.image.parent(at), at.name, Directory()))
                 elif not isinstance(node, Directory):
                     raise os_error(errno.ENOTDIR, path)
                 if not self.image.is_durable(at):
@@ -121,7 +121,7 @@ class SimulatedDisk:
         with _TrackedCall(self, Operation.OPEN_APPEND, path):
             if self.image.find(path) is None:
                 directory = self.image.parent(path)
-                self.image.step(Entry(directory, path.name, Inode()))
+                self.image.step(NameChange(directory, path.name, Inode()))
             return SimulatedAppendFile(self, path, self.image.file(path))
 
     def replace(self, source: Path, target: Path) -> None:
@@ -143,14 +143,16 @@ class SimulatedDisk:
                     raise os_error(errno.EISDIR, source)
                 if replaced.visible:
                     raise os_error(errno.ENOTEMPTY, source)
-            self.image.step(Entry(before, source.name, None), Entry(after, target.name, moved))
+            self.image.step(
+                NameChange(before, source.name, None), NameChange(after, target.name, moved)
+            )
 
     def remove(self, path: Path) -> None:
         """Delete a file."""
         with _TrackedCall(self, Operation.REMOVE, path):
             self.image.file(path)
             directory = self.image.parent(path)
-            self.image.step(Entry(directory, path.name, None))
+            self.image.step(NameChange(directory, path.name, None))
 
     def sync_dir(self, path: Path) -> None:
         """Make the directory's entries durable."""
@@ -168,7 +170,7 @@ class SimulatedDisk:
                 raise os_error(errno.EEXIST, target)
             if isinstance(linked, Directory):
                 raise os_error(errno.EPERM, target)
-            self.image.step(Entry(directory, target.name, linked))
+            self.image.step(NameChange(directory, target.name, linked))
 
     # For the test: these do not count as calls.
 
@@ -208,7 +210,7 @@ class SimulatedDisk:
         """Set the content of a file, and create it if necessary."""
         directory = self.image.parent(path)
         if path.name not in directory.visible:
-            self.image.step(Entry(directory, path.name, Inode()))
+            self.image.step(NameChange(directory, path.name, Inode()))
         self.image.sync_dir(directory)
         self.image.file(path).settle(content)
 
@@ -226,7 +228,7 @@ class SimulatedDisk:
         """Remove a file durably."""
         self.image.file(path)
         directory = self.image.parent(path)
-        self.image.step(Entry(directory, path.name, None))
+        self.image.step(NameChange(directory, path.name, None))
         self.image.sync_dir(directory)
 
     def _what_fails(self, call: Call) -> Fault | None:
@@ -349,7 +351,7 @@ class SimulatedAppendFile(_File):
                 full = free < room
                 room = min(room, free)
             if room:
-                self.inode.change(Write(len(self.inode.visible), bytes(data[:room])))
+                self.inode.change(FileWrite(len(self.inode.visible), bytes(data[:room])))
             if full:
                 raise os_error(self._disk.full_error, self.path)
 

@@ -20,7 +20,7 @@ from xxhash import xxh3_128
 from dynamokv.testing.disk_faults import os_error
 
 
-class Write(NamedTuple):
+class FileWrite(NamedTuple):
     """Bytes written to a file."""
 
     offset: int
@@ -62,9 +62,9 @@ class Inode:
     def __init__(self, content: bytes = b"") -> None:
         self.visible = bytearray(content)
         self.durable = bytearray(content)
-        self.changes: list[Write | Resize] = []
+        self.changes: list[FileWrite | Resize] = []
 
-    def change(self, change: Write | Resize) -> None:
+    def change(self, change: FileWrite | Resize) -> None:
         """Make a visible change. Only ``sync`` makes it durable."""
         change.apply(self.visible)
         self.changes.append(change)
@@ -111,7 +111,7 @@ Node: TypeAlias = Inode | Directory
 Names: TypeAlias = dict[str, Node]
 
 
-class Entry(NamedTuple):
+class NameChange(NamedTuple):
     """A change of one name: it now stands for ``node``, or is removed."""
 
     directory: Directory
@@ -126,7 +126,7 @@ class Entry(NamedTuple):
             names[self.name] = self.node
 
 
-Step: TypeAlias = tuple[Entry, ...]
+Step: TypeAlias = tuple[NameChange, ...]
 """Entries that change atomically."""
 
 
@@ -192,7 +192,7 @@ class Image:
         directory = self.parent(path)
         return directory.durable.get(path.name) is directory.visible.get(path.name)
 
-    def step(self, *entries: Entry) -> None:
+    def step(self, *entries: NameChange) -> None:
         """Change names atomically. Only ``sync_dir`` makes it durable."""
         for entry in entries:
             entry.apply(entry.directory.visible)
@@ -234,11 +234,11 @@ class Image:
             directory.durable = {name: copied(at) for name, at in node.durable.items()}
             return directory
 
-        def copied_entry(entry: Entry) -> Entry:
+        def copied_entry(entry: NameChange) -> NameChange:
             directory = copied(entry.directory)
             assert isinstance(directory, Directory)
             node = None if entry.node is None else copied(entry.node)
-            return Entry(directory, entry.name, node)
+            return NameChange(directory, entry.name, node)
 
         root = copied(self.root)
         assert isinstance(root, Directory)

@@ -25,14 +25,14 @@ from typing import Final, TypeAlias
 
 from dynamokv.testing.disk_image import (
     Directory,
-    Entry,
+    FileWrite,
     Image,
     Inode,
+    NameChange,
     Names,
     Node,
     Resize,
     Step,
-    Write,
 )
 
 
@@ -119,10 +119,10 @@ def first_part(inode: Inode, share: float, sector_bytes: int) -> bytes:
             change.apply(content)
             left -= change.weight
             continue
-        if isinstance(change, Write):
+        if isinstance(change, FileWrite):
             end = (change.offset + left) // sector_bytes * sector_bytes
             if end > change.offset:
-                Write(change.offset, change.data[: end - change.offset]).apply(content)
+                FileWrite(change.offset, change.data[: end - change.offset]).apply(content)
         break
     return bytes(content)
 
@@ -131,7 +131,7 @@ def scattered(inode: Inode, rng: random.Random, sector_bytes: int) -> bytes:
     """A file's content after its sectors were written in any order."""
     sizes = [len(inode.durable)]
     for change in inode.changes:
-        if isinstance(change, Write):
+        if isinstance(change, FileWrite):
             sizes.append(max(sizes[-1], change.offset + len(change.data)))
         else:
             sizes.append(change.size_bytes)
@@ -147,10 +147,10 @@ def scattered(inode: Inode, rng: random.Random, sector_bytes: int) -> bytes:
     return bytes(content)
 
 
-def _replay(content: bytearray, start: int, end: int, changes: list[Write | Resize]) -> None:
+def _replay(content: bytearray, start: int, end: int, changes: list[FileWrite | Resize]) -> None:
     """Apply the changes to ``content[start:end]``."""
     for change in changes:
-        if isinstance(change, Write):
+        if isinstance(change, FileWrite):
             low = max(start, change.offset)
             high = min(end, change.offset + len(change.data))
             if low < high:
@@ -180,7 +180,7 @@ def _directories(step: Step) -> list[Directory]:
 
 def _rebuild(root: Directory, steps: list[Step], content: Callable[[Inode], bytes]) -> Image:
     """The durable state plus these steps, as a new disk on which everything is durable."""
-    changes: dict[int, list[Entry]] = {}
+    changes: dict[int, list[NameChange]] = {}
     for step in steps:
         for entry in step:
             changes.setdefault(id(entry.directory), []).append(entry)

@@ -29,7 +29,7 @@ from dynamokv.api.management import (
 from dynamokv.api.views import ClientView, NodeView
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.durations import Duration
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.runtime import metrics, status
 from dynamokv.runtime.rate_limits import changed, limit_core
 from dynamokv.testing.session import SimulatedCaller, SimulatedSession
@@ -122,7 +122,7 @@ class _Blocking(BlockingManagement, Closing):
                 events.close()
 
 
-class _Member(Participant, MemberRole):
+class _SimulatedMember(Participant, MemberRole):
     def __init__(self, session: SimulatedSession, scope: Scope, config: NodeConfig) -> None:
         super().__init__(session, scope)
         session.config = config
@@ -154,7 +154,7 @@ class _Member(Participant, MemberRole):
     def _status(self) -> tuple[dict[str, Any], list[int]]:
         process = self.session.running()
         core, committer = process.core, process.committer
-        assert isinstance(core, Node)
+        assert isinstance(core, MemberNode)
         assert committer is not None
         found, levels = status.status_of(
             core,
@@ -190,7 +190,7 @@ class _Member(Participant, MemberRole):
         return with_own_metrics(found, session, self._scope)
 
 
-class AsyncSimulatedNode(_Member, _Async, AsyncMemberRole):
+class AsyncSimulatedNode(_SimulatedMember, _Async, AsyncMemberRole):
     """A simulated ``AsyncNode``. Virtual time passes while a task awaits one of its calls."""
 
     @property
@@ -200,7 +200,7 @@ class AsyncSimulatedNode(_Member, _Async, AsyncMemberRole):
         return NodeView(self)
 
 
-class SimulatedNode(_Member, _Blocking, BlockingMemberRole):
+class SimulatedNode(_SimulatedMember, _Blocking, BlockingMemberRole):
     """A member of a simulated ring, with the API of ``Node``. Its attribute ``asynchronous`` is the
     same member with the API of ``AsyncNode``. A change of the membership, such as ``leave``, has a
     default ``timeout`` of 60 s of virtual time."""

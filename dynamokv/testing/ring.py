@@ -28,7 +28,7 @@ from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.readiness import LINKS_GRACE_SECONDS
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing.handles import Participant, SimulatedClient, SimulatedNode
-from dynamokv.testing.session import Run, SimulatedSession
+from dynamokv.testing.session import LockedCluster, SimulatedSession
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
 
@@ -63,7 +63,7 @@ class Ring(Closing):
         self.seed = _checked_seed(seed)
         self.cluster = cluster = Cluster(seed)
         cluster.network.latency.set(*LATENCY_NS)
-        self._run = run = Run(cluster)
+        self._run = run = LockedCluster(cluster)
         self._sides: list[list[str]] = []
         self._config = config
         machines = [machine_of(cluster, name, config) for name in names]

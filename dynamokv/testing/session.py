@@ -42,13 +42,13 @@ from dynamokv.errors import (
 from dynamokv.protocol.membership.progress import changes
 from dynamokv.ring.record import named
 from dynamokv.runtime import management, status
-from dynamokv.runtime.calls.pending import Waiter
+from dynamokv.runtime.calls.pending import ReplyFuture
 from dynamokv.runtime.latency import Window
 from dynamokv.runtime.startup.readiness import LINKS_GRACE_SECONDS, all_linked
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.network import NOTICE_NS
-from dynamokv.testing.simulation.process import Process, Timer
+from dynamokv.testing.simulation.process import Process, SimulatedTimer
 from dynamokv.testing.simulation.schedule import SECOND, nanoseconds
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
@@ -62,7 +62,7 @@ SILENCE_NOTICED_NS: Final = 1 * SECOND
 once, because its connections break.)"""
 
 
-class Run:
+class LockedCluster:
     """A cluster with the lock on its virtual time.
 
     Attributes:
@@ -133,7 +133,7 @@ WAIT_SECONDS_MAX: Final = 3600.0
 class SimulatedScheduler(Scheduler):
     """The scheduler of one process, until that process ends."""
 
-    def __init__(self, run: Run, process: Process) -> None:
+    def __init__(self, run: LockedCluster, process: Process) -> None:
         super().__init__(process.machine.random)
         self._run = run
         self._process = process
@@ -146,9 +146,9 @@ class SimulatedScheduler(Scheduler):
             self._posted.append(action)
             self._process.later(0, lambda: self._posted.pop(0)())
 
-    def call_later(self, seconds: float, action: Action) -> Timer:
+    def call_later(self, seconds: float, action: Action) -> SimulatedTimer:
         """Run an action in the process after a delay on its own clock."""
-        clock, timer = self._process.clock, Timer(action)
+        clock, timer = self._process.clock, SimulatedTimer(action)
         due_ns = clock.due_ns(clock.monotonic() + seconds)
         self._process.later(due_ns - self._run.cluster.now_ns, timer.fire)
         return timer
@@ -160,7 +160,7 @@ class SimulatedScheduler(Scheduler):
         else:
             self._process.calls.submit(request, task)
 
-    def poll(self, request: m.Poll, waiter: Waiter) -> None:
+    def poll(self, request: m.Poll, waiter: ReplyFuture) -> None:
         """Send a long poll, whose answer goes to the waiter."""
         self._process.calls.poll(request, waiter)
 
@@ -218,7 +218,7 @@ class SimulatedSession(Access):
         on_start: called with each new process.
     """
 
-    def __init__(self, run: Run, process: Process) -> None:
+    def __init__(self, run: LockedCluster, process: Process) -> None:
         self.run = run
         self.name = process.name
         self.machine = process.machine
@@ -493,10 +493,10 @@ class SimulatedCaller:
         if self._process.replies.pop(ticket, None) is None and self._process.alive:
             self._process.forget(ticket)
 
-    def own_view(self) -> management.View | None:
+    def own_view(self) -> management.RingView | None:
         if self._process.committer is not None:
-            return management.View(status.members(self._core.state), changes(self._core.life))
-        return management.View({}, {}) if self._process.paused else None
+            return management.RingView(status.members(self._core.state), changes(self._core.life))
+        return management.RingView({}, {}) if self._process.paused else None
 
     def is_coordinating(self) -> bool:
         return bool(self._core.pending.operations)
@@ -522,7 +522,7 @@ class SimulatedCaller:
             self._run.note(self._process.name, f"{text}: {type(error).__name__}")
             raise
 
-    def _wait(self, wait: management.Wait) -> Generator[None, None, m.Message | None]:
+    def _wait(self, wait: management.TicketWait) -> Generator[None, None, m.Message | None]:
         process, cluster = self._process, self._run.cluster
         end_ns = cluster.now_ns + math.ceil(wait.seconds * SECOND)
         while wait.ticket not in process.replies and cluster.now_ns < end_ns:

@@ -19,7 +19,7 @@ import zmq
 
 from dynamokv.logs import get_logger
 from dynamokv.ports import ROUTE_BYTES
-from dynamokv.security.keyring import Keyring, Role
+from dynamokv.security.keyring import Keyring, KeyRole
 from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.links import Owner, Router
 from dynamokv.transport.nonblocking import NOBLOCK
@@ -149,7 +149,7 @@ class CheckedRouter(Router):
             transport.frames_rejected += 1
             return
         role = self._keyring.roles.get(key)
-        is_client = role is Role.CLIENT
+        is_client = role is KeyRole.CLIENT
         if role is None or (is_client and (len(source) != ROUTE_BYTES or source[0])):
             # A client that names its connection itself could take the name of a member.
             self.refused += 1

@@ -73,7 +73,7 @@ class Line:
         used: when it was last returned with an answer, in monotonic seconds.
     """
 
-    def __init__(self, pool: Pool, socket: zmq.Socket[bytes], now: float) -> None:
+    def __init__(self, pool: LinePool, socket: zmq.Socket[bytes], now: float) -> None:
         self.pool = pool
         self.used = now
         self.is_open = True
@@ -124,7 +124,9 @@ class Line:
         self.is_open = False
 
 
-def _close(socket: zmq.Socket[bytes], monitor: zmq.Socket[bytes], origin: forks.Origin) -> None:
+def _close(
+    socket: zmq.Socket[bytes], monitor: zmq.Socket[bytes], origin: forks.HomeProcess
+) -> None:
     if not origin.is_inherited:
         # The monitor first, because libzmq may be about to report to it.
         with suppress(zmq.ZMQError):  # it is closed, or the end of the context has stopped it
@@ -133,7 +135,7 @@ def _close(socket: zmq.Socket[bytes], monitor: zmq.Socket[bytes], origin: forks.
     socket.close(linger=0)
 
 
-class Pool:
+class LinePool:
     """The lines to one member. Any thread may borrow and return them.
 
     Attributes:
@@ -194,7 +196,7 @@ class Pool:
             return None
 
 
-class Watch:
+class LineReader:
     """The event loop as the user of a line, on which an answer is outstanding.
 
     Args:
@@ -258,8 +260,8 @@ class ClientTransport(ZeroMQTransport):
 
     def __init__(self, loop: asyncio.AbstractEventLoop, keyring: Keyring | None = None) -> None:
         super().__init__(loop, keyring=keyring)
-        self.pools: dict[bytes, Pool] = {}
-        self.watches: set[Watch] = set()
+        self.pools: dict[bytes, LinePool] = {}
+        self.watches: set[LineReader] = set()
         self._lines: list[weakref.ref[Line]] = []
 
     def lines(self) -> list[Line]:
@@ -268,7 +270,7 @@ class ClientTransport(ZeroMQTransport):
 
     def report_link(self, peer: bytes, up: bool) -> None:
         if up:
-            self.pools.setdefault(peer, Pool())
+            self.pools.setdefault(peer, LinePool())
         elif peer in self.pools:
             self.pools.pop(peer).close()
         super().report_link(peer, up)
@@ -301,14 +303,14 @@ class ClientTransport(ZeroMQTransport):
             if is_short and self._has_room(pool):
                 self._open_line(peer, pool, now)
 
-    def _has_room(self, pool: Pool) -> bool:
+    def _has_room(self, pool: LinePool) -> bool:
         lines = self.lines()
         descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         if 0 < descriptors * DESCRIPTOR_SHARE < (len(lines) + 1) * DESCRIPTORS:
             return False
         return len(lines) < LINES_MAX and sum(it.pool is pool for it in lines) < LINES_PER_MEMBER
 
-    def _open_line(self, peer: bytes, pool: Pool, now: float) -> None:
+    def _open_line(self, peer: bytes, pool: LinePool, now: float) -> None:
         link = self._links[peer]
         assert link.working is not None
         socket = None

@@ -16,7 +16,7 @@ from dynamokv.logs import get_logger
 from dynamokv.resources import NO_DESCRIPTOR
 from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.host_names import HostNames, literal
-from dynamokv.transport.monitor import LINK_EVENTS, Change, LinkMonitor
+from dynamokv.transport.monitor import LINK_EVENTS, LinkChange, LinkMonitor
 from dynamokv.transport.reserve import Reserve
 from dynamokv.transport.sockets import Watched, encrypt
 
@@ -61,7 +61,7 @@ local_sockets: Final[set[str]] = set()
 """The paths of the local sockets that this process uses."""
 
 
-class Listener(Protocol):
+class TransportListener(Protocol):
     """The owner of a transport, which gets its frames and link events."""
 
     def on_frame(self, source: bytes, frame: bytes, *, is_client: bool = False) -> None:
@@ -82,7 +82,7 @@ class Owner(Protocol):
     """What sockets and links need of their ``ZeroMQTransport``."""
 
     loop: asyncio.AbstractEventLoop
-    listener: Listener | None
+    listener: TransportListener | None
     names: HostNames
     reserve: Reserve
     sockets: set[zmq.Socket[bytes]]
@@ -187,12 +187,12 @@ class Connection(Watched):
         if listener is not None:
             listener.on_drained()
 
-    def changed(self, change: Change) -> None:
+    def changed(self, change: LinkChange) -> None:
         """The monitor reports that the connection was made or lost, or that an attempt failed."""
         if self.closed:
             return
-        self.failed = change is not Change.UP
-        if change is Change.REFUSED:
+        self.failed = change is not LinkChange.UP
+        if change is LinkChange.REFUSED:
             self.link.on_refusal()
         else:
             self.link.on_connection(not self.failed)

@@ -32,7 +32,7 @@ CONNECTION_EVENTS = (
 )
 
 
-class Change(Enum):
+class LinkChange(Enum):
     """What happened to a link's connection."""
 
     UP = 1
@@ -57,7 +57,7 @@ class LinkMonitor(Watched):
         self,
         loop: asyncio.AbstractEventLoop,
         socket: zmq.Socket[bytes],
-        changed: Callable[[Change], None],
+        changed: Callable[[LinkChange], None],
     ) -> None:
         self._changed = changed
         super().__init__(loop, socket)
@@ -67,11 +67,11 @@ class LinkMonitor(Watched):
         event, value = receive_event(self.socket)
         self.readable()
         if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
-            self._changed(Change.UP)
+            self._changed(LinkChange.UP)
         elif event & REFUSALS and value != errno.ETIMEDOUT:
-            self._changed(Change.REFUSED)
+            self._changed(LinkChange.REFUSED)
         else:
-            self._changed(Change.DOWN)
+            self._changed(LinkChange.DOWN)
 
 
 class ConnectionMonitor(Watched):

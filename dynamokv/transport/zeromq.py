@@ -33,8 +33,8 @@ from dynamokv.transport.context import bind, start_context
 from dynamokv.transport.host_names import HostNames, LookUp, literal, look_up
 from dynamokv.transport.links import (
     Link,
-    Listener,
     Router,
+    TransportListener,
     close_monitored,
     endpoint,
     open_monitored,
@@ -80,7 +80,7 @@ class ZeroMQTransport:
         self.guard: Guard | None = None
         self.names = HostNames(loop, look_up)
         self.reserve = Reserve()
-        self.listener: Listener | None = None
+        self.listener: TransportListener | None = None
         self._ended = False
         self.frames_rejected = 0
         self.frames_too_large = 0
@@ -356,7 +356,9 @@ def _bind(socket: zmq.Socket[bytes], numbers: Sequence[str], port: int) -> int:
 
 
 def _close_lost(
-    context: zmq.Context[zmq.Socket[bytes]], sockets: set[zmq.Socket[bytes]], origin: forks.Origin
+    context: zmq.Context[zmq.Socket[bytes]],
+    sockets: set[zmq.Socket[bytes]],
+    origin: forks.HomeProcess,
 ) -> None:
     """Finalizer of a transport that was never closed: peers must not take the process for a running
     member."""

@@ -26,7 +26,7 @@ DISK: Final = bytes(16)
 writes. Earlier releases pass it on, and only see that the member is slow."""
 
 
-class State(IntEnum):
+class ProbedState(IntEnum):
     """State of a member in an update. For one incarnation the greater state wins. Append only."""
 
     ALIVE = 0

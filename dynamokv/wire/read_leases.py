@@ -39,7 +39,7 @@ class LeaseGranted(NamedTuple):
     generation: int
 
 
-class Refusal(IntEnum):
+class RefusalReason(IntEnum):
     """Why a member grants no lease. Append only."""
 
     SWITCHED_OFF = 0
@@ -48,7 +48,7 @@ class Refusal(IntEnum):
 
 
 class LeaseRefused(NamedTuple):
-    """The sender grants no lease to the receiver for so long; ``reason`` is a ``Refusal``."""
+    """The sender grants no lease to the receiver for so long; ``reason`` is a ``RefusalReason``."""
 
     reason: int
     pause_ms: int

@@ -51,7 +51,7 @@ from dynamokv.wire.votes import Accept, Prepare
 U64_MAX = (1 << 64) - 1
 
 
-class Kind(NamedTuple):
+class FieldKind(NamedTuple):
     """The allowed contents of a field: an exact type, and a further check if the type is not
     enough."""
 
@@ -126,66 +126,66 @@ def _subjects(value: list[Any]) -> bool:
     return _node_ids(value) and 0 < len(value) <= limits.MEMBERS_MAX and _distinct(value)
 
 
-NUMBER = Kind(int)
+NUMBER = FieldKind(int)
 """An unsigned 64-bit integer. All of them in a message are checked together."""
 
-LEVEL = Kind(int, lambda value: value <= Consistency.ALL)
-DURATION = Kind(int, lambda value: value <= limits.DURATION_MS_MAX)
-FLAG = Kind(bool)
-TEXT = Kind(str, _at_most(limits.TEXT_BYTES_MAX))
-BLOB = Kind(bytes)
-CURSOR = Kind(bytes, _at_most(row_keys.ROW_KEY_BYTES_MAX))
-POSITION = Kind(bytes, lambda value: 2 <= len(value) <= row_keys.ROW_KEY_BYTES_MAX + 1)
+LEVEL = FieldKind(int, lambda value: value <= Consistency.ALL)
+DURATION = FieldKind(int, lambda value: value <= limits.DURATION_MS_MAX)
+FLAG = FieldKind(bool)
+TEXT = FieldKind(str, _at_most(limits.TEXT_BYTES_MAX))
+BLOB = FieldKind(bytes)
+CURSOR = FieldKind(bytes, _at_most(row_keys.ROW_KEY_BYTES_MAX))
+POSITION = FieldKind(bytes, lambda value: 2 <= len(value) <= row_keys.ROW_KEY_BYTES_MAX + 1)
 """A partition, and a row in it or the place behind one."""
 
-PARTITION = Kind(int, lambda value: value <= limits.PARTITIONS_MAX)
-NODE_ID = Kind(bytes, lambda value: len(value) == NODE_ID_BYTES)
-BLOBS = Kind(list, _blobs)
-VALUES = Kind(list, _values)
-ROWS = Kind(list, _rows)
-NAME = Kind(bytes, row_keys.is_name)
-NAMES = Kind(list, _names)
-ONE_NAME = Kind(list, lambda value: _is_one(value, row_keys.is_name))
-VALUE = Kind(bytes, _at_most(limits.VALUE_BYTES_MAX))
-TOPICS = Kind(list, lambda value: _blobs(value) and all(map(row_keys.is_any_name, value)))
+PARTITION = FieldKind(int, lambda value: value <= limits.PARTITIONS_MAX)
+NODE_ID = FieldKind(bytes, lambda value: len(value) == NODE_ID_BYTES)
+BLOBS = FieldKind(list, _blobs)
+VALUES = FieldKind(list, _values)
+ROWS = FieldKind(list, _rows)
+NAME = FieldKind(bytes, row_keys.is_name)
+NAMES = FieldKind(list, _names)
+ONE_NAME = FieldKind(list, lambda value: _is_one(value, row_keys.is_name))
+VALUE = FieldKind(bytes, _at_most(limits.VALUE_BYTES_MAX))
+TOPICS = FieldKind(list, lambda value: _blobs(value) and all(map(row_keys.is_any_name, value)))
 """Names to subscribe to, ordinary or atomic. There may be none, and one may come twice."""
 
-NUMBERS = Kind(list, _numbers)
-TEXTS = Kind(list, _texts)
-NODE_IDS = Kind(list, _node_ids)
+NUMBERS = FieldKind(list, _numbers)
+TEXTS = FieldKind(list, _texts)
+NODE_IDS = FieldKind(list, _node_ids)
 UPDATES = (
-    Kind(list, _subjects),
-    Kind(list, _numbers_to(probes.BOOT_MS_MAX)),
-    Kind(list, _numbers_to(probes.COUNTER_MAX)),
-    Kind(list, _numbers_to(max(probes.State))),
-    Kind(list, _numbers_to(limits.DURATION_MS_MAX)),
+    FieldKind(list, _subjects),
+    FieldKind(list, _numbers_to(probes.BOOT_MS_MAX)),
+    FieldKind(list, _numbers_to(probes.COUNTER_MAX)),
+    FieldKind(list, _numbers_to(max(probes.ProbedState))),
+    FieldKind(list, _numbers_to(limits.DURATION_MS_MAX)),
     NODE_IDS,
 )
-RECORD = Kind(list)
+RECORD = FieldKind(list)
 """A topology, validated by ``ring.record_codec``."""
 
-SUM = Kind(bytes, lambda value: len(value) == SUM_BYTES)
-BRANCH = Kind(bytes, lambda value: len(value) == BRANCH_BYTES)
-LEAF_SUMS = Kind(bytes, lambda value: len(value) % BRANCH_BYTES == 0)
-LEAVES_OF = Kind(list, _numbers_to(LEAVES - 1))
-BRANCHES_OF = Kind(list, _numbers_to(FAN_OUT - 1))
+SUM = FieldKind(bytes, lambda value: len(value) == SUM_BYTES)
+BRANCH = FieldKind(bytes, lambda value: len(value) == BRANCH_BYTES)
+LEAF_SUMS = FieldKind(bytes, lambda value: len(value) % BRANCH_BYTES == 0)
+LEAVES_OF = FieldKind(list, _numbers_to(LEAVES - 1))
+BRANCHES_OF = FieldKind(list, _numbers_to(FAN_OUT - 1))
 
-TERM = Kind(bytes, lambda value: len(value) == atomic.TERM_BYTES)
-TOKEN = Kind(bytes, lambda value: len(value) == atomic.TOKEN_BYTES)
-ACTION = Kind(int, lambda value: value <= max(atomic.Action))
-CONTENT = Kind(bytes, _at_most(limits.VALUE_BYTES_MAX + 1))
-ATOMIC_NAME = Kind(list, lambda value: _is_one(value, row_keys.is_atomic_name))
-ATOMIC_ROW = Kind(list, lambda value: _is_one(value, row_keys.is_atomic_row))
-ONE_BLOB = Kind(list, lambda value: _is_one(value, lambda _: True))
-ATOMIC_NAMES = Kind(list, _all_are(row_keys.is_atomic_name))
-ATOMIC_ROWS = Kind(list, _atomic_rows)
-CALLS = Kind(list, _all_are(atomic.is_call))
-OUTCOMES = Kind(list, _all_are(atomic.is_outcome))
-TERMS = Kind(list, _all_are(lambda value: len(value) == atomic.TERM_BYTES))
+TERM = FieldKind(bytes, lambda value: len(value) == atomic.TERM_BYTES)
+TOKEN = FieldKind(bytes, lambda value: len(value) == atomic.TOKEN_BYTES)
+ACTION = FieldKind(int, lambda value: value <= max(atomic.Action))
+CONTENT = FieldKind(bytes, _at_most(limits.VALUE_BYTES_MAX + 1))
+ATOMIC_NAME = FieldKind(list, lambda value: _is_one(value, row_keys.is_atomic_name))
+ATOMIC_ROW = FieldKind(list, lambda value: _is_one(value, row_keys.is_atomic_row))
+ONE_BLOB = FieldKind(list, lambda value: _is_one(value, lambda _: True))
+ATOMIC_NAMES = FieldKind(list, _all_are(row_keys.is_atomic_name))
+ATOMIC_ROWS = FieldKind(list, _atomic_rows)
+CALLS = FieldKind(list, _all_are(atomic.is_call))
+OUTCOMES = FieldKind(list, _all_are(atomic.is_outcome))
+TERMS = FieldKind(list, _all_are(lambda value: len(value) == atomic.TERM_BYTES))
 
-PAGE_CONTENT = Kind(int, lambda value: min(pages.Content) <= value <= max(pages.Content))
+PAGE_CONTENT = FieldKind(int, lambda value: min(pages.Content) <= value <= max(pages.Content))
 
-_TAGS: tuple[tuple[int, type[Any], tuple[Kind, ...]], ...] = (
+_TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
     (1, m.Replicate, (NUMBER, NUMBER, DURATION, ROWS, BLOBS)),
     (2, m.Replicated, (NUMBER,)),
     (3, m.Fetch, (NUMBER, NUMBER, DURATION, ROWS, NUMBERS)),
@@ -351,7 +351,7 @@ class _Shape:
 
     __slots__ = ("checks", "cls", "defaults", "numbers", "only_numbers", "parallel", "types")
 
-    def __init__(self, cls: type[Any], kinds: tuple[Kind, ...]) -> None:
+    def __init__(self, cls: type[Any], kinds: tuple[FieldKind, ...]) -> None:
         numbers = [at for at, kind in enumerate((NUMBER, *kinds)) if kind.type is int]
         fields: tuple[str, ...] = cls._fields
         parallel = _PARALLEL.get(cls, ())

@@ -14,7 +14,7 @@ import pytest
 from dynamokv import BackupDamaged, BackupError, DiskFull, UsageError, backup
 from dynamokv.backup import earlier, restoration, ring_writes, targets
 from dynamokv.backup.catalog import Catalog
-from dynamokv.backup.pace import Pace
+from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.backup.targets import open_target
@@ -310,7 +310,7 @@ def test_a_backup_waits_for_members_that_return(ring: Ring, filled: Any, tmp_pat
 
     ring.crash("n1")
     ring.crash("n2")
-    rows = RingRows(filled, Pace(filled, 1, sleep))
+    rows = RingRows(filled, Pacer(filled, 1, sleep))
     assert sum(len(page) for page in rows.pages()) == 300
     assert len(waits) >= 3
     assert waits == sorted(waits)
@@ -320,7 +320,7 @@ def test_reads_of_merged_pages_leave_the_rest_of_the_time(filled: Any, monkeypat
     """Such a page, as all of an earlier release are, does not say whether its member is busy."""
     monkeypatch.setattr(agreed_pages, "roots_of", lambda *_: {})
     waits: list[float] = []
-    rows = RingRows(filled, Pace(filled, 0.25, waits.append))
+    rows = RingRows(filled, Pacer(filled, 0.25, waits.append))
     (page, *_) = [page[:10] for page in rows.pages() if page]
     assert waits == []
     clock = filled._scope.clock
@@ -376,7 +376,7 @@ def test_a_batch_whose_owners_have_changed_is_repeated(kv: Any, kind: type[Any])
     """An owner refuses the whole batch then, and nothing was done."""
     refused: list[Any] = []
 
-    class Refusing(Pace):
+    class Refusing(Pacer):
         def run(self, call: Any, **options: Any) -> Any:
             def refusing() -> Any:
                 steps, reply = call(), None

@@ -12,9 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynamokv.backup import frames, lists
-from dynamokv.backup.catalog import Manifest, manifest_in
-from dynamokv.backup.frames import Kind
-from dynamokv.backup.lists import Entry, Frame
+from dynamokv.backup.catalog import BackupManifest, manifest_in
+from dynamokv.backup.frames import BackupFileKind
+from dynamokv.backup.lists import Frame, ListedKey
 from dynamokv.backup.partitions import table_of
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.types import Actor
@@ -33,10 +33,12 @@ def record(value: bytes, time: int = 7, expires_ms: int = 0) -> bytes:
 RECORDS: Final = [record(b"first"), record(b"second", 8, 1_700_000_000_000)]
 FRAME: Final = Frame("20261220T120000Z/000001.data", frames.HEADER_BYTES, 84, 2)
 ENTRIES: Final = [
-    Entry(row_key(at, name_of(b"carts", b"ada")), records.without_values(RECORDS[at]), FRAME, at)
+    ListedKey(
+        row_key(at, name_of(b"carts", b"ada")), records.without_values(RECORDS[at]), FRAME, at
+    )
     for at in range(2)
 ]
-MANIFEST: Final = Manifest(
+MANIFEST: Final = BackupManifest(
     bytes(range(16)),
     "dynamokv",
     1_700_000_000_000,
@@ -47,19 +49,19 @@ MANIFEST: Final = Manifest(
     [[bytes(range(16, 32)), 2, 1_700_000_000_000, [[0, 12, 129]], [[0, 84]]], [b"", 0, 0, [], []]],
 )
 
-FILES: Final[dict[Kind, Any]] = {
-    Kind.DATA: RECORDS,
-    Kind.LIST: lists.item_of(ENTRIES),
-    Kind.MANIFEST: list(MANIFEST),
+FILES: Final[dict[BackupFileKind, Any]] = {
+    BackupFileKind.DATA: RECORDS,
+    BackupFileKind.LIST: lists.item_of(ENTRIES),
+    BackupFileKind.MANIFEST: list(MANIFEST),
 }
 
 
-def golden(kind: Kind) -> bytes:
+def golden(kind: BackupFileKind) -> bytes:
     return (GOLDEN / f"backup-{kind.name.lower()}-v{frames.VERSIONS[kind]}.bin").read_bytes()
 
 
-@pytest.mark.parametrize("kind", Kind)
-def test_golden_files_are_read(kind: Kind) -> None:
+@pytest.mark.parametrize("kind", BackupFileKind)
+def test_golden_files_are_read(kind: BackupFileKind) -> None:
     """Each release of zstd may compress differently, so the bytes that are written now may
     differ."""
     assert list(frames.items_in(golden(kind), kind)) == [FILES[kind]]
@@ -69,7 +71,9 @@ def test_golden_files_are_read(kind: Kind) -> None:
 
 
 def test_a_manifest_of_version_1_has_no_partitions() -> None:
-    (item,) = frames.items_in((GOLDEN / "backup-manifest-v1.bin").read_bytes(), Kind.MANIFEST)
+    (item,) = frames.items_in(
+        (GOLDEN / "backup-manifest-v1.bin").read_bytes(), BackupFileKind.MANIFEST
+    )
     assert manifest_in(item) == MANIFEST._replace(table=[])
 
 
@@ -84,12 +88,12 @@ def test_the_partition_table_names_files_by_position() -> None:
 
 
 def test_the_items_are_what_they_were_made_of() -> None:
-    assert list(lists.entries_in(FILES[Kind.LIST])) == ENTRIES
-    assert manifest_in(FILES[Kind.MANIFEST]) == MANIFEST
+    assert list(lists.entries_in(FILES[BackupFileKind.LIST])) == ENTRIES
+    assert manifest_in(FILES[BackupFileKind.MANIFEST]) == MANIFEST
 
 
-@pytest.mark.parametrize("kind", Kind)
-def test_a_changed_bit_is_found(kind: Kind) -> None:
+@pytest.mark.parametrize("kind", BackupFileKind)
+def test_a_changed_bit_is_found(kind: BackupFileKind) -> None:
     data = golden(kind)
     for at in range(len(data)):
         flipped = data[:at] + bytes((data[at] ^ 1 << at % 8,)) + data[at + 1 :]
@@ -97,8 +101,8 @@ def test_a_changed_bit_is_found(kind: Kind) -> None:
             list(frames.items_in(flipped, kind))
 
 
-@pytest.mark.parametrize("kind", Kind)
-def test_a_missing_end_is_found(kind: Kind) -> None:
+@pytest.mark.parametrize("kind", BackupFileKind)
+def test_a_missing_end_is_found(kind: BackupFileKind) -> None:
     data = golden(kind)
     for size in (*range(frames.HEADER_BYTES), *range(frames.HEADER_BYTES + 1, len(data))):
         with pytest.raises(ValueError, match=r"shorter|truncated|checksum"):
@@ -106,12 +110,12 @@ def test_a_missing_end_is_found(kind: Kind) -> None:
 
 
 def test_a_file_of_another_kind_or_version_is_refused() -> None:
-    data = golden(Kind.DATA)
+    data = golden(BackupFileKind.DATA)
     with pytest.raises(ValueError, match="not a list file"):
-        list(frames.items_in(data, Kind.LIST))
+        list(frames.items_in(data, BackupFileKind.LIST))
     later = data[:8] + b"\0\2" + data[10:]
     with pytest.raises(ValueError, match=r"version 2, but .* version 1: upgrade dynamokv"):
-        list(frames.items_in(later, Kind.DATA))
+        list(frames.items_in(later, BackupFileKind.DATA))
 
 
 items = st.recursive(
@@ -138,9 +142,10 @@ def paths(item: Any) -> Iterator[tuple[int, ...]]:
 
 
 @pytest.mark.parametrize(
-    ("kind", "parse"), [(Kind.LIST, lists.entries_in), (Kind.MANIFEST, manifest_in)]
+    ("kind", "parse"),
+    [(BackupFileKind.LIST, lists.entries_in), (BackupFileKind.MANIFEST, manifest_in)],
 )
-def test_an_item_with_one_wrong_part_is_refused(kind: Kind, parse: Any) -> None:
+def test_an_item_with_one_wrong_part_is_refused(kind: BackupFileKind, parse: Any) -> None:
     for *way, last in list(paths(FILES[kind])):
         item = copy.deepcopy(FILES[kind])
         part = item

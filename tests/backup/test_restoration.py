@@ -23,7 +23,7 @@ import pytest
 from dynamokv import BackupError, Overloaded, backup
 from dynamokv.backup import ring_rows, ring_writes
 from dynamokv.backup.exchange import FORMATS
-from dynamokv.backup.pace import Pace
+from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
@@ -142,7 +142,7 @@ def test_a_write_in_between_is_not_lost(kv: Any, other: Ring) -> None:
     (record,) = kv._run(_records(b"\0key"))
     restored = other.client()
 
-    class Interfering(Pace):
+    class Interfering(Pacer):
         def run(self, call: Callable[[], Any]) -> Any:
             steps, reply = call(), None
             while True:
@@ -174,7 +174,7 @@ def test_an_overloaded_ring_is_asked_again(kv: Any) -> None:
             raise error
         return (yield from _records(b"\0key"))
 
-    assert Pace(kv, 1, waits.append).run(call) == [b""]
+    assert Pacer(kv, 1, waits.append).run(call) == [b""]
     assert waits == [0.1, 0.2]
 
 
@@ -185,7 +185,7 @@ def test_it_gives_up_after_two_minutes(ring: Ring, kv: Any) -> None:
         yield
 
     with pytest.raises(Overloaded, match="busy"):
-        Pace(kv, 1, ring.advance).run(call)
+        Pacer(kv, 1, ring.advance).run(call)
     assert 110 < ring.seconds < 130
 
 
@@ -196,7 +196,7 @@ def test_it_says_once_why_it_waits(ring: Ring, kv: Any, caplog: pytest.LogCaptur
         yield
 
     with pytest.raises(Overloaded):
-        Pace(kv, 1, ring.advance).run(call)
+        Pacer(kv, 1, ring.advance).run(call)
     assert caplog.text.count("retrying") == 1
     assert "retrying for up to 114 s more: the memory is full" in caplog.text
 

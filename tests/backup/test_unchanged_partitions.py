@@ -11,8 +11,8 @@ from dynamokv import backup
 from dynamokv.api.blocking import Bucket
 from dynamokv.backup import earlier, lists
 from dynamokv.backup.catalog import Catalog
-from dynamokv.backup.pace import Pace
-from dynamokv.backup.restoration import Reader
+from dynamokv.backup.pace import Pacer
+from dynamokv.backup.restoration import BackupReader
 from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.targets import open_target
 from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler
@@ -50,7 +50,7 @@ def listed(monkeypatch):
 def contents(place: Path):
     """The newest version of each key in the last backup."""
     catalog = Catalog(open_target(place))
-    rows = Reader(catalog, catalog.manifest(catalog.chosen(None))).rows()
+    rows = BackupReader(catalog, catalog.manifest(catalog.chosen(None))).rows()
     return {name: records.newest_first(record)[0] for name, record in rows}
 
 
@@ -136,7 +136,7 @@ def test_a_partition_that_changes_between_its_pages_has_no_fingerprint(monkeypat
         kv = ring[0]
         kv.batch_put(dict.fromkeys(map(str, range(300)), 1))
         ring.advance(1)
-        still, changing = RingRows(kv, Pace(kv, 1)), RingRows(kv, Pace(kv, 1))
+        still, changing = RingRows(kv, Pacer(kv, 1)), RingRows(kv, Pacer(kv, 1))
         assert len(list(still.pages())) == 2
         for _ in changing.pages():
             kv.put("0", 2)
@@ -150,7 +150,7 @@ def test_pauses_are_made_only_while_requests_suffer(saved, monkeypatch, busy):
             BackgroundRate, "share", property(lambda _: 0.5, lambda *_: None), False
         )
     waits = []
-    rows = RingRows(saved, Pace(saved, 0.25, waits.append))
+    rows = RingRows(saved, Pacer(saved, 0.25, waits.append))
     rows.with_values = False
     assert sum(len(rows.records(page)) for page in rows.pages()) == len(KEYS) + 2
     assert bool(waits) == busy

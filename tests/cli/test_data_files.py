@@ -17,7 +17,7 @@ from dynamokv.protocol.identity import Identity
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.storage.lsm.file_names import Kind
+from dynamokv.storage.lsm.file_names import FileType
 from dynamokv.storage.lsm.framing import HEADER_BYTES, FileKind
 from dynamokv.storage.lsm.options import Compression, LSMOptions
 from dynamokv.types import Actor
@@ -157,7 +157,7 @@ def test_a_new_member_gets_its_copy_when_a_damaged_row_is_given_up(
             member.put(f"{number}", "v" * 1000)
     # The next opening moves rows from the log to a table.
     dynamokv.join(address, data_dir=first).close()
-    tables = [path for path in first.iterdir() if path.name.startswith(f"{Kind.TABLE.value}-")]
+    tables = [path for path in first.iterdir() if path.name.startswith(f"{FileType.TABLE.value}-")]
     flip(max(tables, key=lambda path: path.stat().st_size), 50_000 * 8)
     with dynamokv.join(address, data_dir=first) as member:
         with pytest.raises(dynamokv.JoinTimeout, match=r"is copying its partitions.*cannot_give"):

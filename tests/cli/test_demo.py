@@ -85,7 +85,7 @@ def test_it_fails_when_something_is_not_as_stated(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    def tell(story: Story, _: demo.Ring) -> None:
+    def tell(story: Story, _: demo.DemoRing) -> None:
         story.step("Counting")
         if error is not None:
             raise error

@@ -19,7 +19,7 @@ from dynamokv.protocol.atomic.operation import own_term
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.effects import Write
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.ring.record_codec import encode
 from dynamokv.runtime.clocks import SystemRng
@@ -42,19 +42,19 @@ OPERATIONS: Final = 64
 """Some work is done once for many operations: so a figure is the mean of so many."""
 
 
-def _core(number: int) -> tuple[Node, bytes]:
+def _core(number: int) -> tuple[MemberNode, bytes]:
     core, key = samples.node(number, clock=Still())
     core.state.returned.clear()
     core.state.slow.clear()
     return core, key
 
 
-def _get(core: Node) -> Any:
+def _get(core: MemberNode) -> Any:
     ask: Any = core.request(1, samples.get_request())[0]
     return core.receive(ask.peer, m.Same(ask.message.id))
 
 
-def _put(core: Node) -> Any:
+def _put(core: MemberNode) -> Any:
     write: Any = core.request(1, samples.put_request())[0]
     core.step(write.then)
     done = core.receive(FIRST, m.Replicated(write.then.id))
@@ -81,7 +81,7 @@ def _through_client(client: ClientNode, request: Any) -> Any:
     return client.receive(asked.peer, done)
 
 
-def _for_client(core: Node, request: Any) -> Any:
+def _for_client(core: MemberNode, request: Any) -> Any:
     """What a coordinator does for a client."""
     effects: list[Any] = core.receive(CLIENT, request._replace(id=7, epoch=core.state.epoch))
     asked: list[Any] = [one for one in effects if type(one) is e.Send]
@@ -102,7 +102,7 @@ def _of(work: Callable[[], Any]) -> Cost:
     return cost_of(many, OPERATIONS)
 
 
-def _in_core(number: int, make: Callable[[Node, bytes], Callable[[], Any]]) -> Cost:
+def _in_core(number: int, make: Callable[[MemberNode, bytes], Callable[[], Any]]) -> Cost:
     return _of(make(*_core(number)))
 
 

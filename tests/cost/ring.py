@@ -16,7 +16,7 @@ from dynamokv.runtime.commit_queue import CommitQueue
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.shared.direct_server import DirectServer
 from dynamokv.runtime.shared.server import Answer
-from dynamokv.runtime.shared.stream import Stream
+from dynamokv.runtime.shared.stream import UnixStream
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.testing.simulation.table import DictTable
 from dynamokv.types import Durability
@@ -63,7 +63,7 @@ class Ring:
         self._server = DirectServer(self.loop, path, greeting, self._serve)
         connection = socket.socket(socket.AF_UNIX)
         connection.connect(str(path))
-        self._worker = Stream(connection)
+        self._worker = UnixStream(connection)
         self._server._accept()
         assert self._worker.receive() == greeting
         scope = Scope(clock=self.clock).atomic("bucket", None, None)

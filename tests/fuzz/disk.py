@@ -80,14 +80,14 @@ def edit(data: bytes) -> None:
 def backup_list(data: bytes) -> None:
     """A list of a backup is refused, or has valid entries."""
     with suppress(ValueError):
-        for item in frames.items_in(data, frames.Kind.LIST):
+        for item in frames.items_in(data, frames.BackupFileKind.LIST):
             list(entries_in(item))
 
 
 def backup_manifest(data: bytes) -> None:
     """A manifest of a backup is refused, or names valid files."""
     with suppress(ValueError):
-        for item in frames.items_in(data, frames.Kind.MANIFEST):
+        for item in frames.items_in(data, frames.BackupFileKind.MANIFEST):
             manifest_in(item)
 
 

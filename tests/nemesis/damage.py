@@ -7,7 +7,7 @@ import os
 import shutil
 
 from dynamokv.storage.lsm import framing
-from dynamokv.storage.lsm.file_names import SYNCED, Kind, parse_name
+from dynamokv.storage.lsm.file_names import SYNCED, FileType, parse_name
 from dynamokv.storage.lsm.wal.synced_mark import decode_mark
 
 FLIPS_MAX = 20
@@ -23,13 +23,13 @@ def records(log):
     data = log.read_bytes()
     header = framing.decode_header(data, framing.FileKind.WAL)
     found = framing.scan(data, header.salt, header.sequence)
-    return [record for record in found if isinstance(record, framing.Record)]
+    return [record for record in found if isinstance(record, framing.FramedRecord)]
 
 
 def flip_log_bits(directory, random):
     """In late records, which a member that is behind lacks. The last one stays whole, because
     damage at the very end cannot be told from a torn tail."""
-    found = [(log, record) for log in files(directory, Kind.WAL) for record in records(log)]
+    found = [(log, record) for log in files(directory, FileType.WAL) for record in records(log)]
     late = found[len(found) * 3 // 4 - 1 : -1]
     chosen = random.sample(late, min(len(late), random.randint(2, FLIPS_MAX)))
     for log, record in chosen:
@@ -40,7 +40,7 @@ def flip_log_bits(directory, random):
 def shorten_log(directory, random):
     """At the end of a record, so that the file itself looks whole. The cut lies below the synced
     mark, because the loss of only the last second before a kill may go unnoticed."""
-    log = files(directory, Kind.WAL)[-1]
+    log = files(directory, FileType.WAL)[-1]
     found = records(log)
     mark = directory / SYNCED
     synced, _ = decode_mark(mark.read_bytes() if mark.exists() else b"")
@@ -52,13 +52,13 @@ def shorten_log(directory, random):
 
 
 def delete_log(directory, random):
-    log = files(directory, Kind.WAL)[-1]
+    log = files(directory, FileType.WAL)[-1]
     log.unlink()
     return f"delete {log.name}"
 
 
 def flip_table_bit(directory, random):
-    table = random.choice(files(directory, Kind.TABLE))
+    table = random.choice(files(directory, FileType.TABLE))
     offset = random.randrange(table.stat().st_size)
     _flip(table, offset, random)
     return f"flip a bit at byte {offset} of {table.name}"

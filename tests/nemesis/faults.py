@@ -13,7 +13,7 @@ import signal
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
-from dynamokv.storage.lsm.file_names import Kind
+from dynamokv.storage.lsm.file_names import FileType
 from tests.nemesis import damage
 from tests.nemesis.machines import dropping, filled
 from tests.waiting import pass_time
@@ -220,7 +220,7 @@ def lost_log(ring, machines):
 
 def damaged_table(ring, machines):
     victim = ring.random.choice(ring.members)
-    if not damage.files(victim.data_dir, Kind.TABLE):
+    if not damage.files(victim.data_dir, FileType.TABLE):
         with _down(ring, ring.sharing(victim), ring.stop):
             ring.note(f"{victim.name} restarts, which writes its first table")
     return _damaged(ring, victim, damage.flip_table_bit)

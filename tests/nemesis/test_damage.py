@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.storage.lsm.file_names import Kind
+from dynamokv.storage.lsm.file_names import FileType
 from dynamokv.storage.lsm.inspect import DAMAGE, inspect
 from tests.nemesis import damage
 
@@ -34,11 +34,11 @@ def is_damaged(directory, kind):
 
 def test_flipped_bits_hit_records_before_the_last(tmp_path):
     write(tmp_path, KEYS)
-    (log,) = damage.files(tmp_path, Kind.WAL)
+    (log,) = damage.files(tmp_path, FileType.WAL)
     before = damage.records(log)
     damage.flip_log_bits(tmp_path, Random(1))
     after = damage.records(log)
-    assert is_damaged(tmp_path, Kind.WAL)
+    assert is_damaged(tmp_path, FileType.WAL)
     assert len(after) <= len(before) - 2
     assert after[-1] == before[-1]
 
@@ -46,16 +46,16 @@ def test_flipped_bits_hit_records_before_the_last(tmp_path):
 def test_a_shortened_log_lacks_whole_records(tmp_path):
     write(tmp_path, KEYS)
     damage.shorten_log(tmp_path, Random(1))
-    assert not is_damaged(tmp_path, Kind.WAL)
-    assert 0 < len(damage.records(*damage.files(tmp_path, Kind.WAL))) < len(KEYS)
+    assert not is_damaged(tmp_path, FileType.WAL)
+    assert 0 < len(damage.records(*damage.files(tmp_path, FileType.WAL))) < len(KEYS)
 
 
 def test_a_flipped_bit_damages_a_table(tmp_path):
     write(tmp_path, KEYS)
     write(tmp_path, [])
-    assert not is_damaged(tmp_path, Kind.TABLE)
+    assert not is_damaged(tmp_path, FileType.TABLE)
     damage.flip_table_bit(tmp_path, Random(1))
-    assert is_damaged(tmp_path, Kind.TABLE)
+    assert is_damaged(tmp_path, FileType.TABLE)
 
 
 @pytest.mark.parametrize("is_copy", [False, True], ids=["deleted log", "older copy"])

@@ -12,7 +12,7 @@ from dynamokv.limits import CLOCK_DRIFT_MAX_MS
 from dynamokv.merkle.messages import Question
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import Settings
 from dynamokv.ring.record import RingRecord
@@ -89,7 +89,7 @@ class Bench:
         )
         self.store.change_listener = self.state.trees
         self.store.watched = self.state.watched
-        self.node = Node(self.state, topology)
+        self.node = MemberNode(self.state, topology)
         self.last: list[Effect] = []
         self.probes: list[e.Send] = []
         self._perform(self.node.start())

@@ -7,7 +7,7 @@ import pytest
 from dynamokv.causality.hlc import time_at
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.worker import Lost
+from dynamokv.protocol.worker import LostRequest
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -231,4 +231,4 @@ def test_a_member_that_closes_during_the_lookup_gets_no_more():
 
 
 def test_a_lost_put_of_the_runtime_is_looked_up_too():
-    assert type(sent(Worker().ask(Lost(PUT, 0.0, START_MS)))) is m.GetRequest
+    assert type(sent(Worker().ask(LostRequest(PUT, 0.0, START_MS)))) is m.GetRequest

@@ -11,7 +11,7 @@ import pytest
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.process_state import ProcessState, Settings
-from dynamokv.protocol.worker import MEMBER, Lost, WorkerNode
+from dynamokv.protocol.worker import MEMBER, LostRequest, WorkerNode
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.wire import messages as m
@@ -251,7 +251,7 @@ def test_a_member_that_has_just_begun_is_asked_again() -> None:
 
 def test_a_lost_request_without_time_left_fails_and_is_not_sent() -> None:
     worker = Worker()
-    assert worker.ask(Lost(get_request(A)._replace(budget_ms=0), 0.0, START_MS)) == []
+    assert worker.ask(LostRequest(get_request(A)._replace(budget_ms=0), 0.0, START_MS)) == []
     assert reply(worker.after(0)).code == FailedCode.READ_FAILED
     assert worker.node.may_be_bypassed
 

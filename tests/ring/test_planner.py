@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 import pytest
 
-from dynamokv.ring.planner import Candidate, State, plan
+from dynamokv.ring.planner import PlannedMember, PlannedState, plan
 from dynamokv.ring.quotas import zones_of
 from dynamokv.types import NodeId
 from tests.ring.rings import node_id
@@ -23,10 +23,10 @@ Owners: TypeAlias = list[tuple[NodeId, ...]]
 ALL = 10**6
 
 
-def members(count: int, *, zones: str = "", first: int = 0) -> list[Candidate]:
+def members(count: int, *, zones: str = "", first: int = 0) -> list[PlannedMember]:
     """Members with numbers from ``first`` on; the letters of ``zones`` are dealt out in turn."""
     return [
-        Candidate(node_id(number), zones[number % len(zones)] if zones else "")
+        PlannedMember(node_id(number), zones[number % len(zones)] if zones else "")
         for number in range(first, first + count)
     ]
 
@@ -35,16 +35,21 @@ def ids(*numbers: int) -> tuple[NodeId, ...]:
     return tuple(node_id(number) for number in numbers)
 
 
-def marked(ring: Sequence[Candidate], state: State, *numbers: int) -> list[Candidate]:
+def marked(
+    ring: Sequence[PlannedMember], state: PlannedState, *numbers: int
+) -> list[PlannedMember]:
     return [m._replace(state=state) if m.node_id in ids(*numbers) else m for m in ring]
 
 
 def settled(
-    ring: Sequence[Candidate], owners: Sequence[tuple[NodeId, ...]], n: int = 3, at_once: int = ALL
+    ring: Sequence[PlannedMember],
+    owners: Sequence[tuple[NodeId, ...]],
+    n: int = 3,
+    at_once: int = ALL,
 ) -> tuple[Owners, int]:
     """The owners when nothing is left to move, and how many copies were made until then."""
     now, copied = list(owners), 0
-    alive = {member.node_id for member in ring if member.state is not State.LOST}
+    alive = {member.node_id for member in ring if member.state is not PlannedState.LOST}
     while moves := plan(ring, now, n, moves_max=at_once):
         assert len({move.partition for move in moves}) == len(moves) <= at_once
         for partition, following in moves:
@@ -57,7 +62,7 @@ def settled(
     return now, copied
 
 
-def new_ring(ring: Sequence[Candidate], partitions: int = 128, n: int = 3) -> Owners:
+def new_ring(ring: Sequence[PlannedMember], partitions: int = 128, n: int = 3) -> Owners:
     return settled(ring, [()] * partitions, n)[0]
 
 
@@ -65,12 +70,12 @@ def copies(owners: Owners) -> Counter[NodeId]:
     return Counter(owner for each in owners for owner in each)
 
 
-def shares(ring: Sequence[Candidate], partitions: int, n: int) -> dict[NodeId, Fraction]:
+def shares(ring: Sequence[PlannedMember], partitions: int, n: int) -> dict[NodeId, Fraction]:
     zones = zones_of(ring, min(n, len(ring)), partitions)
     return {ring[i].node_id: share for zone in zones for i, share in zone.shares.items()}
 
 
-def check(ring: Sequence[Candidate], owners: Owners, n: int) -> None:
+def check(ring: Sequence[PlannedMember], owners: Owners, n: int) -> None:
     """Rules 1 and 2, for members that are all up and no visitors."""
     zone = {member.node_id: member.zone or member.node_id for member in ring}
     sizes = Counter(zone.values())
@@ -120,7 +125,7 @@ def test_one_plan_is_enough_for_a_join(zones: str, n: int) -> None:
     ring = members(6, zones=zones)
     owners = new_ring(ring, n=n)
     for number in range(6, 16):
-        ring.append(Candidate(node_id(number), zones[number % 2], 1 + number % 3))
+        ring.append(PlannedMember(node_id(number), zones[number % 2], 1 + number % 3))
         for partition, following in plan(ring, owners, n, moves_max=ALL):
             owners[partition] = following
         check(ring, owners, n)
@@ -130,7 +135,7 @@ def test_one_plan_is_enough_for_a_join(zones: str, n: int) -> None:
 def test_first_owners_stay_even_when_a_member_gives_most_of_its_partitions_away() -> None:
     """Member 2 owned all as the only one of its zone, until three others joined it there. It keeps
     the partitions of which it should stay the first owner."""
-    ring = [Candidate(node_id(number), zone) for number, zone in enumerate("bbcabccc")]
+    ring = [PlannedMember(node_id(number), zone) for number, zone in enumerate("bbcabccc")]
     owners, _ = settled(ring, new_ring(ring[:3], 256))
     firsts = Counter(each[0] for each in owners)
     assert all(abs(firsts[node] - load / 3) <= load / 6 for node, load in copies(owners).items())
@@ -146,7 +151,7 @@ def test_with_fewer_members_than_n_each_owns_all() -> None:
 
 def test_a_ring_that_shrinks_below_n_copies_nothing() -> None:
     owners = new_ring(members(3), 8)
-    left = marked(members(3), State.LEAVING, 0, 2)
+    left = marked(members(3), PlannedState.LEAVING, 0, 2)
     assert {move.owners for move in plan(left, owners, 3, moves_max=ALL)} == {ids(1)}
 
 
@@ -175,15 +180,17 @@ def test_a_third_member_helps_where_zones_forbid_a_direct_exchange() -> None:
 
 def test_no_third_member_is_involved_where_all_have_their_share_within_one_partition() -> None:
     weights = {0: 4, 1: 3, 2: 1, 3: 4, 4: 3}
-    ring = [Candidate(node_id(i), "z" if i < 2 else "", weight) for i, weight in weights.items()]
+    ring = [
+        PlannedMember(node_id(i), "z" if i < 2 else "", weight) for i, weight in weights.items()
+    ]
     assert plan(ring, [ids(2, 0), ids(3, 4), ids(0, 4), ids(3, 1)], 2, moves_max=ALL) == []
 
 
 # --- Members that go ----------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("state", [State.LEAVING, State.LOST])
-def test_only_the_partitions_of_a_member_that_goes_move(state: State) -> None:
+@pytest.mark.parametrize("state", [PlannedState.LEAVING, PlannedState.LOST])
+def test_only_the_partitions_of_a_member_that_goes_move(state: PlannedState) -> None:
     ring = members(10)
     owners = new_ring(ring)
     moves = plan(marked(ring, state, 4), owners, 3, moves_max=ALL)
@@ -203,14 +210,14 @@ def test_an_owner_that_is_no_member_counts_as_lost() -> None:
 def test_leaving_owners_are_replaced_one_at_a_time_and_lost_ones_at_once() -> None:
     ring = members(6)
     present = [ids(0, 1, 2)]
-    (move,) = plan(marked(ring, State.LEAVING, 0, 1), present, 3, moves_max=ALL)
+    (move,) = plan(marked(ring, PlannedState.LEAVING, 0, 1), present, 3, moves_max=ALL)
     assert len(set(move.owners) - set(present[0])) == 1
-    (move,) = plan(marked(ring, State.LOST, 0, 1), present, 3, moves_max=ALL)
+    (move,) = plan(marked(ring, PlannedState.LOST, 0, 1), present, 3, moves_max=ALL)
     assert len(set(move.owners) - set(present[0])) == 2
 
 
 def test_zones_stay_apart_while_owners_are_replaced_one_at_a_time() -> None:
-    ring = marked(members(4, zones="ab"), State.LEAVING, 0, 1)
+    ring = marked(members(4, zones="ab"), PlannedState.LEAVING, 0, 1)
     zone = {member.node_id: member.zone for member in ring}
     moves = plan(ring, [ids(0, 1), ids(1, 0)] * 4, 2, moves_max=ALL)
     assert len(moves) == 8
@@ -219,14 +226,14 @@ def test_zones_stay_apart_while_owners_are_replaced_one_at_a_time() -> None:
 
 
 def test_of_two_leaving_owners_the_one_whose_zone_has_another_copy_goes_first() -> None:
-    ring = marked(members(5), State.LEAVING, 1, 2)
+    ring = marked(members(5), PlannedState.LEAVING, 1, 2)
     ring[0], ring[1] = ring[0]._replace(zone="a"), ring[1]._replace(zone="a")
     (move,) = plan(ring, [ids(0, 1, 2)], 3, moves_max=ALL)
     assert set(move.owners) & set(ids(0, 1, 2)) == set(ids(0, 2))
 
 
 def test_nothing_moves_while_no_member_may_own() -> None:
-    ring = marked(members(2), State.LEAVING, 0, 1)
+    ring = marked(members(2), PlannedState.LEAVING, 0, 1)
     assert plan(ring, [ids(0, 1)], 3, moves_max=ALL) == []
     assert plan([], [ids(0, 1)], 3, moves_max=ALL) == []
 
@@ -237,8 +244,12 @@ def test_a_replacement_gets_the_partitions_of_its_predecessor_and_nothing_else_m
 ) -> None:
     ring = members(10, zones="abc")
     owners = new_ring(ring)
-    ring = marked(ring, State.LOST, 4) if known else [m for m in ring if m.node_id != node_id(4)]
-    ring.append(Candidate(node_id(20), "b", replaces=node_id(4)))
+    ring = (
+        marked(ring, PlannedState.LOST, 4)
+        if known
+        else [m for m in ring if m.node_id != node_id(4)]
+    )
+    ring.append(PlannedMember(node_id(20), "b", replaces=node_id(4)))
     now, _ = settled(ring, owners, at_once=7)
     for old, new in zip(owners, now, strict=True):
         assert set(new) == {node_id(20) if owner == node_id(4) else owner for owner in old}
@@ -248,18 +259,18 @@ def test_the_replacement_of_a_replacement_inherits_as_well() -> None:
     """The first one was lost when it had copied half."""
     ring = members(10)
     before = new_ring(ring)
-    ring = [*marked(ring, State.LOST, 4), Candidate(node_id(20), replaces=node_id(4))]
+    ring = [*marked(ring, PlannedState.LOST, 4), PlannedMember(node_id(20), replaces=node_id(4))]
     half = list(before)
     for partition, following in plan(ring, before, 3, moves_max=20):
         half[partition] = following
-    ring = [*marked(ring, State.LOST, 20), Candidate(node_id(21), replaces=node_id(20))]
+    ring = [*marked(ring, PlannedState.LOST, 20), PlannedMember(node_id(21), replaces=node_id(20))]
     now, _ = settled(ring, half)
     for old, new in zip(before, now, strict=True):
         assert set(new) == {node_id(21) if owner == node_id(4) else owner for owner in old}
 
 
 def test_a_replacement_that_owns_a_partition_already_is_counted_once() -> None:
-    ring = [*members(3), Candidate(node_id(3), weight=9, replaces=node_id(9))]
+    ring = [*members(3), PlannedMember(node_id(3), weight=9, replaces=node_id(9))]
     moves = plan(ring, [ids(3, 9, 0)] * 4, 3, moves_max=ALL)
     assert [len(set(move.owners)) for move in moves] == [3] * 4
 
@@ -302,9 +313,9 @@ def test_a_member_that_has_to_own_all_gives_nothing_away() -> None:
     """Visitor 1 is below its share, and owns all that the visitors above their shares have. Next in
     the order of loads comes member 0."""
     weights = {1: 63, **dict.fromkeys(range(2, 7), 1), **dict.fromkeys(range(7, 10), 31)}
-    visitors = [Candidate(node_id(i), "a", w, visitor=True) for i, w in weights.items()]
+    visitors = [PlannedMember(node_id(i), "a", w, visitor=True) for i, w in weights.items()]
     owners = [ids(0, 1, i) for i in range(2, 7)] + [ids(0, 7, 8), ids(0, 8, 9), ids(0, 7, 9)]
-    moves = plan([Candidate(node_id(0), "a"), *visitors], owners, 3, moves_max=ALL)
+    moves = plan([PlannedMember(node_id(0), "a"), *visitors], owners, 3, moves_max=ALL)
     assert moves
     assert all(node_id(0) in move.owners for move in moves)
 
@@ -318,8 +329,8 @@ def test_a_ring_of_members_in_memory_spreads_its_copies_over_all() -> None:
 
 
 def test_the_most_endangered_partitions_move_first_and_then_those_that_copy_least() -> None:
-    ring = marked(members(7), State.LOST, 4, 5)
-    ring = marked(ring, State.LEAVING, 6)
+    ring = marked(members(7), PlannedState.LOST, 4, 5)
+    ring = marked(ring, PlannedState.LEAVING, 6)
     owners = [ids(0, 1, 6), ids(0, 1, 2, 3), ids(0, 1, 4), ids(3, 4, 5), ids(2, 3, 6)]
     moves = plan(ring, owners, 3, moves_max=ALL)
     assert [move.partition for move in moves] == [3, 2, 1, 0, 4]
@@ -329,7 +340,7 @@ def test_the_most_endangered_partitions_move_first_and_then_those_that_copy_leas
 
 
 def test_a_partition_that_is_moving_gets_no_second_move() -> None:
-    ring = marked(members(5), State.LEAVING, 0)
+    ring = marked(members(5), PlannedState.LEAVING, 0)
     owners = new_ring(members(5), 16)
     every = {move.partition for move in plan(ring, owners, 3, moves_max=ALL)}
     busy = set(sorted(every)[:3])
@@ -340,7 +351,7 @@ def test_a_partition_that_is_moving_gets_no_second_move() -> None:
 def test_the_order_of_members_does_not_matter() -> None:
     ring = members(9, zones="abcd")
     owners = new_ring(ring)
-    ring = [*marked(ring, State.LOST, 1), *members(3, zones="ab", first=9)]
+    ring = [*marked(ring, PlannedState.LOST, 1), *members(3, zones="ab", first=9)]
     expected = plan(ring, owners, 3, moves_max=ALL)
     for seed in range(3):
         assert plan(Random(seed).sample(ring, len(ring)), owners, 3, moves_max=ALL) == expected
@@ -356,24 +367,24 @@ def test_arguments_out_of_range_are_refused(n: int, moves_max: int) -> None:
 # --- Histories ----------------------------------------------------------------------------------
 
 
-def change(ring: list[Candidate], number: int, zones: str, random: Random) -> str:
+def change(ring: list[PlannedMember], number: int, zones: str, random: Random) -> str:
     """Change one member, or add one."""
     event = random.choice(["join", "join", "leaving", "lost", "weight", "zone", "replace"])
     index = random.randrange(len(ring))
     member = ring[index]
     if event == "join" or len(ring) < 4:
         zone = random.choice(zones) if zones else ""
-        ring.append(Candidate(node_id(number), zone, random.randint(1, 3)))
+        ring.append(PlannedMember(node_id(number), zone, random.randint(1, 3)))
         return "join"
     if event == "weight":
         ring[index] = member._replace(weight=random.randint(1, 3))
     elif event == "zone":
         ring[index] = member._replace(zone=random.choice(zones) if zones else "")
     elif event == "replace":
-        ring[index] = member._replace(state=State.LOST)
+        ring[index] = member._replace(state=PlannedState.LOST)
         ring.append(member._replace(node_id=node_id(number), replaces=member.node_id))
     else:
-        ring[index] = member._replace(state=State(event))
+        ring[index] = member._replace(state=PlannedState(event))
     return event
 
 
@@ -390,7 +401,7 @@ def test_random_histories_keep_all_rules() -> None:
         for number in range(10, 24):
             event = change(ring, number, zones, random)
             owners, copied = settled(ring, owners, n, at_once=random.choice([10, ALL]))
-            ring = [member for member in ring if member.state is State.UP]
+            ring = [member for member in ring if member.state is PlannedState.UP]
             check(ring, owners, n)
             if event == "join":
                 share = shares(ring, 128, n)[node_id(number)]

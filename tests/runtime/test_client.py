@@ -69,7 +69,7 @@ def patient(monkeypatch):
 def keep_one_line(monkeypatch, client):
     """Leave the client a single line, which no timer takes from its pool."""
     monkeypatch.setattr(lines, "LINES_PER_MEMBER", 1)
-    monkeypatch.setattr(lines.Pool, "sweep", lambda *_: None)
+    monkeypatch.setattr(lines.LinePool, "sweep", lambda *_: None)
     client.ring()  # the loop has ended its last sweep
     [line, *others] = lines_of(client)
     for other in others:

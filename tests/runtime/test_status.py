@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from dynamokv.ring.record import MemberState
-from dynamokv.runtime.management import View
+from dynamokv.runtime.management import RingView
 from dynamokv.runtime.status import _joining, members
 from dynamokv.testing import Ring
 from tests.protocol.membership.changing_ring import ChangingRing, fill, in_order
@@ -40,7 +40,7 @@ def test_a_change_that_waits_for_the_only_voter_names_its_disk() -> None:
     ring.cluster.run_until(lambda: bool(other.state.full))
     seen = members(other.state)
     assert [it["address"] for it in seen.values() if it["disk_full"]] == [voter.address]
-    assert f"the disk refuses writes at {voter.address}" in View(seen, {}).text([])
+    assert f"the disk refuses writes at {voter.address}" in RingView(seen, {}).text([])
 
 
 def read_until_local(ring, node):

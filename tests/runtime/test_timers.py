@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from dynamokv.runtime.timers import FINEST_SECONDS, Background, Timer
+from dynamokv.runtime.timers import FINEST_SECONDS, Background, DeadlineTimer
 from tests.waiting import until_async
 
 
@@ -46,10 +46,10 @@ class Clock:
         self.now = until
 
 
-def timer_on(clock: Clock) -> tuple[Timer, list[float]]:
+def timer_on(clock: Clock) -> tuple[DeadlineTimer, list[float]]:
     loop: Any = clock
     called: list[float] = []
-    return Timer(loop, lambda: called.append(clock.now)), called
+    return DeadlineTimer(loop, lambda: called.append(clock.now)), called
 
 
 def test_it_fires_at_the_earliest_time() -> None:

@@ -12,7 +12,7 @@ from itertools import pairwise
 
 import pytest
 
-from dynamokv.security.keyring import Door, KeyPair, Keyring, Role, read_authorized, shown
+from dynamokv.security.keyring import Door, KeyPair, Keyring, KeyRole, read_authorized, shown
 from dynamokv.security.secret import Secret
 
 OLD, NEW, OTHER = (Secret(bytes([number]) * 32) for number in range(3))
@@ -24,7 +24,7 @@ def public(secret: Secret) -> bytes:
 
 def test_whoever_has_the_secret_is_a_member() -> None:
     ring = Keyring([OLD])
-    assert ring.roles == {public(OLD).decode(): Role.MEMBER}
+    assert ring.roles == {public(OLD).decode(): KeyRole.MEMBER}
     assert [door.server for door in ring.doors] == [ring.own.public]
 
 
@@ -50,9 +50,9 @@ def test_a_list_tells_members_from_clients() -> None:
     """.lstrip("\ufeff")
     authorized = read_authorized(text)
     assert authorized == {
-        public(OLD): Role.MEMBER,
-        public(NEW): Role.MEMBER,
-        public(OTHER): Role.CLIENT,
+        public(OLD): KeyRole.MEMBER,
+        public(NEW): KeyRole.MEMBER,
+        public(OTHER): KeyRole.CLIENT,
     }
     ring = Keyring([OTHER], authorized)
     assert [door.server for door in ring.doors] == [public(OLD), public(NEW)]

@@ -16,7 +16,7 @@ from typing import Final
 from dynamokv.causality.vector_clock import Dot, covers
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
@@ -89,7 +89,7 @@ class Ledger:
             again = type(request) is not m.PutRequest
             if again:
                 # The answers of others have shown it more to replace.
-                assert isinstance(process.core, Node)
+                assert isinstance(process.core, MemberNode)
                 request = process.core.pending.operations[effect.then.id].request
             assert type(request) is m.PutRequest
             for key, record in effect.rows:

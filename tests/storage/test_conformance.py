@@ -11,7 +11,7 @@ from dynamokv.errors import CorruptionError, StorageError
 from dynamokv.ports import StorageEngine
 from dynamokv.storage.lsm import engine as lsm_engine
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.storage.lsm.file_names import Kind, file_name
+from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.framing import HEADER_BYTES
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.storage.memory import MemoryEngine
@@ -44,7 +44,7 @@ class TestLSMQuarantine(QuarantineConformance):
             engine.close()
         engine = open_store(disk, options)
         newest = engine.store.view.tree.levels[0][0].number
-        disk.flip(STORE / file_name(Kind.TABLE, newest), 8 * (HEADER_BYTES + 30))
+        disk.flip(STORE / file_name(FileType.TABLE, newest), 8 * (HEADER_BYTES + 30))
         with pytest.raises(CorruptionError):
             engine.get(self.KEYS[0])
         engine.write_stall.work_off()

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 import zmq
 
-from dynamokv.security.keyring import KeyPair, Keyring, Role
+from dynamokv.security.keyring import KeyPair, Keyring, KeyRole
 from dynamokv.security.secret import Secret
 from dynamokv.transport.curve import Guard
 from tests.transport.ends import GARBAGE, End, raw_socket, tcp
@@ -21,7 +21,7 @@ SECRETS = [Secret(bytes([number]) * 32) for number in range(4)]
 STRANGER = KeyPair(Secret(b"?" * 32))
 
 
-def end(*secrets: Secret, authorized: dict[bytes, Role] | None = None) -> End:
+def end(*secrets: Secret, authorized: dict[bytes, KeyRole] | None = None) -> End:
     return End(keyring=Keyring(secrets, authorized))
 
 
@@ -131,7 +131,7 @@ async def test_a_connection_that_no_handler_has_seen_cannot_send(
 @pytest.mark.asyncio
 async def test_a_revoked_key_is_out_at_its_next_frame() -> None:
     client_key = KeyPair(SECRETS[1]).public
-    authorized = {KeyPair(SECRETS[0]).public: Role.MEMBER, client_key: Role.CLIENT}
+    authorized = {KeyPair(SECRETS[0]).public: KeyRole.MEMBER, client_key: KeyRole.CLIENT}
     server, client = (end(secret, authorized=authorized) for secret in SECRETS[:2])
     with closing(server, client):
         client.transport.connect(b"server", server.transport.bind(LOOPBACK))
@@ -148,12 +148,12 @@ async def test_a_revoked_key_is_out_at_its_next_frame() -> None:
 @pytest.mark.asyncio
 async def test_a_member_whose_key_is_revoked_is_left() -> None:
     keys = [KeyPair(secret).public for secret in SECRETS[:2]]
-    server = end(SECRETS[0], authorized=dict.fromkeys(keys, Role.MEMBER))
-    peer = end(SECRETS[1], authorized=dict.fromkeys(keys, Role.MEMBER))
+    server = end(SECRETS[0], authorized=dict.fromkeys(keys, KeyRole.MEMBER))
+    peer = end(SECRETS[1], authorized=dict.fromkeys(keys, KeyRole.MEMBER))
     with closing(server, peer):
         peer.transport.connect(b"server", server.transport.bind(LOOPBACK))
         await until_async(lambda: peer.up.get(b"server"), "the link")
-        peer.transport.keyring.adopt([KeyPair(SECRETS[1])], {keys[1]: Role.MEMBER})
+        peer.transport.keyring.adopt([KeyPair(SECRETS[1])], {keys[1]: KeyRole.MEMBER})
         peer.transport.keys_changed()
         assert peer.up[b"server"] is False
         assert not peer.transport.send(b"server", b"x")
@@ -161,7 +161,7 @@ async def test_a_member_whose_key_is_revoked_is_left() -> None:
 
 @pytest.mark.asyncio
 async def test_a_client_cannot_take_the_name_of_a_member() -> None:
-    keys = {KeyPair(SECRETS[0]).public: Role.MEMBER, KeyPair(SECRETS[1]).public: Role.CLIENT}
+    keys = {KeyPair(SECRETS[0]).public: KeyRole.MEMBER, KeyPair(SECRETS[1]).public: KeyRole.CLIENT}
     server = end(SECRETS[0], authorized=keys)
     with closing(server), zmq.Context() as context, context.socket(zmq.DEALER) as raw:
         raw.setsockopt(zmq.LINGER, 0)

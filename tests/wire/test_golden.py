@@ -16,7 +16,7 @@ from dynamokv.types import Consistency
 from dynamokv.wire import atomic, frame, pages, polls, rounds
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
-from dynamokv.wire.probes import State
+from dynamokv.wire.probes import ProbedState
 from dynamokv.wire.schema import TAG_OF
 from tests.wire.samples import MESSAGES, SENDER, STATE, TAG, pack, unpack
 
@@ -209,7 +209,7 @@ def test_every_message_has_one_tag() -> None:
         ),
         (atomic.Action, {"READ": 0, "WRITE": 1, "INCREMENT": 2, "TOUCH": 3}),
         (m.PutError, {"CONTEXT": 1, "SIBLINGS": 2}),
-        (State, {"ALIVE": 0, "SLOW": 1, "SUSPECT": 2, "DOWN": 3}),
+        (ProbedState, {"ALIVE": 0, "SLOW": 1, "SUSPECT": 2, "DOWN": 3}),
         (
             rounds.RoundStep,
             {"SETTLE": 1, "CONFIRM": 2, "ADOPT": 3, "COLLECT": 4, "ABANDON": 5, "HOLD": 6},

@@ -10,7 +10,7 @@ import random
 from typing import Final
 
 from benchmarks.harness.figures import Results
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
@@ -90,7 +90,7 @@ def _until_equal(cluster: Cluster, members: list[Process]) -> None:
 
 def _is_equal(members: list[Process]) -> bool:
     nodes = [member.core for member in members]
-    if not all(isinstance(node, Node) and node.ready for node in nodes):
+    if not all(isinstance(node, MemberNode) and node.ready for node in nodes):
         return False
     states = [member.member_state for member in members]
     if any(state.topology is None or any(state.topology.moves) for state in states):

@@ -39,7 +39,7 @@ from dynamokv.types import Actor, NodeId
 from dynamokv.wire import codec
 from dynamokv.wire.frame import NO_TAG, encode_frame, head
 from dynamokv.wire.messages import Announce, KnownEpoch, TopologyReply, TopologyRequest
-from dynamokv.wire.probes import LivenessMessage, Probe, ProbeAck, State
+from dynamokv.wire.probes import LivenessMessage, Probe, ProbeAck, ProbedState
 
 ZONES: Final = 3
 PLANS: Final = 5
@@ -237,11 +237,11 @@ class LoneMember:
 
     def _updates(self, peer: NodeId, probe: Probe) -> Iterator[Update]:
         """The updates in a peer's reply: its own, and in a full exchange those of all others."""
-        yield Update(peer, START_MS, 0, State.ALIVE, 0, peer)
+        yield Update(peer, START_MS, 0, ProbedState.ALIVE, 0, peer)
         if probe.full:
             for other in self._state.member_ids[1:]:
                 if other != peer:
-                    yield Update(other, START_MS, 0, State.ALIVE, 0, other)
+                    yield Update(other, START_MS, 0, ProbedState.ALIVE, 0, other)
 
 
 def _bytes_of(message: LivenessMessage | KnownEpoch | Announce) -> int:

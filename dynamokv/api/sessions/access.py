@@ -10,7 +10,7 @@ from dynamokv.api.sessions.opener import Opener
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.owners import Process
+from dynamokv.runtime.owners import RunningProcess
 
 T = TypeVar("T")
 
@@ -38,7 +38,7 @@ class Access(abc.ABC):
         return self
 
     @abc.abstractmethod
-    def running(self) -> Process:
+    def running(self) -> RunningProcess:
         """The running process. Raises a ``HandleError`` if it is not open."""
 
     @abc.abstractmethod

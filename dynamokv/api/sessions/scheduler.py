@@ -25,7 +25,7 @@ from dynamokv.api.sessions.application_loop import ApplicationLoop, running_loop
 from dynamokv.interrupts import ignoring
 from dynamokv.logs import get_logger
 from dynamokv.ports import Rng
-from dynamokv.runtime.calls.pending import Waiter
+from dynamokv.runtime.calls.pending import ReplyFuture
 from dynamokv.runtime.greenlets import is_beside
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.thread import LoopThread, ThreadFuture
@@ -119,7 +119,7 @@ class Scheduler(abc.ABC):
         """Send a request, whose reply resumes the task."""
 
     @abc.abstractmethod
-    def poll(self, request: m.Poll, waiter: Waiter) -> None:
+    def poll(self, request: m.Poll, waiter: ReplyFuture) -> None:
         """Send a long poll, whose answer goes to the waiter."""
 
     @abc.abstractmethod
@@ -245,7 +245,7 @@ class LoopScheduler(Scheduler):
     def submit(self, request: m.Message, task: Task) -> None:
         self.runtime.calls.submit(request, task)
 
-    def poll(self, request: m.Poll, waiter: Waiter) -> None:
+    def poll(self, request: m.Poll, waiter: ReplyFuture) -> None:
         self.runtime.calls.poll(request, waiter)
 
     def call_application(self, action: Action, *, blocks: bool) -> None:

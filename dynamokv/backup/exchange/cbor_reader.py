@@ -14,7 +14,7 @@ from typing import Any, Final, NoReturn
 import cbor2
 
 from dynamokv import limits
-from dynamokv.backup.exchange.streams import Content, Entries, TooLarge, located
+from dynamokv.backup.exchange.streams import Entries, PeekableFile, TooLarge, located
 from dynamokv.errors import BackupError
 
 ENTRY_BYTES_MAX: Final = 4 * limits.VALUE_BYTES_MAX
@@ -26,7 +26,7 @@ DECIMAL_BITS_MAX: Final = 1 << 18
 _DECIMAL: Final = 4
 
 
-def read_items(content: Content) -> Entries:
+def read_items(content: PeekableFile) -> Entries:
     """One entry from each item."""
     metered, number = _Metered(content), 1
     file = io.BufferedReader(metered)
@@ -44,7 +44,7 @@ def read_items(content: Content) -> Entries:
 class _Metered(io.RawIOBase):
     """Refuses to read beyond the bound of an entry, whose ``size`` the reader resets."""
 
-    def __init__(self, content: Content) -> None:
+    def __init__(self, content: PeekableFile) -> None:
         self.size = 0
         self._content = content
 

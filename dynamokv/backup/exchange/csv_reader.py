@@ -23,7 +23,7 @@ from itertools import pairwise
 from typing import Any, Final
 
 from dynamokv.backup.exchange.entries import FIELDS, Foreign
-from dynamokv.backup.exchange.streams import Content, Entries, Text, located
+from dynamokv.backup.exchange.streams import Entries, PeekableFile, Text, located
 from dynamokv.classes import NamedTuple
 from dynamokv.logs import get_logger
 
@@ -56,7 +56,7 @@ class _Cell(NamedTuple):
     is_quoted: bool
 
 
-def read_rows(content: Content) -> Entries:
+def read_rows(content: PeekableFile) -> Entries:
     """One entry from each row that is not blank."""
     text, start = Text(content), 1
     with located(lambda: f"line {start}"):
@@ -69,7 +69,7 @@ def read_rows(content: Content) -> Entries:
         start = text.line
         try:
             rows = _rows(text)
-            table = _Table(next(rows))
+            table = _Columns(next(rows))
             start = text.line
             for row in rows:
                 if any(cell.text for cell in row):
@@ -156,7 +156,7 @@ def _columns(header: list[str]) -> list[str]:
     return columns
 
 
-class _Table:
+class _Columns:
     """Makes entries of the rows that follow this first row."""
 
     def __init__(self, header: list[_Cell]) -> None:

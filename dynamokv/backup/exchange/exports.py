@@ -20,7 +20,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key, Scope
 from dynamokv.backup.creation import SHARE, Progress, Report
 from dynamokv.backup.exchange.entries import bucket_scope, entry_of
-from dynamokv.backup.pace import Pace
+from dynamokv.backup.pace import Pacer
 from dynamokv.backup.plain_values import CBOR_TYPES, JSON_TYPES
 from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows
 from dynamokv.errors import UsageError
@@ -69,7 +69,7 @@ def export_to(
     if format not in FORMATS:
         raise UsageError(f"format must be {' or '.join(FORMATS)}, not {format!r}")
     encode, types = (_json_line, JSON_TYPES) if format == "jsonl" else (cbor2.dumps, CBOR_TYPES)
-    pace, prefixes, written = Pace(store, share), _prefixes(store._scope, bucket), 0
+    pace, prefixes, written = Pacer(store, share), _prefixes(store._scope, bucket), 0
     try:
         for finished, prefix in enumerate(prefixes):
             rows = RingRows(store, pace)

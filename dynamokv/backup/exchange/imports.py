@@ -20,7 +20,7 @@ from dynamokv.backup.exchange.entries import bucket_scope, row_of
 from dynamokv.backup.exchange.redis_import import import_redis
 from dynamokv.backup.exchange.redis_server import is_redis_url
 from dynamokv.backup.exchange.streams import FAULTS, InvalidEntry, content_of
-from dynamokv.backup.pace import Pace
+from dynamokv.backup.pace import Pacer
 from dynamokv.backup.restoration import KEYS_A_REPORT, Restored
 from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.errors import UsageError
@@ -92,7 +92,7 @@ def import_from(
         raise UsageError(f"format must be one of {', '.join(IMPORT_FORMATS)}, not {format!r}")
     scope, defaults, count = store._scope, {"bucket": bucket, "atomic": atomic}, 0
     bucket_scope(scope, bucket, atomic)  # a wrong name is no fault of the first entry
-    writes = RingWrites(store, Pace(store, share), overwrite=overwrite)
+    writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)
     try:
         for where, entry in _READERS[format](content_of(file)):
             try:

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from dynamokv.backup.exchange.entries import FIELDS, Foreign
-from dynamokv.backup.exchange.streams import Content, Entries, Text, TooLarge, located
+from dynamokv.backup.exchange.streams import Entries, PeekableFile, Text, TooLarge, located
 
 _DECODER: Final = json.JSONDecoder()
 
@@ -37,7 +37,7 @@ _NO_SEPARATOR: Final = re.compile(r"[^\s,:]")
 _STARTS_WITH_A_FIELD: Final = re.compile(rf'\{{\s*"(?:{"|".join(FIELDS)})"')
 
 
-def read_lines(content: Content) -> Entries:
+def read_lines(content: PeekableFile) -> Entries:
     """One entry from each line that is not blank."""
     text = Text(content)
     with located(lambda: f"line {text.line}"):
@@ -53,7 +53,7 @@ def read_lines(content: Content) -> Entries:
             text.begin_entry()
 
 
-def read_document(content: Content) -> Entries:
+def read_document(content: PeekableFile) -> Entries:
     """The entries of a document, however it is divided into lines."""
     text = Text(content)
     with located(lambda: f"line {text.line}"):

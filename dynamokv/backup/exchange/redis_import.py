@@ -20,7 +20,7 @@ from dynamokv.backup.creation import Report
 from dynamokv.backup.exchange.entries import bucket_scope, row_of
 from dynamokv.backup.exchange.layouts import adapter_of
 from dynamokv.backup.exchange.redis_server import INVALID_KEY, TOO_LARGE, Server
-from dynamokv.backup.pace import Pace
+from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import InvalidKey, ValueTooLarge
@@ -94,7 +94,7 @@ def import_redis(
     """
     scope, defaults = store._scope, {"bucket": bucket, "atomic": atomic}
     bucket_scope(scope, bucket, atomic)  # a wrong name is refused even if there are no keys
-    writes = RingWrites(store, Pace(store, share), overwrite=overwrite)
+    writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)
     adapters: Counter[str] = Counter()
     with Server(url) as server:
         for key, data, ttl in server.strings(match, progress):

@@ -36,7 +36,7 @@ from dynamokv.backup.exchange.layouts import (
     adapter_of,
 )
 from dynamokv.backup.exchange.redis_server import INVALID_KEY, READ_BYTES, TOO_LARGE, Server
-from dynamokv.backup.pace import Pace
+from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows, single_version, split_name
 from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.classes import NamedTuple
@@ -111,7 +111,7 @@ def import_for(
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     layouts = [_layout(store, adapter, key_prefix, bucket)]
-    writes = RingWrites(store, Pace(store, share), overwrite=overwrite)
+    writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)
     bytes_max = heads.BYTES_MAX if LAYOUTS[adapter].HAS_LARGE_ENTRIES else limits.VALUE_BYTES_MAX
     if adapter == "django" and key_prefix is None and not bucket:
         with Server(url) as server:
@@ -155,7 +155,7 @@ def export_for(
     This is the reverse of ``import_for``, and has its arguments and errors. ``overwrite`` replaces
     the keys that Redis already has.
     """
-    layouts, pace = [_layout(store, adapter, key_prefix, bucket)], Pace(store, share)
+    layouts, pace = [_layout(store, adapter, key_prefix, bucket)], Pacer(store, share)
     used, written, kept = set[Layout](), 0, 0
     with Server(url, "written") as server:
         server.ping()  # a wrong URL is refused even if there are no keys
@@ -255,7 +255,7 @@ def _write_large(
 # --- back to Redis --------------------------------------------------------------------------------
 
 
-def _atomic_keys(store: BlockingStore, pace: Pace) -> Iterator[tuple[bytes, bytes]]:
+def _atomic_keys(store: BlockingStore, pace: Pacer) -> Iterator[tuple[bytes, bytes]]:
     """Each atomic key of the ring, after the name of its bucket."""
     rows = RingRows(store, pace)
     rows.with_values = False

@@ -87,7 +87,7 @@ def located(where: Callable[[], str]) -> Iterator[None]:
         raise InvalidEntry(f"{where()}: {error}") from error
 
 
-class Content(io.RawIOBase):
+class PeekableFile(io.RawIOBase):
     """The bytes of a file, whose start can be looked at first. Reads raise ``ValueError`` for
     damaged gzip data, and ``BackupError`` if the file cannot be read.
 
@@ -123,7 +123,7 @@ class Content(io.RawIOBase):
         return data
 
 
-def content_of(file: Any) -> Content:
+def content_of(file: Any) -> PeekableFile:
     """The bytes of a file, decompressed.
 
     Raises:
@@ -136,9 +136,9 @@ def content_of(file: Any) -> Content:
             f"this {type(file).__name__}"
         )
     with located(lambda: "the start of the file"):
-        content = Content(file)
+        content = PeekableFile(file)
         if content.head.startswith(_GZIP):
-            content = Content(gzip.GzipFile(fileobj=io.BufferedReader(content), mode="rb"))
+            content = PeekableFile(gzip.GzipFile(fileobj=io.BufferedReader(content), mode="rb"))
     for pattern, what in _OTHER_FILES.items():
         if re.match(pattern, content.head):
             raise UsageError(f"the file is {what}")
@@ -155,7 +155,7 @@ class Text:
         entry_size: the characters that were used up since ``begin_entry``.
     """
 
-    def __init__(self, content: Content) -> None:
+    def __init__(self, content: PeekableFile) -> None:
         self.buffer, self.at, self.line = "", 0, 1
         self._pieces = _decoded(content)
         self.entry_size = 0
@@ -209,7 +209,7 @@ class Text:
         return self.buffer[self.at : end.end()]
 
 
-def _decoded(content: Content) -> Iterator[str]:
+def _decoded(content: PeekableFile) -> Iterator[str]:
     """The text in pieces, none of which ends between a CR and its LF."""
     encoding = _UTF_16.get(content.head[:2], "utf-8")
     if content.head.startswith(mark := "\ufeff".encode(encoding)):

@@ -38,7 +38,7 @@ CALLS_MEASURED, MEASURING_SECONDS = 2000, 0.7
 
 
 @dataclass
-class Ring:
+class DemoRing:
     """Three members. ``a`` is the founder."""
 
     a: MemberProcess
@@ -61,7 +61,7 @@ def run(_: argparse.Namespace) -> int:
     story = Story(sys.stdout)
     story.end(f"dynamokv {dynamokv.__version__}: three members on this machine")
     with exit_on_sigterm(), tempfile.TemporaryDirectory(prefix="dynamokv-demo-") as folder:
-        ring = Ring(*(MemberProcess(name, Path(folder)) for name in "abc"))
+        ring = DemoRing(*(MemberProcess(name, Path(folder)) for name in "abc"))
         try:
             _tell(story, ring)
         except (NotAsStated, CallRefused, MemberFailed, dynamokv.DynamoKVError) as error:
@@ -75,7 +75,7 @@ def run(_: argparse.Namespace) -> int:
     return 0
 
 
-def _tell(story: Story, ring: Ring) -> None:
+def _tell(story: Story, ring: DemoRing) -> None:
     _start(story, ring)
     _ownership(story, ring)
     _levels(story, ring)
@@ -90,7 +90,7 @@ def _tell(story: Story, ring: Ring) -> None:
     _stop(story, ring)
 
 
-def _start(story: Story, ring: Ring) -> None:
+def _start(story: Story, ring: DemoRing) -> None:
     story.step("Start three members: processes with a port and a data directory each")
     began = time.perf_counter()
     ring.a.spawn(seeds=())
@@ -112,7 +112,7 @@ def _start(story: Story, ring: Ring) -> None:
     story.check(len(ids) == 3, "a founded a ring, b and c joined it, and each reaches the others")
 
 
-def _ownership(story: Story, ring: Ring) -> None:
+def _ownership(story: Story, ring: DemoRing) -> None:
     story.step("Who owns what")
     partitions = ring.b.call("ring")["partitions"]
     # Members that join at once are ready with their shares, before all of them have everything.
@@ -131,7 +131,7 @@ def _ownership(story: Story, ring: Ring) -> None:
     story.check(sum(first.values()) == partitions, "each partition has one first owner", first)
 
 
-def _levels(story: Story, ring: Ring) -> None:
+def _levels(story: Story, ring: DemoRing) -> None:
     story.step("Put and read at each level: the receipt tells how many answered")
     rows = []
     for level in ("ONE", "QUORUM", "ALL"):
@@ -156,7 +156,7 @@ def _receipt(made: dict[str, Any]) -> tuple[str, str, str]:
     return f"needed {made['needed']}", f"had {made['acks']}", milliseconds(made["seconds"])
 
 
-async def _client(story: Story, ring: Ring) -> None:
+async def _client(story: Story, ring: DemoRing) -> None:
     story.step("A client, which owns nothing: DistributedKVStore(nodes=[b, c])")
     config = dynamokv.ClientConfig(nodes=(ring.b.address, ring.c.address))
     async with dynamokv.DistributedKVStore(config=config) as store:
@@ -170,7 +170,7 @@ async def _client(story: Story, ring: Ring) -> None:
     story.check(values == ["Paris", "Lima"], f"a reads what it put in a batch: {values}", values)
 
 
-def _conflict(story: Story, ring: Ring) -> None:
+def _conflict(story: Story, ring: DemoRing) -> None:
     story.step("Two writers who do not know of each other")
     where: dict[str, Any] = {"bucket": "carts", "key": "ada", "level": "QUORUM"}
     context = ring.a.call("put", value=["bread"], **where)["context"]
@@ -192,7 +192,7 @@ def _conflict(story: Story, ring: Ring) -> None:
     )
 
 
-def _kill(story: Story, ring: Ring) -> Writer:
+def _kill(story: Story, ring: DemoRing) -> Writer:
     story.step("Kill c (SIGKILL) while a goes on writing at QUORUM")
     ring.a.call("put", key="city", value="Paris", level="ALL")
     writer = Writer(ring.a)
@@ -236,7 +236,7 @@ def _soon(story: Story, fetch: Callable[[], Any], wanted: Any, statement: str) -
     return time.perf_counter() - began
 
 
-def _one_short(story: Story, ring: Ring, written: Writer) -> None:
+def _one_short(story: Story, ring: DemoRing, written: Writer) -> None:
     story.step("With one of three members gone")
     found = ring.b.call("read_many", keys=written.keys, level="QUORUM")["values"]
     story.check(
@@ -252,7 +252,7 @@ def _one_short(story: Story, ring: Ring, written: Writer) -> None:
             story.check(False, f"{name} at ALL is refused", found)
 
 
-def _restart(story: Story, ring: Ring, written: Writer) -> None:
+def _restart(story: Story, ring: DemoRing, written: Writer) -> None:
     story.step("Start c again, on its data directory")
     node_id, address = ring.c.node_id, ring.c.address
     began = time.perf_counter()
@@ -292,7 +292,7 @@ def _hints(member: MemberProcess, target: MemberProcess) -> int:
     return count
 
 
-def _apart(story: Story, ring: Ring) -> None:
+def _apart(story: Story, ring: DemoRing) -> None:
     story.step("c on one side, a and b on the other, and both sides write")
     where: dict[str, Any] = {"bucket": "carts", "key": "bob"}
     made = ring.a.call("put", value=["bread"], level="ALL", **where)
@@ -331,7 +331,7 @@ def _apart(story: Story, ring: Ring) -> None:
     )
 
 
-def _wipe(story: Story, ring: Ring, written: Writer) -> None:
+def _wipe(story: Story, ring: DemoRing, written: Writer) -> None:
     story.step("c loses its disk: its process is killed, and its directory removed")
     node_id, address = ring.c.node_id, ring.c.address
     ring.c.kill()
@@ -352,7 +352,7 @@ def _wipe(story: Story, ring: Ring, written: Writer) -> None:
     )
 
 
-def _latency(story: Story, ring: Ring) -> None:
+def _latency(story: Story, ring: DemoRing) -> None:
     story.step("Latency of one caller in process a")
     keys = [f"measured:{number}" for number in range(100)]
     limits = {"keys": keys, "count": CALLS_MEASURED, "seconds": MEASURING_SECONDS}
@@ -372,7 +372,7 @@ def _latency(story: Story, ring: Ring) -> None:
     )
 
 
-def _stop(story: Story, ring: Ring) -> None:
+def _stop(story: Story, ring: DemoRing) -> None:
     story.step("Stop")
     codes = [member.stop() for member in ring.members]
     story.check(codes == [0, 0, 0], "all three members stopped cleanly", codes)

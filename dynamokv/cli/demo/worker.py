@@ -23,7 +23,7 @@ from dynamokv.runtime.latency import percentile
 Result = dict[str, Any]
 
 
-class Worker:
+class DemoWorker:
     """The calls that the parent may request, by name. Bytes are sent in hex."""
 
     def __init__(self, node: Node) -> None:
@@ -141,7 +141,7 @@ def main(arguments: Sequence[str]) -> int:
         _answer({"error": type(error).__name__, "message": str(error)})
         return 1
     with node:
-        worker = Worker(node)
+        worker = DemoWorker(node)
         _answer({"result": {"node_id": node.node_id, "address": node.address}})
         for line in sys.stdin:
             asked = json.loads(line)

@@ -59,7 +59,7 @@ class Source(ABC):
 
     def __init__(self, live_in_tests: bool) -> None:
         self._live_in_tests = live_in_tests
-        self._of_tests: dict[forks.Origin, Node] = {}
+        self._of_tests: dict[forks.HomeProcess, Node] = {}
 
     def start(self) -> None:
         """This process serves requests: begin to open the store, and do not wait for it."""

@@ -33,7 +33,7 @@ class UnreadableTree(Tree):
         return UNREADABLE
 
 
-class Damage:
+class PartitionDamage:
     """One damage of one partition. A later damage of the same partition is another object.
 
     Attributes:
@@ -56,7 +56,7 @@ class Damage:
         )
 
 
-class DamagedPartitions(dict[int, Damage]):
+class DamagedPartitions(dict[int, PartitionDamage]):
     """The current damage of each partition of this node.
 
     Args:
@@ -68,13 +68,13 @@ class DamagedPartitions(dict[int, Damage]):
         self._reader = reader
         self._fresh = fresh
 
-    def begin(self, partition: int) -> Damage:
+    def begin(self, partition: int) -> PartitionDamage:
         """Record new damage of a partition. No owner has sent its copy yet."""
-        damage = self[partition] = Damage(self._lost(partition))
+        damage = self[partition] = PartitionDamage(self._lost(partition))
         self._fresh.append(partition)
         return damage
 
-    def now(self, partition: int) -> Damage | None:
+    def now(self, partition: int) -> PartitionDamage | None:
         """The damage of a partition; a new object if the store has quarantined more since."""
         damage = self.get(partition)
         if damage is None:
@@ -86,8 +86,8 @@ class DamagedPartitions(dict[int, Damage]):
         return damage
 
     def given_by(
-        self, peer: NodeId, partition: int, damage: Damage | None, others: Iterable[NodeId]
-    ) -> Damage | None:
+        self, peer: NodeId, partition: int, damage: PartitionDamage | None, others: Iterable[NodeId]
+    ) -> PartitionDamage | None:
         """Note that a peer has sent its copy of a damaged partition. After the last of the others,
         the damage has ended: it is removed and returned."""
         if damage is None or self.now(partition) is not damage:

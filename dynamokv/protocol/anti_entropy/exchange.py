@@ -29,7 +29,7 @@ from dynamokv.merkle.exchange import Ask, Exchange, Read, Repair, Settle
 from dynamokv.merkle.messages import EDGE, Branches, Compared, CompareRoot, Differing, Question
 from dynamokv.merkle.tree import Sums
 from dynamokv.ports import Reader
-from dynamokv.protocol.anti_entropy.damage import Damage
+from dynamokv.protocol.anti_entropy.damage import PartitionDamage
 from dynamokv.protocol.effects import Effect, ExchangeStored, Send, Write
 from dynamokv.protocol.node_state import Answered, ClockDrift, NodeState
 from dynamokv.protocol.replica import COPY_BUDGET_MS
@@ -115,7 +115,7 @@ class ExchangeSession:
         asked: dict[int, ExchangeSession],
         on_answer: Answered,
         *,
-        damage: Damage | None = None,
+        damage: PartitionDamage | None = None,
     ) -> None:
         self.peer = peer
         self.partition = partition

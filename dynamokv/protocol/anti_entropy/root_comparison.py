@@ -22,7 +22,7 @@ ROOTS_MAX: Final = 64
 """Roots in one question. Both sides first hash the pending changes of these trees, in one step."""
 
 
-class _Question(NamedTuple):
+class _RootQuestion(NamedTuple):
     """An open question to one peer, which counts as lost at ``until``."""
 
     id: int
@@ -49,7 +49,7 @@ class RootComparison:
         self._new_id = new_id
         self._on_equal = on_equal
         self._on_answered = on_answered
-        self._open: dict[NodeId, _Question] = {}
+        self._open: dict[NodeId, _RootQuestion] = {}
         self._differing: dict[NodeId, set[int]] = {}
 
     @property
@@ -70,7 +70,7 @@ class RootComparison:
         asked = dict.fromkeys(islice(new, ROOTS_MAX))
         roots = [trees.by_partition[partition].root() for partition in asked]
         id = self._new_id()
-        self._open[peer] = _Question(id, asked, now + limits.EXCHANGE_RETRY_SECONDS)
+        self._open[peer] = _RootQuestion(id, asked, now + limits.EXCHANGE_RETRY_SECONDS)
         self._state.calls[id] = self._on_reply
         return [Send(peer, CompareRoots(id, self._state.version, list(asked), roots))]
 

@@ -19,7 +19,7 @@ from dynamokv.protocol.atomic.replica import (
 from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.coordinator.fast_path import FastHandler, serve_current
 from dynamokv.protocol.coordinator.forward import ForwardOp
-from dynamokv.protocol.coordinator.pending import Operation, PendingRequests
+from dynamokv.protocol.coordinator.pending import PendingOperation, PendingRequests
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, answer
 from dynamokv.protocol.membership.request_gate import Handler
 from dynamokv.protocol.node_state import NodeState
@@ -76,7 +76,7 @@ class AtomicCoordinator:
         """Start a request, or pass that of the application on to the owner that coordinates it."""
         state, new_id = self._state, self._pending.new_id
         now = state.clock.monotonic()
-        operation: Operation[NodeState]
+        operation: PendingOperation[NodeState]
         batched = type(request) is AtomicBatch
         if origin.peer != LOCAL and not self._is_new((origin.peer, origin.id, request.epoch)):
             return []

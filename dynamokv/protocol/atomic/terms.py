@@ -23,7 +23,7 @@ from dynamokv.wire import atomic
 from dynamokv.wire import keys as row_keys
 
 
-class Terms:
+class NodeTerms:
     """The terms of one node.
 
     Attributes:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.protocol.channels.queues import QueuedSessions
-from dynamokv.protocol.feeds.sessions import Contents, Session
+from dynamokv.protocol.feeds.sessions import Contents, FeedSession
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.watch.agreement import is_majority
 from dynamokv.wire.channels import SUBSCRIBED, Publish, Published, encode_message
@@ -25,7 +25,7 @@ class OwnedChannels(QueuedSessions[bytes]):
 
     def __init__(self, state: NodeState) -> None:
         super().__init__(state)
-        self._subscribers: dict[bytes, dict[tuple[Session[bytes], int], None]] = {}
+        self._subscribers: dict[bytes, dict[tuple[FeedSession[bytes], int], None]] = {}
 
     def fan_out(self, publish: Publish) -> Published | Failed:
         """Queue a message for all subscribers of its channel."""
@@ -38,16 +38,16 @@ class OwnedChannels(QueuedSessions[bytes]):
             self.put(session, handle, record)
         return Published(0)
 
-    def subscribe(self, session: Session[bytes], handle: int, name: bytes) -> bytes:
+    def subscribe(self, session: FeedSession[bytes], handle: int, name: bytes) -> bytes:
         self._subscribers.setdefault(name, {})[session, handle] = None
         self.put(session, handle, SUBSCRIBED)
         return name
 
-    def unsubscribe(self, session: Session[bytes], handle: int, subject: bytes) -> None:
+    def unsubscribe(self, session: FeedSession[bytes], handle: int, subject: bytes) -> None:
         subscribers = self._subscribers[subject]
         del subscribers[session, handle]
         if not subscribers:
             del self._subscribers[subject]
 
-    def contents(self, session: Session[bytes], now: float) -> Contents:
+    def contents(self, session: FeedSession[bytes], now: float) -> Contents:
         return Contents(now, *self.take(session), [], [])

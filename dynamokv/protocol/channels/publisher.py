@@ -46,7 +46,7 @@ def owners_in_order(state: ProcessState, name: bytes) -> list[NodeId]:
     return list(dict.fromkeys(chain(state.owners[partition], *state.groups(partition))))
 
 
-class Call:
+class PendingPublish:
     """One unanswered ``Publish``.
 
     Attributes:
@@ -71,7 +71,7 @@ class Call:
         self.is_uncertain = False
 
 
-class Publisher:
+class ChannelPublisher:
     """The messages that a client publishes. Subclasses are those of workers and members.
 
     Attributes:
@@ -80,7 +80,7 @@ class Publisher:
     """
 
     def __init__(self, state: ProcessState, new_id: Callable[[], int]) -> None:
-        self.calls: dict[int, Call] = {}
+        self.calls: dict[int, PendingPublish] = {}
         self.due = inf
         self._state = state
         self._new_id = new_id
@@ -96,7 +96,7 @@ class Publisher:
         id, now = self._new_id(), self._state.clock.monotonic()
         if not request.publisher:
             request = self._numbered(request, id)
-        self.calls[id] = Call(id, origin, request, now)
+        self.calls[id] = PendingPublish(id, origin, request, now)
         self._bytes += len(request.value)
         self._unsent.add(id)
         self.due = min(self.due, now + LOOK_SECONDS)
@@ -143,7 +143,7 @@ class Publisher:
                     waiting.add(call.request.names[0])
         return effects
 
-    def _attempt(self, call: Call, now: float) -> list[Effect]:
+    def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
         """Send a call, fail it, or leave it waiting."""
         state = self._state
         if call.epoch > state.epoch:
@@ -157,7 +157,7 @@ class Publisher:
                 return []
         return self._fail(call, "no owner of the channel has taken the message")
 
-    def _send(self, call: Call, member: bytes, now: float) -> list[Effect]:
+    def _send(self, call: PendingPublish, member: bytes, now: float) -> list[Effect]:
         features = self._state.features
         if member not in features.levels:
             call.late = min(call.late, now + LATE_SECONDS)
@@ -171,15 +171,15 @@ class Publisher:
         budget_ms = max(1, round((call.deadline - now) * 1000))
         return [Send(member, m.Publish(call.id, self._state.version, budget_ms, *call.request[3:]))]
 
-    def _has_choice(self, call: Call, member: bytes) -> bool:
+    def _has_choice(self, call: PendingPublish, member: bytes) -> bool:
         """Whether another owner could be tried."""
         owners = self._state.up.intersection(owners_in_order(self._state, call.request.names[0]))
         return bool(owners.difference(call.tried, [member]))
 
-    def _is_final(self, call: Call, failed: m.Failed) -> bool:
+    def _is_final(self, call: PendingPublish, failed: m.Failed) -> bool:
         return failed.code != m.FailedCode.UNAVAILABLE
 
-    def _again(self, call: Call, why: str = "", member: bytes = b"") -> None:
+    def _again(self, call: PendingPublish, why: str = "", member: bytes = b"") -> None:
         """Let a call wait to be sent again; with a reason, to another member."""
         if why:
             call.tried[member or call.member] = why
@@ -210,18 +210,18 @@ class Publisher:
             self._last.popitem(last=False)
         return m.Publish(*request[:5], self._identity, number, previous)
 
-    def _fail(self, call: Call, why: str) -> list[Effect]:
+    def _fail(self, call: PendingPublish, why: str) -> list[Effect]:
         failures = [f"{member.hex()[:8]} ({text})" for member, text in call.tried.items()]
         return self._end(call, m.Failed(0, m.FailedCode.UNAVAILABLE, 1, 0, failures, why))
 
-    def _end(self, call: Call, reply: m.Published | m.Failed) -> list[Effect]:
+    def _end(self, call: PendingPublish, reply: m.Published | m.Failed) -> list[Effect]:
         if isinstance(reply, m.Failed) and call.is_uncertain:
             reply = reply._replace(code=m.FailedCode.INDETERMINATE)
         is_refused = isinstance(reply, m.Failed) and reply.code != m.FailedCode.INDETERMINATE
         self._remove(call, may_be_published=not is_refused)
         return [answer(call.origin, reply._replace(id=call.origin.id))]
 
-    def _remove(self, call: Call, *, may_be_published: bool) -> None:
+    def _remove(self, call: PendingPublish, *, may_be_published: bool) -> None:
         request, name = call.request, call.request.names[0]
         del self.calls[call.id]
         self._unsent.discard(call.id)
@@ -230,7 +230,7 @@ class Publisher:
             self._last[name] = request.previous
 
 
-class WorkerPublisher(Publisher):
+class WorkerPublisher(ChannelPublisher):
     """The messages of a worker, which its shared member takes to the owners. While there is no
     member, they wait for the next one.
 
@@ -250,16 +250,16 @@ class WorkerPublisher(Publisher):
         self._member = member
         self._why_absent = why_absent
 
-    def _attempt(self, call: Call, now: float) -> list[Effect]:
+    def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
         if call.tried or not self._member():
             call.tried.clear()
             call.pause = now + LOOK_SECONDS
         return self._send(call, self._member(), now) if self._member() and now >= call.pause else []
 
-    def _has_choice(self, call: Call, member: bytes) -> bool:
+    def _has_choice(self, call: PendingPublish, member: bytes) -> bool:
         return False
 
-    def _is_final(self, call: Call, failed: m.Failed) -> bool:
+    def _is_final(self, call: PendingPublish, failed: m.Failed) -> bool:
         # A member that has just taken over may not reach the others yet.
         return call.pause == -inf or super()._is_final(call, failed)
 
@@ -267,7 +267,7 @@ class WorkerPublisher(Publisher):
         return "the shared member did not answer in time" if self._member() else self._why_absent()
 
 
-class MemberPublisher(Publisher):
+class MemberPublisher(ChannelPublisher):
     """The messages of a member and its workers, and those that others send to it as an owner.
 
     Args:
@@ -286,7 +286,7 @@ class MemberPublisher(Publisher):
         self._outdated = outdated
         self._fan_out = fan_out
 
-    def _attempt(self, call: Call, now: float) -> list[Effect]:
+    def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
         state, features = self._state, self._state.features
         if failed := self._outdated():
             return self._end(call, failed)
@@ -297,7 +297,7 @@ class MemberPublisher(Publisher):
             return asked + self._end(call, self._fan_out(call.request))
         return asked + super()._attempt(call, now)
 
-    def _send(self, call: Call, member: bytes, now: float) -> list[Effect]:
+    def _send(self, call: PendingPublish, member: bytes, now: float) -> list[Effect]:
         if member != self._state.node_id:
             return super()._send(call, member, now)
         reply = self._fan_out(call.request)

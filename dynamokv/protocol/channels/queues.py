@@ -14,7 +14,7 @@ from collections import deque
 from typing import Final, TypeVar
 
 from dynamokv import limits
-from dynamokv.protocol.feeds.sessions import Session, Sessions, is_full
+from dynamokv.protocol.feeds.sessions import FeedSession, FeedSessions, is_full
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.channels import GAP, is_message
 
@@ -33,10 +33,11 @@ ENTRY_BYTES: Final = 100
 """What an entry of a queue costs beside its record, so that small messages count too."""
 
 _QUEUED: Final = -1
-"""Stands in ``Session.changed`` while its queue has records. No subscription has this handle."""
+"""Stands in ``FeedSession.changed`` while its queue has records. No subscription has this
+handle."""
 
 
-class _Queue:
+class _SessionQueue:
     """What one session has not been sent yet, as handles with their records.
 
     Attributes:
@@ -49,19 +50,19 @@ class _Queue:
         self.bytes = 0
 
 
-class QueuedSessions(Sessions[T]):
+class QueuedSessions(FeedSessions[T]):
     """The sessions of one feed, each with a queue."""
 
     def __init__(self, state: NodeState) -> None:
         super().__init__(state)
-        self._queues: dict[Session[T], _Queue] = {}
+        self._queues: dict[FeedSession[T], _SessionQueue] = {}
         self._bytes = 0
 
-    def put(self, session: Session[T], handle: int, record: bytes) -> None:
+    def put(self, session: FeedSession[T], handle: int, record: bytes) -> None:
         """Queue a record for a subscription."""
         queue = self._queues.get(session)
         if queue is None:
-            queue = self._queues[session] = _Queue()
+            queue = self._queues[session] = _SessionQueue()
         queue.entries.append((handle, record))
         queue.bytes += len(record) + ENTRY_BYTES
         self._bytes += len(record) + ENTRY_BYTES
@@ -71,7 +72,7 @@ class QueuedSessions(Sessions[T]):
         while self._bytes > TOTAL_BYTES_MAX:
             self._drop_oldest(max(self._queues.values(), key=lambda it: it.bytes))
 
-    def take(self, session: Session[T]) -> tuple[list[int], list[bytes]]:
+    def take(self, session: FeedSession[T]) -> tuple[list[int], list[bytes]]:
         """The handles and records of a session's next answer."""
         queue = self._queues.get(session)
         if queue is None:
@@ -86,13 +87,13 @@ class QueuedSessions(Sessions[T]):
         wanted = [entry for entry in taken if entry[0] in session.subjects]
         return [handle for handle, _ in wanted], [record for _, record in wanted]
 
-    def _pop(self, queue: _Queue) -> tuple[int, bytes]:
+    def _pop(self, queue: _SessionQueue) -> tuple[int, bytes]:
         entry = queue.entries.popleft()
         queue.bytes -= len(entry[1]) + ENTRY_BYTES
         self._bytes -= len(entry[1]) + ENTRY_BYTES
         return entry
 
-    def _drop_oldest(self, queue: _Queue) -> None:
+    def _drop_oldest(self, queue: _SessionQueue) -> None:
         handle, record = self._pop(queue)
         if is_message(record):
             self.state.counters["messages_dropped"] += 1
@@ -101,7 +102,7 @@ class QueuedSessions(Sessions[T]):
             queue.marks.pop((handle, GAP), None)  # it has to follow a ``SUBSCRIBED`` before it
         queue.marks[handle, record] = None
 
-    def _forget(self, session: Session[T]) -> None:
+    def _forget(self, session: FeedSession[T]) -> None:
         super()._forget(session)
         if queue := self._queues.pop(session, None):
             self._bytes -= queue.bytes

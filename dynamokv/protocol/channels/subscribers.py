@@ -22,14 +22,14 @@ from dynamokv.protocol.channels.publisher import owners_in_order
 from dynamokv.protocol.channels.queues import QueuedSessions
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.feeds.owner_polls import OwnerPolls
-from dynamokv.protocol.feeds.sessions import Contents, Session
+from dynamokv.protocol.feeds.sessions import Contents, FeedSession
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.watch.agreement import Groups, is_majority
 from dynamokv.types import NodeId
 from dynamokv.wire.channels import GAP, SUBSCRIBED, is_message
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.polls import Feed, News
-from dynamokv.wire.probes import State
+from dynamokv.wire.probes import ProbedState
 
 PATIENCE_SECONDS: Final = 1.0
 """A new subscription waits this long for all owners. Then those that confirm it are enough."""
@@ -38,7 +38,7 @@ REVIEW_SECONDS: Final = 0.5
 """Time between two looks at the channels of which some owner is not heard."""
 
 
-class Channel:
+class SubscribedChannel:
     """One channel that this member is subscribed to.
 
     Attributes:
@@ -55,11 +55,11 @@ class Channel:
         self.groups: Groups = ()
         self.heard: dict[NodeId, float] = {}
         self.source: NodeId | None = None
-        self.subscribers: dict[tuple[Session[Channel], int], None] = {}
-        self.newcomers: dict[tuple[Session[Channel], int], float] = {}
+        self.subscribers: dict[tuple[FeedSession[SubscribedChannel], int], None] = {}
+        self.newcomers: dict[tuple[FeedSession[SubscribedChannel], int], float] = {}
 
 
-class SubscribedChannels(QueuedSessions[Channel]):
+class SubscribedChannels(QueuedSessions[SubscribedChannel]):
     """The sessions of ``Feed.CHANNELS``."""
 
     def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
@@ -67,12 +67,12 @@ class SubscribedChannels(QueuedSessions[Channel]):
         self.polls = OwnerPolls(state, Feed.OWNED_CHANNELS, new_id, self)
         self._new_id = new_id
         self._epoch = state.epoch
-        self._by_name: dict[bytes, Channel] = {}
-        self._by_handle: dict[int, Channel] = {}
+        self._by_name: dict[bytes, SubscribedChannel] = {}
+        self._by_handle: dict[int, SubscribedChannel] = {}
         # The channels with newcomers, with an owner that is not heard, and that are not confirmed.
-        self._starting: dict[Channel, None] = {}
-        self._incomplete: dict[Channel, None] = {}
-        self._behind: dict[Channel, None] = {}
+        self._starting: dict[SubscribedChannel, None] = {}
+        self._incomplete: dict[SubscribedChannel, None] = {}
+        self._behind: dict[SubscribedChannel, None] = {}
         self._review_due = inf
 
     @property
@@ -97,10 +97,12 @@ class SubscribedChannels(QueuedSessions[Channel]):
 
     # --- subscribers ------------------------------------------------------------------------------
 
-    def subscribe(self, session: Session[Channel], handle: int, name: bytes) -> Channel:
+    def subscribe(
+        self, session: FeedSession[SubscribedChannel], handle: int, name: bytes
+    ) -> SubscribedChannel:
         channel = self._by_name.get(name)
         if channel is None:
-            channel = Channel(self._new_id(), name)
+            channel = SubscribedChannel(self._new_id(), name)
             self._by_name[name] = self._by_handle[channel.handle] = channel
             self._place(channel)
         channel.newcomers[session, handle] = self.state.clock.monotonic()
@@ -110,7 +112,9 @@ class SubscribedChannels(QueuedSessions[Channel]):
         self.state.subscriptions += 1
         return channel
 
-    def unsubscribe(self, session: Session[Channel], handle: int, subject: Channel) -> None:
+    def unsubscribe(
+        self, session: FeedSession[SubscribedChannel], handle: int, subject: SubscribedChannel
+    ) -> None:
         channel = subject
         channel.newcomers.pop((session, handle), None)
         channel.subscribers.pop((session, handle), None)
@@ -125,7 +129,7 @@ class SubscribedChannels(QueuedSessions[Channel]):
             for owner in channel.owners:
                 self.polls.drop(owner, channel.handle)
 
-    def contents(self, session: Session[Channel], now: float) -> Contents:
+    def contents(self, session: FeedSession[SubscribedChannel], now: float) -> Contents:
         handles, records = self.take(session)
         self.state.counters["messages_delivered"] += sum(map(is_message, records))
         behind = [
@@ -136,11 +140,11 @@ class SubscribedChannels(QueuedSessions[Channel]):
         ]
         return Contents(now, handles, records, [], behind)
 
-    def _tell(self, channel: Channel, record: bytes) -> None:
+    def _tell(self, channel: SubscribedChannel, record: bytes) -> None:
         for session, handle in channel.subscribers:
             self.put(session, handle, record)
 
-    def _welcome(self, channel: Channel, now: float) -> None:
+    def _welcome(self, channel: SubscribedChannel, now: float) -> None:
         """Let the newcomers in for which the owners have answered."""
         awaited = [owner for owner in channel.owners if not self._is_gone(owner)]
         for newcomer, since in list(channel.newcomers.items()):
@@ -156,7 +160,7 @@ class SubscribedChannels(QueuedSessions[Channel]):
     # --- owners -----------------------------------------------------------------------------------
 
     def on_news(self, owner: NodeId, news: News, confirmed: float) -> None:
-        """``owner_polls.Listener``."""
+        """``PollListener``."""
         for handle, record in zip(news.handles, news.records, strict=True):
             channel = self._by_handle.get(handle)
             if channel is None or owner not in channel.owners:
@@ -174,13 +178,13 @@ class SubscribedChannels(QueuedSessions[Channel]):
                 raise ValueError("malformed record of a channel")
 
     def on_session_lost(self, owner: NodeId) -> None:
-        """``owner_polls.Listener``."""
+        """``PollListener``."""
         for channel in map(self._by_handle.__getitem__, self.polls.handles_at(owner)):
             channel.heard.pop(owner, None)
             self._incomplete[channel] = None
             self._tell(channel, GAP)
 
-    def _on_subscribed(self, channel: Channel, owner: NodeId, asked: float) -> None:
+    def _on_subscribed(self, channel: SubscribedChannel, owner: NodeId, asked: float) -> None:
         if owner not in channel.heard:
             channel.source = self._serving(channel)
             self._tell(channel, GAP)
@@ -196,7 +200,7 @@ class SubscribedChannels(QueuedSessions[Channel]):
         for channel in list(self._starting):
             self._welcome(channel, now)
 
-    def _place(self, channel: Channel) -> None:
+    def _place(self, channel: SubscribedChannel) -> None:
         """Find the owners of a channel, and subscribe at those that are new."""
         state, before = self.state, channel.owners
         channel.groups = state.groups(partition_of(state.locate(channel.name)[0]))
@@ -214,14 +218,14 @@ class SubscribedChannels(QueuedSessions[Channel]):
             channel.source = self._serving(channel)
             self._tell(channel, GAP)
 
-    def _confirms(self, channel: Channel, heard: list[NodeId]) -> bool:
+    def _confirms(self, channel: SubscribedChannel, heard: list[NodeId]) -> bool:
         return self._serving(channel) in heard and is_majority(heard, channel.groups)
 
-    def _serving(self, channel: Channel) -> NodeId | None:
+    def _serving(self, channel: SubscribedChannel) -> NodeId | None:
         """The owner that publishers are expected to use."""
         return next((owner for owner in channel.owners if not self._is_gone(owner)), None)
 
-    def _is_in_doubt(self, channel: Channel) -> bool:
+    def _is_in_doubt(self, channel: SubscribedChannel) -> bool:
         return channel in self._incomplete and not all(
             owner in channel.heard or self._is_gone(owner) for owner in channel.owners
         )
@@ -232,4 +236,4 @@ class SubscribedChannels(QueuedSessions[Channel]):
         if owner in state.up:
             return False
         peer = state.detector.member_table.peers.get(owner) if state.detector else None
-        return peer is None or peer.update.state >= State.SUSPECT
+        return peer is None or peer.update.state >= ProbedState.SUSPECT

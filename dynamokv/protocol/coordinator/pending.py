@@ -1,8 +1,8 @@
 """The table of pending requests: finds a request by id, drives its timers, and drops it when it is
 done.
 
-Members and clients use the same table. It knows requests only as ``Operation`` objects, which
-decide for themselves.
+Members and clients use the same table. It knows requests only as ``PendingOperation`` objects,
+which decide for themselves.
 
 Rules:
     - Replies to unknown ids are dropped. Otherwise a late reply could complete another request.
@@ -34,7 +34,7 @@ from dynamokv.wire.schema import HEAVY_ANSWERS, Trait, having
 OperationState = TypeVar("OperationState", bound=ProcessState, contravariant=True)
 
 
-class Operation(Protocol[OperationState]):
+class PendingOperation(Protocol[OperationState]):
     """One pending request.
 
     Attributes:
@@ -79,7 +79,7 @@ class Operation(Protocol[OperationState]):
 
 class FastOperation:
     """A request on the fast path (``fast_path.py``). Its attributes mean what those of an
-    ``Operation`` do."""
+    ``PendingOperation`` do."""
 
     __slots__ = ("began", "deadline", "id", "origin", "turn")
 
@@ -92,7 +92,7 @@ class FastOperation:
     turn: float
 
     @abstractmethod
-    def full(self, state: Any, new_id: Callable[[], int]) -> Operation[Any]:
+    def full(self, state: Any, new_id: Callable[[], int]) -> PendingOperation[Any]:
         """Convert it into the full operation, in its current state."""
 
 
@@ -115,7 +115,7 @@ class PendingRequests(Generic[State]):
 
     def __init__(self, state: State) -> None:
         self.state = state
-        self.operations: dict[int, Operation[State] | FastOperation] = {}
+        self.operations: dict[int, PendingOperation[State] | FastOperation] = {}
         self.by_ticket: dict[int, int] = {}
         self._timers: list[tuple[float, int]] = []
         self.outdated: dict[int, int] = {}
@@ -141,7 +141,7 @@ class PendingRequests(Generic[State]):
         operation.refusal = refusal
         return self.start(operation, now)
 
-    def start(self, operation: Operation[State], now: float) -> list[Effect]:
+    def start(self, operation: PendingOperation[State], now: float) -> list[Effect]:
         """Admit a request and start it, or refuse it before any work."""
         state = self.state
         request = operation.request
@@ -327,7 +327,7 @@ class PendingRequests(Generic[State]):
         return timers[0][0] if timers else inf
 
     def _account(
-        self, id: int, operation: Operation[State], effects: list[Effect], now: float
+        self, id: int, operation: PendingOperation[State], effects: list[Effect], now: float
     ) -> list[Effect]:
         """Account for one step of a request: take credit for what it sent, and free its slot once
         it is answered."""
@@ -349,7 +349,7 @@ class PendingRequests(Generic[State]):
                 self._shed(now)
         return effects
 
-    def _full_operation(self, id: int) -> Operation[State] | None:
+    def _full_operation(self, id: int) -> PendingOperation[State] | None:
         """The operation with this id; a fast one is first converted into the full one."""
         operation = self.operations.get(id)
         if isinstance(operation, FastOperation):
@@ -361,7 +361,7 @@ class PendingRequests(Generic[State]):
         self.state.counters["repairs_shed"] += 1
         self.end(next(iter(self.state.load.admission.trailing)), now)
 
-    def _all(self) -> list[Operation[State]]:
+    def _all(self) -> list[PendingOperation[State]]:
         """All requests as full operations, in the order in which they began."""
         found = [self._full_operation(id) for id in list(self.operations)]
         return [operation for operation in found if operation is not None]
@@ -378,7 +378,7 @@ class PendingRequests(Generic[State]):
 
 
 def _charge(
-    state: State, operation: Operation[State], effects: list[Effect], now: float
+    state: State, operation: PendingOperation[State], effects: list[Effect], now: float
 ) -> list[Effect]:
     """Take credit for each message to a peer, and fail those for which there is none."""
     take, id, size, last = state.load.credit.take, operation.id, 0, None

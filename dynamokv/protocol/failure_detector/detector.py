@@ -35,9 +35,16 @@ from dynamokv.protocol.failure_detector.members import (
     DetectorSettings,
     MemberStatus,
     MemberTable,
-    Verdict,
+    MemberVerdict,
 )
-from dynamokv.protocol.failure_detector.probes import Asked, Health, Relay, Table, Turns, shuffled
+from dynamokv.protocol.failure_detector.probes import (
+    Asked,
+    Health,
+    IndirectProbe,
+    ProbeTable,
+    Turns,
+    shuffled,
+)
 from dynamokv.types import NodeId
 from dynamokv.wire.probes import LivenessMessage, Probe, ProbeAck, ProbeFor, ProbeNack
 
@@ -67,8 +74,8 @@ class FailureDetector:
         # Ids start at a random number, so that a late answer to a probe from before a restart
         # matches no probe of this process.
         self._id = int.from_bytes(rng.randbytes(6))
-        self._asked: Table[Asked] = Table()
-        self._relays: Table[Relay] = Table()
+        self._asked: ProbeTable[Asked] = ProbeTable()
+        self._relays: ProbeTable[IndirectProbe] = ProbeTable()
         self._turns = Turns(rng)
         self._period_at: float | None = None
         self._due = 0.0
@@ -163,8 +170,8 @@ class FailureDetector:
         if peer is not None:
             return peer.status
         if id == self.member_table.me:
-            return MemberStatus(Verdict.UP, "this member", 0.0)
-        return MemberStatus(Verdict.DOWN, "no member", 0.0)
+            return MemberStatus(MemberVerdict.UP, "this member", 0.0)
+        return MemberStatus(MemberVerdict.DOWN, "no member", 0.0)
 
     def changed(self) -> list[NodeId]:
         """Members whose verdict changed since the last call."""
@@ -276,10 +283,10 @@ class FailureDetector:
         able = [
             other
             for other, peer in peers.items()
-            if other != asked.target and peer.status.verdict is not Verdict.DOWN
+            if other != asked.target and peer.status.verdict is not MemberVerdict.DOWN
         ]
         able = shuffled(able, self._rng)
-        able.sort(key=lambda other: peers[other].status.verdict is Verdict.SLOW)
+        able.sort(key=lambda other: peers[other].status.verdict is MemberVerdict.SLOW)
         if not able:
             # Without a helper, only a broken connection shows that the fault is not this node's.
             self.health.change(+int(peers[asked.target].linked is not False))
@@ -318,7 +325,7 @@ class FailureDetector:
     def _on_probe_for(self, asker: NodeId, message: ProbeFor, now: float) -> None:
         target = NodeId(message.target)
         peer = self.member_table.peers.get(target)
-        relay = Relay(asker, message.id, target, now + self.settings.answer_within)
+        relay = IndirectProbe(asker, message.id, target, now + self.settings.answer_within)
         if peer is None or peer.linked is False:
             self._nack(relay)
         elif len(self._relays) >= self.settings.relays_max:
@@ -329,7 +336,7 @@ class FailureDetector:
             attached = self.member_table.attached(target)
             self._out.append((target, Probe(self._id, False, *attached)))
 
-    def _nack(self, relay: Relay) -> None:
+    def _nack(self, relay: IndirectProbe) -> None:
         peer = self.member_table.peers.get(relay.target)
         linked = peer is not None and peer.linked is True
         attached = self.member_table.attached(relay.asker)

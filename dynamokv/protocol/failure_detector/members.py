@@ -37,7 +37,7 @@ from dynamokv.protocol.failure_detector.gossip import (
 )
 from dynamokv.protocol.failure_detector.probes import Lateness
 from dynamokv.types import NodeId
-from dynamokv.wire.probes import DISK, State
+from dynamokv.wire.probes import DISK, ProbedState
 
 
 class DetectorSettings(NamedTuple):
@@ -92,7 +92,7 @@ class DetectorSettings(NamedTuple):
     large ring does not cause a full exchange between all pairs."""
 
 
-class Verdict(Enum):
+class MemberVerdict(Enum):
     """Whether requests are sent to a member: ``SLOW`` ones are asked last, ``DOWN`` ones never."""
 
     UP = "up"
@@ -103,7 +103,7 @@ class Verdict(Enum):
 class MemberStatus(NamedTuple):
     """A verdict, its reason as text, and since when it holds, in the clock's monotonic seconds."""
 
-    verdict: Verdict
+    verdict: MemberVerdict
     why: str
     since: float
 
@@ -151,7 +151,7 @@ class Peer:
     """
 
     def __init__(self, id: NodeId, now: float) -> None:
-        self.update = Update(id, *NEVER, State.DOWN, 0, id)
+        self.update = Update(id, *NEVER, ProbedState.DOWN, 0, id)
         self.updated_at = now
         self.linked: bool | None = None
         self.heard_at = -inf
@@ -163,7 +163,7 @@ class Peer:
         self.behind = False
         self.lateness = Lateness()
         self.suspicion: Suspicion | None = None
-        self.status = MemberStatus(Verdict.DOWN, "not heard of yet", now)
+        self.status = MemberStatus(MemberVerdict.DOWN, "not heard of yet", now)
 
     @property
     def known(self) -> bool:
@@ -172,24 +172,24 @@ class Peer:
     @property
     def accused(self) -> bool:
         """Whether it is suspected or declared down, and has sent nothing to this node since."""
-        return self.update.state >= State.SUSPECT and self.heard_at < self.updated_at
+        return self.update.state >= ProbedState.SUSPECT and self.heard_at < self.updated_at
 
     @property
     def disputed(self) -> bool:
         """Whether the update about it may differ from its own view."""
-        return self.known and (self.behind or self.update.state >= State.SUSPECT)
+        return self.known and (self.behind or self.update.state >= ProbedState.SUSPECT)
 
     @property
     def given_up(self) -> bool:
         """Whether it is declared down and not connected, so that probes are useless."""
-        return self.linked is False and self.update.state == State.DOWN
+        return self.linked is False and self.update.state == ProbedState.DOWN
 
     def due(self, now: float, settings: DetectorSettings) -> bool:
         """Whether to probe it before its turn, because it is suspected or answers badly. The longer
         it is silent, the longer the pause, because it has to answer all these probes on its
         return."""
         quiet = self.silent_since is not None or self.accused or self.lateness.slow
-        if self.update.state != State.SUSPECT and (not quiet or self.linked is False):
+        if self.update.state != ProbedState.SUSPECT and (not quiet or self.linked is False):
             return False
         silent = now - (now if self.silent_since is None else self.silent_since)
         return self.probed_at + max(settings.recheck_every, silent / 10) <= now
@@ -202,28 +202,33 @@ class Peer:
             self.status = MemberStatus(verdict, why, now if changed else self.status.since)
         return changed
 
-    def _verdict(self) -> tuple[Verdict, str]:
+    def _verdict(self) -> tuple[MemberVerdict, str]:
         update = self.update
         by = update.by.hex()[:8]
         if self.linked is False:
-            others = "; other members report it as alive" if update.state < State.SUSPECT else ""
-            return Verdict.DOWN, f"no link to it{others}"
-        if self.accused and update.state == State.DOWN and self.linked is None:
-            return Verdict.DOWN, f"declared down by {by}" if self.known else "not heard of yet"
+            others = (
+                "; other members report it as alive" if update.state < ProbedState.SUSPECT else ""
+            )
+            return MemberVerdict.DOWN, f"no link to it{others}"
+        if self.accused and update.state == ProbedState.DOWN and self.linked is None:
+            return (
+                MemberVerdict.DOWN,
+                f"declared down by {by}" if self.known else "not heard of yet",
+            )
         if update.by == DISK:
-            return Verdict.SLOW, "its disk refuses writes"
+            return MemberVerdict.SLOW, "its disk refuses writes"
         if self.silent_since is not None:
-            return Verdict.SLOW, "does not answer in time"
+            return MemberVerdict.SLOW, "does not answer in time"
         if self.accused:
             return (
-                Verdict.SLOW,
+                MemberVerdict.SLOW,
                 f"did not answer a probe from {by}" if self.known else "not heard of yet",
             )
-        if update.state == State.SLOW:
-            return Verdict.SLOW, f"its event loop lags by {update.lag_ms} ms"
+        if update.state == ProbedState.SLOW:
+            return MemberVerdict.SLOW, f"its event loop lags by {update.lag_ms} ms"
         if self.lateness.slow:
-            return Verdict.SLOW, "answers late"
-        return Verdict.UP, "answers"
+            return MemberVerdict.SLOW, "answers late"
+        return MemberVerdict.UP, "answers"
 
 
 class MemberTable:
@@ -241,7 +246,7 @@ class MemberTable:
         counters: Counter[str] | None = None,
     ) -> None:
         self.me = me
-        self.own = Update(me, *max(incarnation, NEVER.next()), State.ALIVE, 0, me)
+        self.own = Update(me, *max(incarnation, NEVER.next()), ProbedState.ALIVE, 0, me)
         self.settings = settings
         self.peers: dict[NodeId, Peer] = {}
         self.suspects: dict[NodeId, Suspicion] = {}
@@ -279,8 +284,8 @@ class MemberTable:
     def accuse(self, id: NodeId, now: float) -> None:
         """Suspect a member that has answered neither this node nor the helpers."""
         update = self.peers[id].update
-        if update.state <= State.SUSPECT:
-            self.learn(update._replace(state=State.SUSPECT, by=self.me), now)
+        if update.state <= ProbedState.SUSPECT:
+            self.learn(update._replace(state=ProbedState.SUSPECT, by=self.me), now)
 
     def expire(self, now: float) -> None:
         """Declare suspects down whose timeout has passed without a refutation or another sign of
@@ -290,7 +295,7 @@ class MemberTable:
             if peer.linked or max(peer.heard_at, peer.vouched_at) > suspicion.start:
                 suspicion.start = now
             else:
-                self._adopt(peer, peer.update._replace(state=State.DOWN, by=self.me), now)
+                self._adopt(peer, peer.update._replace(state=ProbedState.DOWN, by=self.me), now)
 
     def missed(self, id: NodeId, probe: int, now: float) -> None:
         peer = self.peers[id]
@@ -367,7 +372,7 @@ class MemberTable:
         held = peer.update
         if update.rank > held.rank:
             self._adopt(peer, update, now)
-            if update.state >= State.SUSPECT:
+            if update.state >= ProbedState.SUSPECT:
                 self._to_check.append(update.id)
         elif update.rank < held.rank:
             # The sender has older information, and maybe other nodes have too: send ours again.
@@ -379,14 +384,14 @@ class MemberTable:
 
     def _adopt(self, peer: Peer, update: Update, now: float) -> None:
         id = update.id
-        if update.state == State.SUSPECT:
+        if update.state == ProbedState.SUSPECT:
             suspicion = Suspicion(now, update.by, len(self.peers) + 1, self.settings)
             self.suspects[id] = peer.suspicion = suspicion
             self.counters["suspicions"] += 1
         else:
             self.suspects.pop(id, None)
             peer.suspicion = None
-            self.counters["declared_down"] += update.state == State.DOWN
+            self.counters["declared_down"] += update.state == ProbedState.DOWN
         (self.full.add if update.by == DISK else self.full.discard)(id)
         peer.update = update
         peer.updated_at = now
@@ -397,13 +402,13 @@ class MemberTable:
         own = self.own
         if update.incarnation < own.incarnation or update.rank == own.rank:
             return
-        if update.state >= State.SUSPECT:
+        if update.state >= ProbedState.SUSPECT:
             self.counters["objections"] += 1
-        self._announce(update.incarnation.next(), own.state == State.SLOW)
+        self._announce(update.incarnation.next(), own.state == ProbedState.SLOW)
 
     def _announce(self, incarnation: Incarnation, slow: bool) -> None:
         full = self.me in self.full
-        state = State.SLOW if full or slow else State.ALIVE
+        state = ProbedState.SLOW if full or slow else ProbedState.ALIVE
         self.own = Update(
             self.me, *incarnation, state, self.own.lag_ms, NodeId(DISK) if full else self.me
         )

@@ -40,7 +40,7 @@ class Asked:
         return True
 
 
-class Relay:
+class IndirectProbe:
     """An indirect probe on behalf of ``asker``, which knows it by ``id``."""
 
     __slots__ = ("asker", "deadline", "id", "target")
@@ -52,10 +52,10 @@ class Relay:
         self.deadline = deadline
 
 
-ProbeT = TypeVar("ProbeT", Asked, Relay)
+ProbeT = TypeVar("ProbeT", Asked, IndirectProbe)
 
 
-class Table(Generic[ProbeT]):
+class ProbeTable(Generic[ProbeT]):
     def __init__(self) -> None:
         self._probes: dict[int, ProbeT] = {}
 

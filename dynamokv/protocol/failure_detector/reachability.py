@@ -27,7 +27,7 @@ from dynamokv.causality.hlc import time_at, wall_ms_of
 from dynamokv.protocol.effects import Effect, Report, Send
 from dynamokv.protocol.failure_detector.detector import FailureDetector, Outgoing
 from dynamokv.protocol.failure_detector.gossip import Incarnation
-from dynamokv.protocol.failure_detector.members import MemberStatus, Verdict
+from dynamokv.protocol.failure_detector.members import MemberStatus, MemberVerdict
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire.probes import BOOT_MS_MAX, LivenessMessage, Probe
@@ -41,12 +41,14 @@ def member_status(state: NodeState, peer: NodeId) -> MemberStatus:
     """The present status of a member. Without a failure detector, the connection decides."""
     if state.detector is None or peer == state.node_id:
         linked = peer in state.linked
-        verdict, why = (Verdict.UP, "linked") if linked else (Verdict.DOWN, "no link to it")
+        verdict, why = (
+            (MemberVerdict.UP, "linked") if linked else (MemberVerdict.DOWN, "no link to it")
+        )
         return MemberStatus(verdict, why, state.clock.monotonic())
     found = state.detector.verdict(peer)
-    if peer not in state.linked and found.verdict is not Verdict.DOWN:
+    if peer not in state.linked and found.verdict is not MemberVerdict.DOWN:
         # The member has reached this node over its own connection, which carries no requests back.
-        return found._replace(verdict=Verdict.DOWN, why="no link to it yet")
+        return found._replace(verdict=MemberVerdict.DOWN, why="no link to it yet")
     return found
 
 
@@ -192,13 +194,13 @@ class Reachability:
         state, now = self.state, self.state.clock.monotonic()
         verdict = member_status(state, peer).verdict
         slow_since = now
-        if verdict is Verdict.SLOW:
+        if verdict is MemberVerdict.SLOW:
             state.slow.add(peer)
             self._slow_since.setdefault(peer, now)
         else:
             state.slow.discard(peer)
             slow_since = self._slow_since.pop(peer, now)
-        if verdict is Verdict.DOWN:
+        if verdict is MemberVerdict.DOWN:
             state.up.discard(peer)
             return []
         if peer not in state.up:

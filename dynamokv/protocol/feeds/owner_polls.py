@@ -28,7 +28,7 @@ RETRY_SECONDS: Final = 0.1
 """Pause before an owner is polled again that has failed, or that cannot be polled yet."""
 
 
-class Listener(Protocol):
+class PollListener(Protocol):
     """What the answers of the owners are for."""
 
     def on_news(self, owner: NodeId, news: News, confirmed: float) -> None:
@@ -63,7 +63,7 @@ class OwnerPolls:
     """
 
     def __init__(
-        self, state: NodeState, feed: Feed, new_id: Callable[[], int], listener: Listener
+        self, state: NodeState, feed: Feed, new_id: Callable[[], int], listener: PollListener
     ) -> None:
         self.due = inf
         self._state = state

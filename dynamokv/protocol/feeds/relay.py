@@ -50,7 +50,7 @@ class _Route:
         self.patience = PATIENCE_SECONDS[0]
 
 
-class Relay:
+class PollRelay:
     """Passes polls to a member, and its answers back.
 
     Args:

@@ -41,7 +41,7 @@ EARLY: Final = 0.25
 UNKNOWN_SESSION: Final = "this member does not know the session: begin a new one"
 
 
-class Session(Generic[T]):
+class FeedSession(Generic[T]):
     """The subscriptions of one subscriber.
 
     Attributes:
@@ -79,7 +79,7 @@ class Contents(NamedTuple):
     behind: list[int]
 
 
-class Sessions(abc.ABC, Generic[T]):
+class FeedSessions(abc.ABC, Generic[T]):
     """The sessions of one feed at this member. A subclass supplies the news.
 
     Attributes:
@@ -93,19 +93,19 @@ class Sessions(abc.ABC, Generic[T]):
         self.due = inf
         self.hold = HOLD_SECONDS[1]
         self.subscriptions = 0
-        self.sessions: dict[tuple[bytes, int], Session[T]] = {}
-        self._woken: dict[Session[T], None] = {}
+        self.sessions: dict[tuple[bytes, int], FeedSession[T]] = {}
+        self._woken: dict[FeedSession[T], None] = {}
 
     @abc.abstractmethod
-    def subscribe(self, session: Session[T], handle: int, name: bytes) -> T:
+    def subscribe(self, session: FeedSession[T], handle: int, name: bytes) -> T:
         """Begin a subscription. Returns its subject."""
 
     @abc.abstractmethod
-    def unsubscribe(self, session: Session[T], handle: int, subject: T) -> None:
+    def unsubscribe(self, session: FeedSession[T], handle: int, subject: T) -> None:
         """End a subscription."""
 
     @abc.abstractmethod
-    def contents(self, session: Session[T], now: float) -> Contents:
+    def contents(self, session: FeedSession[T], now: float) -> Contents:
         """The news of a session. The handles that it reports are taken from ``changed``."""
 
     @property
@@ -116,7 +116,7 @@ class Sessions(abc.ABC, Generic[T]):
     def on_peer_down(self, peer: bytes) -> None:
         """The connection to a member broke. Its sessions here lapse by themselves."""
 
-    def objection(self, session: Session[T]) -> Failed | None:
+    def objection(self, session: FeedSession[T]) -> Failed | None:
         """Why this session cannot continue; None if it can."""
         return None
 
@@ -143,7 +143,7 @@ class Sessions(abc.ABC, Generic[T]):
             return [answer(origin, Failed.because(origin.id, FailedCode.OVERLOADED, text))]
         effects = self._answer(session, now) if session is not None else []
         if session is None:
-            session = self.sessions[key] = Session(key, poll.epoch, now)
+            session = self.sessions[key] = FeedSession(key, poll.epoch, now)
         elif key not in self.sessions:
             lost = Failed.because(origin.id, FailedCode.REPEAT, UNKNOWN_SESSION)
             return [*effects, answer(origin, lost)]
@@ -160,7 +160,7 @@ class Sessions(abc.ABC, Generic[T]):
             self._woken[session] = None
         return effects
 
-    def mark(self, session: Session[T], handle: int) -> None:
+    def mark(self, session: FeedSession[T], handle: int) -> None:
         """A subscription has news."""
         session.changed[handle] = None
         self._woken[session] = None
@@ -184,7 +184,7 @@ class Sessions(abc.ABC, Generic[T]):
             self.hold = min((it.hold for it in self.sessions.values()), default=HOLD_SECONDS[1])
         return effects
 
-    def end(self, session: Session[T], failed: Failed) -> list[Effect]:
+    def end(self, session: FeedSession[T], failed: Failed) -> list[Effect]:
         """Forget a session, and fail its poll."""
         origin, session.waiting = session.waiting, None
         self._forget(session)
@@ -194,7 +194,7 @@ class Sessions(abc.ABC, Generic[T]):
         """Forget all sessions, and fail their polls."""
         return [it for session in list(self.sessions.values()) for it in self.end(session, failed)]
 
-    def _answer(self, session: Session[T], now: float) -> list[Effect]:
+    def _answer(self, session: FeedSession[T], now: float) -> list[Effect]:
         origin = session.waiting
         if origin is None:
             return []
@@ -208,12 +208,12 @@ class Sessions(abc.ABC, Generic[T]):
         self.due = min(self.due, session.due)
         return [answer(origin, News(origin.id, held_ms, age_ms, *lists))]  # type: ignore[arg-type]
 
-    def _forget(self, session: Session[T]) -> None:
+    def _forget(self, session: FeedSession[T]) -> None:
         del self.sessions[session.key]
         for handle in list(session.subjects):
             self._drop(session, handle)
 
-    def _drop(self, session: Session[T], handle: int) -> None:
+    def _drop(self, session: FeedSession[T], handle: int) -> None:
         if handle in session.subjects:
             self.unsubscribe(session, handle, session.subjects.pop(handle))
             session.changed.pop(handle, None)

@@ -25,7 +25,7 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.effects import Effect, HintsRefused, Send, Write, refuse
-from dynamokv.protocol.hinted_handoff.hint_store import Hint, Kind, Page
+from dynamokv.protocol.hinted_handoff.hint_store import HintKind, HintPage, StoredHint
 from dynamokv.protocol.node_state import ClockDrift, NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
@@ -38,7 +38,7 @@ LOOK_AGAIN_SECONDS: Final = 300.0
 """If some hints could not be read, all are counted again after this time. The disk error may have
 been temporary, or the store may have dropped the unreadable rows since."""
 
-NO_PAGE: Final = Page([], [], [], [], b"")
+NO_PAGE: Final = HintPage([], [], [], [], b"")
 
 
 def fallback_replicas(
@@ -90,7 +90,7 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint) -> list[Effect]:
     return [Write(state.reader.stage(rows), done, HintsRefused(peer, message.id))]
 
 
-class Progress:
+class DeliveryProgress:
     """Progress of the delivery to one target.
 
     Attributes:
@@ -132,7 +132,7 @@ class HintDelivery:
 
     def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
         self.state = state
-        self.progress: dict[NodeId, Progress] = {}
+        self.progress: dict[NodeId, DeliveryProgress] = {}
         self.under_way: dict[int, NodeId] = {}
         self.due = 0.0
         self._look_again_at = math.inf
@@ -178,7 +178,7 @@ class HintDelivery:
         if target not in hints.by_target or not hints.counted:
             return []
         now = state.clock.monotonic()
-        progress = self.progress.setdefault(target, Progress())
+        progress = self.progress.setdefault(target, DeliveryProgress())
         if progress.id or now < progress.wait_until or target not in state.up:
             return []
         background_rate = state.load.background_rate
@@ -261,7 +261,7 @@ class HintDelivery:
         self.state.counters["hint_pages_failed"] += 1
         self._end(id).back_off(self.state.clock.monotonic())
 
-    def _end(self, id: int) -> Progress:
+    def _end(self, id: int) -> DeliveryProgress:
         del self.state.calls[id]
         progress = self.progress[self.under_way.pop(id)]
         progress.id = 0
@@ -290,12 +290,12 @@ class HintDelivery:
         self._look_again_at = math.inf
         self.state.hints.recount()
 
-    def _give_up(self, page: Page) -> list[Effect]:
+    def _give_up(self, page: HintPage) -> list[Effect]:
         """Delete hints by reference whose records are not in the store any more. Anti-entropy has
         to find out what their target misses."""
         state = self.state
         state.counters["hints_dropped"] += len(page.gone)
-        state.hints.unhinted.update(Hint.read(at, value).partition for at, value in page.gone)
+        state.hints.unhinted.update(StoredHint.read(at, value).partition for at, value in page.gone)
         rows = state.hints.forget(page.gone)
         return self._store(rows)
 
@@ -309,8 +309,8 @@ class HintDelivery:
         state, hints = self.state, self.state.hints
         kept: dict[bytes, bytes] = {}
         for at, value in strays:
-            hint = Hint.read(at, value)
-            if hint.kind is Kind.DATA:
+            hint = StoredHint.read(at, value)
+            if hint.kind is HintKind.DATA:
                 kept[hint.key] = records.join_records(kept.get(hint.key), hint.content)
         rows = hints.forget(strays)
         state.load.background_rate.spend(state.clock.monotonic(), 0, len(strays))

@@ -52,7 +52,7 @@ WINDOW_PARTITIONS = 32
 """Partitions of one target whose hints are scanned at once."""
 
 
-class Kind(IntEnum):
+class HintKind(IntEnum):
     """Kind of a hint. The numbers are on disk: append only.
 
     ``DATA`` contains the record. ``REFERENCE`` contains a digest, and the record is in the local
@@ -63,23 +63,23 @@ class Kind(IntEnum):
     REFERENCE = 2
 
 
-class Hint(NamedTuple):
+class StoredHint(NamedTuple):
     """A decoded hint; ``since_ms`` is the wall time of the first missed write."""
 
     target: NodeId
     key: bytes
-    kind: Kind
+    kind: HintKind
     since_ms: int
     content: bytes
 
     @classmethod
-    def read(cls, at: bytes, value: bytes) -> Hint:
+    def read(cls, at: bytes, value: bytes) -> StoredHint:
         target, key = row_keys.split_hint_row(at)
         kind, since_ms = _HEAD.unpack_from(value)
-        return cls(target, key, Kind(kind), since_ms, value[_HEAD.size :])
+        return cls(target, key, HintKind(kind), since_ms, value[_HEAD.size :])
 
     @staticmethod
-    def pack(kind: Kind, since_ms: int, content: bytes) -> bytes:
+    def pack(kind: HintKind, since_ms: int, content: bytes) -> bytes:
         return _HEAD.pack(kind, since_ms) + content
 
     @property
@@ -115,7 +115,7 @@ _DIGEST_BYTES = 8
 _END = row_keys.END_OF_HINTS
 
 
-class Page(NamedTuple):
+class HintPage(NamedTuple):
     """Hints to deliver to one target in one message.
 
     ``rows`` are the hints as stored; ``keys`` and ``records`` are what they stand for. ``gone`` are
@@ -209,7 +209,7 @@ class HintStore:
     ) -> list[Row]:
         """Rows with hints by reference, to be written in one batch with the records. Empty if there
         is no room for them."""
-        rows = self._add_hints(target, keys, new, Kind.REFERENCE)
+        rows = self._add_hints(target, keys, new, HintKind.REFERENCE)
         if rows is None:
             self._counters["hints_dropped"] += len(keys)
             self.unhinted.update(map(row_keys.partition_of, keys))
@@ -227,7 +227,7 @@ class HintStore:
     ) -> list[Row] | None:
         """Rows with hints that contain these records; ``None`` if there is no room. The caller has
         validated the records."""
-        rows = self._add_hints(target, keys, new, Kind.DATA, bounded=not whatever_size)
+        rows = self._add_hints(target, keys, new, HintKind.DATA, bounded=not whatever_size)
         if rows is None:
             self._counters["hints_refused"] += len(keys)
         else:
@@ -239,7 +239,7 @@ class HintStore:
         target: NodeId,
         keys: Sequence[bytes],
         new: Sequence[bytes],
-        kind: Kind,
+        kind: HintKind,
         *,
         bounded: bool = True,
     ) -> list[Row] | None:
@@ -259,20 +259,20 @@ class HintStore:
             self._add(at, value, 1)
         return [(at, value) for at, _, value in taken]
 
-    def _value(self, at: bytes, before: bytes | None, kind: Kind, record: bytes) -> bytes:
+    def _value(self, at: bytes, before: bytes | None, kind: HintKind, record: bytes) -> bytes:
         """The new value of a hint, merged with the record that it stood for before."""
         since_ms = self._clock.wall_ms()
         if before is not None:
-            held = Hint.read(at, before)
+            held = StoredHint.read(at, before)
             since_ms = held.since_ms
-            if kind is Kind.DATA or held.kind is Kind.DATA:
+            if kind is HintKind.DATA or held.kind is HintKind.DATA:
                 # The ownership of the row changed between the two writes.
-                kind, stood_for = Kind.DATA, self._record(held)
+                kind, stood_for = HintKind.DATA, self._record(held)
                 record = records.join_records(stood_for, record)
         content = record
-        if kind is Kind.REFERENCE:
+        if kind is HintKind.REFERENCE:
             content = records.digest(record).to_bytes(_DIGEST_BYTES)
-        return Hint.pack(kind, since_ms, content)
+        return StoredHint.pack(kind, since_ms, content)
 
     def _has_room(self, target: NodeId, grown: int) -> bool:
         stats = self.by_target.get(target)
@@ -281,7 +281,7 @@ class HintStore:
 
     # --- delivering -------------------------------------------------------------------------------
 
-    def page(self, target: NodeId, start: bytes, items: int) -> Page:
+    def page(self, target: NodeId, start: bytes, items: int) -> HintPage:
         """The next hints for a target, from ``start`` on; from the first one if none follow
         ``start``.
 
@@ -296,10 +296,10 @@ class HintStore:
                     return page
         return self._page(first, first, items)
 
-    def _page(self, start: bytes, first: bytes, items: int) -> Page:
+    def _page(self, start: bytes, first: bytes, items: int) -> HintPage:
         """One attempt from ``start``. After an unreadable row, continue with the readable rest of
         its partition, then with the partitions after it."""
-        page = Page([], [], [], [], start)
+        page = HintPage([], [], [], [], start)
         stats = self.by_target.get(NodeId(first[len(row_keys.HINTS) :]))
         partitions = sorted(stats.partitions) if stats is not None else []
         begins = [first + partition.to_bytes(2) for partition in partitions]
@@ -325,10 +325,10 @@ class HintStore:
             self._counters["damaged_reads"] += 1
         return page._replace(next=max(seen) + b"\x00") if seen else page
 
-    def _fill(self, page: Page, found: Iterable[tuple[bytes, bytes]], items: int) -> None:
+    def _fill(self, page: HintPage, found: Iterable[tuple[bytes, bytes]], items: int) -> None:
         size = 0
         for at, value in found:
-            hint = Hint.read(at, value)
+            hint = StoredHint.read(at, value)
             record = self._record(hint)
             if record is None:
                 page.gone.append((at, value))
@@ -340,9 +340,9 @@ class HintStore:
             if len(page.rows) == items or size >= limits.HINT_PAGE_BYTES:
                 break
 
-    def _record(self, hint: Hint) -> bytes | None:
+    def _record(self, hint: StoredHint) -> bytes | None:
         """The record that a hint stands for: its content, or the current one in the local store."""
-        if hint.kind is Kind.DATA:
+        if hint.kind is HintKind.DATA:
             return hint.content
         return self._read(hint.key)
 
@@ -398,7 +398,7 @@ class HintStore:
         for at, value in found:
             self._cursor = at + b"\x00"
             self._add(at, value, 1)
-            hint = Hint.read(at, value)
+            hint = StoredHint.read(at, value)
             if hint.target not in owners[hint.partition]:
                 strays.append((at, value))
                 items -= STRAY_ITEMS
@@ -432,7 +432,7 @@ class HintStore:
         self._cursor = end
 
     def _add(self, at: bytes, value: bytes, sign: int) -> None:
-        hint = Hint.read(at, value)
+        hint = StoredHint.read(at, value)
         stats = self.by_target.get(hint.target)
         if at >= self._cursor:
             # The count will reach this row later. List its target already.

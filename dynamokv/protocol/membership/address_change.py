@@ -48,7 +48,7 @@ class _OldAddress(NamedTuple):
     answers: bool = False
 
 
-class Move:
+class AddressChange:
     def __init__(self, state: NodeState, changes: Changes) -> None:
         self.state = state
         self.changes = changes

@@ -60,7 +60,7 @@ ASK_SECONDS: Final = 0.5
 """A question that is not answered for this long is asked again."""
 
 
-class Claim(NamedTuple):
+class PlaceClaim(NamedTuple):
     """A request for the place of a member, which is repeated until it is decided.
 
     Attributes:
@@ -92,7 +92,7 @@ class JoinServer:
         # Members at whose addresses other processes answer.
         self._reused: set[bytes] = set()
         self._granted: dict[str, NodeId] = {}
-        self._claims: dict[tuple[bytes, NodeId], Claim] = {}
+        self._claims: dict[tuple[bytes, NodeId], PlaceClaim] = {}
         self._questions: dict[tuple[bytes, NodeId], tuple[int, float]] = {}
 
     def on_join_request(self, origin: Origin, request: JoinRequest) -> list[Effect]:
@@ -335,7 +335,7 @@ class JoinServer:
         self.changes.want(member.node_id, wanted)
         return []
 
-    def _claim(self, node_id: bytes, member: RingMember) -> tuple[Claim, list[Effect]]:
+    def _claim(self, node_id: bytes, member: RingMember) -> tuple[PlaceClaim, list[Effect]]:
         """The repeated request of this process for a member's place, and the question who is at the
         member's address."""
         now, at = self.state.clock.monotonic(), (node_id, member.node_id)
@@ -344,7 +344,7 @@ class JoinServer:
             for known, claim in self._claims.items()
             if now - claim.last < CLAIM_SECONDS
         }
-        claim = self._claims.get(at, Claim(now, now))._replace(last=now)
+        claim = self._claims.get(at, PlaceClaim(now, now))._replace(last=now)
         self._claims[at] = claim
         self._questions = {it: asked for it, asked in self._questions.items() if it in self._claims}
         asked_at = self._questions.get(at, (0, -math.inf))[1]

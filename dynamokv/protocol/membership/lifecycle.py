@@ -41,7 +41,7 @@ from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.identity import Identity
 from dynamokv.protocol.membership import seeds
-from dynamokv.protocol.membership.address_change import Move
+from dynamokv.protocol.membership.address_change import AddressChange
 from dynamokv.protocol.membership.alerts import losses
 from dynamokv.protocol.membership.ballots import Ballots
 from dynamokv.protocol.membership.changes import Changes
@@ -167,7 +167,7 @@ class Lifecycle:
         self.join_server = JoinServer(state, self.changes, new_id)
         self.recovery = Recovery(state, self.changes, new_id, self.decided)
         self.manager = Manager(state, self.join_server, self.recovery, new_id)
-        self.move = Move(state, self.changes)
+        self.move = AddressChange(state, self.changes)
         self.former = FormerMembers(state)
         self.gossip = TopologyGossip(state, greet)
         self.seed_check = SeedCheck(state, self.gossip.topology_for)

@@ -58,7 +58,7 @@ CHOICE_SECONDS: Final = 10.0
 """How long a call waits: a voter that has to take over does so within a few seconds."""
 
 
-class _Call(NamedTuple):
+class _WaitingCall(NamedTuple):
     """A call that waits for the record. ``id`` is that of its requests."""
 
     id: int
@@ -75,7 +75,7 @@ class VotedRecovery:
         self.state = state
         self._changes = changes
         self._new_id = new_id
-        self._call: _Call | None = None
+        self._call: _WaitingCall | None = None
 
     def begin(
         self, origin: Origin, request: ManageRequest, lost: frozenset[NodeId]
@@ -88,7 +88,7 @@ class VotedRecovery:
             )
         now = self.state.clock.monotonic()
         until = now + CHOICE_SECONDS
-        self._call = _Call(self._new_id(), origin, request, lost, until)
+        self._call = _WaitingCall(self._new_id(), origin, request, lost, until)
         self.state.calls[self._call.id] = self._on_answer
         return effects + self.tick(now)
 

@@ -29,7 +29,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.types import Consistency, NodeId, replicas_needed
-from dynamokv.wire.probes import State
+from dynamokv.wire.probes import ProbedState
 
 PAUSE_SECONDS: Final = 3.0
 PAUSE_SHARE: Final = 0.1
@@ -164,7 +164,7 @@ class Removals:
     def _is_declared_down(self, peer: NodeId) -> bool:
         detector = self.state.detector
         known = detector.member_table.peers.get(peer) if detector is not None else None
-        return known is not None and known.update.state == State.DOWN
+        return known is not None and known.update.state == ProbedState.DOWN
 
     def _missing(self, record: RingRecord, now: float) -> set[NodeId]:
         """The owners whose copies cannot be counted on."""

@@ -28,7 +28,7 @@ from dynamokv.wire.keys import partition_of
 from dynamokv.wire.message_size import message_bytes
 
 
-class _Page(NamedTuple):
+class _AskedPage(NamedTuple):
     """The page under way. It counts as lost at ``until``."""
 
     source: NodeId
@@ -59,7 +59,7 @@ class CatchUp:
         self._on_ended = on_ended
         self._new_id = new_id
         self._copies = copies
-        self._page: _Page | None = None
+        self._page: _AskedPage | None = None
         # Where the last page has ended, for the partition that it has ended in.
         self._start = b""
 
@@ -91,7 +91,7 @@ class CatchUp:
         start = self._start if self._start[:2] == partitions[0].to_bytes(2) else b""
         request = FetchChanges(self._new_id(), state.version, partitions, start)
         self.due = now + limits.EXCHANGE_RETRY_SECONDS
-        self._page = _Page(source, request, self.due)
+        self._page = _AskedPage(source, request, self.due)
         state.calls[request.id] = self._on_reply
         return [Send(source, request)]
 

@@ -63,7 +63,7 @@ RETRY_SECONDS: Final = 0.2
 
 
 @dataclass(slots=True, eq=False)
-class Stream:
+class PartitionStream:
     """The stream of one partition. ``start``: of the next block; ``None`` until it is looked up."""
 
     partition: int
@@ -76,7 +76,7 @@ class Stream:
 
 
 class _Request(NamedTuple):
-    stream: Stream
+    stream: PartitionStream
     source: NodeId
     message: FetchBlock
     until: float
@@ -85,7 +85,7 @@ class _Request(NamedTuple):
 class _Piece(NamedTuple):
     """A block that has arrived."""
 
-    stream: Stream
+    stream: PartitionStream
     source: NodeId
     block: Block
     at: float
@@ -126,7 +126,7 @@ class StreamReceiver:
         may_write: Callable[[], bool],
     ) -> None:
         self.state = state
-        self.by_partition: dict[int, Stream] = {}
+        self.by_partition: dict[int, PartitionStream] = {}
         self.catch_up = CatchUp(state, new_id, copies, on_caught_up)
         self.due = math.inf
         self._on_ended, self._may_write = on_ended, may_write
@@ -147,7 +147,7 @@ class StreamReceiver:
             self._forget(streams.pop(partition))
         new = [p for p in changed if p in moving and not moving[p].joint]
         if new and self.state.reader.can_stream:
-            in_order = {p: streams.get(p) or Stream(p) for p in sorted([*streams, *new])}
+            in_order = {p: streams.get(p) or PartitionStream(p) for p in sorted([*streams, *new])}
             streams.clear()
             streams.update(in_order)
             self._offers.clear()
@@ -171,17 +171,17 @@ class StreamReceiver:
         self._pieces.clear()
         return []
 
-    def _end(self, stream: Stream, source: NodeId | None) -> None:
+    def _end(self, stream: PartitionStream, source: NodeId | None) -> None:
         self._forget(self.by_partition.pop(stream.partition))
         self._on_ended(stream.partition, source)
 
-    def _forget(self, stream: Stream) -> None:
+    def _forget(self, stream: PartitionStream) -> None:
         """Drop the blocks of a stream that no table has yet, and the request for the next one."""
         self._pieces = [piece for piece in self._pieces if piece.stream is not stream]
         if self._request is not None and self._request.stream is stream:
             self._take_request()
 
-    def _failed(self, stream: Stream, now: float) -> None:
+    def _failed(self, stream: PartitionStream, now: float) -> None:
         self._fetch_at = now + RETRY_SECONDS
         stream.failures += 1
         is_last = stream.failures >= FAILURES_MAX
@@ -189,7 +189,7 @@ class StreamReceiver:
         if is_last:
             self._end(stream, None)
 
-    def _runs(self, stream: Stream) -> bool:
+    def _runs(self, stream: PartitionStream) -> bool:
         return self.by_partition.get(stream.partition) is stream
 
     # --- time -------------------------------------------------------------------------------------
@@ -244,7 +244,7 @@ class StreamReceiver:
                 return effects + self._ask(stream, source, now)
         return effects
 
-    def _ask(self, stream: Stream, source: NodeId, now: float) -> list[Effect]:
+    def _ask(self, stream: PartitionStream, source: NodeId, now: float) -> list[Effect]:
         state, rate = self.state, self.state.load.background_rate
         if not rate.turn(now, "streams"):
             self._fetch_at = now + rate.pause(now)

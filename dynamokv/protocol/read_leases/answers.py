@@ -22,8 +22,8 @@ from typing import Any, Final, Protocol
 
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.process_state import ProcessState
-from dynamokv.protocol.read_leases.copies import Copies
-from dynamokv.protocol.read_leases.grants import Grants, Lease
+from dynamokv.protocol.read_leases.copies import LeasedCopies
+from dynamokv.protocol.read_leases.grants import GrantedLease, Grants
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -48,7 +48,7 @@ TIME_IS_OVER: Final = (
 _CONFIRMING: Final = frozenset({m.Replicated, m.Siblings, m.Same})
 
 
-class Request(Protocol):
+class HeldOperation(Protocol):
     """The coordinator's operation: its last attempt, and its times in monotonic seconds."""
 
     id: int
@@ -94,10 +94,10 @@ class _Held:
 
     def __init__(
         self,
-        operation: Request,
+        operation: HeldOperation,
         message: m.Message,
         shown: Shown,
-        leases: dict[NodeId, Lease],
+        leases: dict[NodeId, GrantedLease],
         since: float,
     ) -> None:
         self.operation, self.message, self.shown = operation, message, shown
@@ -113,7 +113,7 @@ class HeldAnswers:
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
-    def __init__(self, state: ProcessState, grants: Grants, copies: Copies) -> None:
+    def __init__(self, state: ProcessState, grants: Grants, copies: LeasedCopies) -> None:
         self.held: dict[int, _Held] = {}
         self.due = inf
         self._state = state
@@ -121,7 +121,7 @@ class HeldAnswers:
         self._copies = copies
         self._late = state.settings.read_lease * LATE_SHARE or inf
 
-    def answer(self, operation: Request, message: m.Message, shown: Shown) -> list[Effect]:
+    def answer(self, operation: HeldOperation, message: m.Message, shown: Shown) -> list[Effect]:
         """Answer a request that has its quorum, now or when the holders have confirmed it."""
         now = self._state.clock.monotonic()
         if shown.keys and is_barrier_row(shown.keys[0]):
@@ -187,7 +187,7 @@ class HeldAnswers:
         counters["held_answers_us"] += round((now - held.since) * 1_000_000)
         return self._release(held.operation, held.message, held.shown)
 
-    def _release(self, operation: Request, message: m.Message, shown: Shown) -> list[Effect]:
+    def _release(self, operation: HeldOperation, message: m.Message, shown: Shown) -> list[Effect]:
         if shown.is_read:
             self._copies.after_read(operation.began, shown.keys, shown.records)
         effects: list[Effect] = [answer(operation.origin, message)]
@@ -234,7 +234,7 @@ class HeldAnswers:
             effects += self._remind_or_fail(held, now)
         return effects
 
-    def _outwaited(self, holder: NodeId, lease: Lease, now: float) -> None:
+    def _outwaited(self, holder: NodeId, lease: GrantedLease, now: float) -> None:
         """An answer has waited until this lease ran out. Another may have ended it already."""
         self._state.counters["lease_waits"] += 1
         if not lease.is_assumed:

@@ -31,7 +31,7 @@ DROPPED_MAX: Final = 4096
 _NO_VALUE: Final = encode_outcome(False, 0, b"", 0)
 
 
-class Copies:
+class LeasedCopies:
     """The table of one member; without a table, it has no copies.
 
     Attributes:

@@ -8,7 +8,7 @@ from typing import Any
 
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.read_leases.holder import Holder
+from dynamokv.protocol.read_leases.holder import LeaseHolder
 from dynamokv.protocol.read_leases.replies import READS, only_reads, reply_from
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import read_leases as wire
@@ -33,7 +33,9 @@ class ReadLeases:
         self._on_due = on_due
         self._run = state.load.queue_delay.life
         self._table = table = state.copies.table if state.settings.read_lease else None
-        self.holder = holder = None if table is None else Holder(state, table, self._run, on_due)
+        self.holder = holder = (
+            None if table is None else LeaseHolder(state, table, self._run, on_due)
+        )
         self.reads = frozenset() if holder is None else READS
         self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
             wire.LeaseRequest: self._on_request,

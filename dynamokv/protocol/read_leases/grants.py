@@ -24,7 +24,7 @@ from dynamokv.wire.read_leases import (
     LeaseRefused,
     LeaseRequest,
     LeaseReturned,
-    Refusal,
+    RefusalReason,
     WritesSettled,
 )
 
@@ -49,7 +49,7 @@ _ASSUMED: Final = 0
 """The run of a holder that may have a lease from the earlier run of this member."""
 
 
-class Lease:
+class GrantedLease:
     """One generation of a holder's leases. Times are the clock's monotonic seconds.
 
     Attributes:
@@ -90,7 +90,7 @@ class Grants:
     """
 
     def __init__(self, state: ProcessState) -> None:
-        self.leases: dict[NodeId, Lease] = {}
+        self.leases: dict[NodeId, GrantedLease] = {}
         self.outdated: set[NodeId] = set()
         self.former: set[NodeId] = set()
         self.pauses: dict[NodeId, tuple[float, float]] = {}
@@ -102,7 +102,7 @@ class Grants:
         state = self._state
         term = max(state.settings.read_lease, limits.READ_LEASE_SECONDS)
         until = state.clock.monotonic() + term * MARGIN
-        self.leases = {holder: Lease(_ASSUMED, 0, until) for holder in holders}
+        self.leases = {holder: GrantedLease(_ASSUMED, 0, until) for holder in holders}
         self.on_topology_changed()
 
     def on_topology_changed(self) -> None:
@@ -127,7 +127,7 @@ class Grants:
             return [Send(holder, refusal)]
         if lease is None:
             self._generation += 1
-            lease = self.leases[holder] = Lease(request.run, self._generation, now)
+            lease = self.leases[holder] = GrantedLease(request.run, self._generation, now)
         if request.number <= lease.number:
             return []
         term_ms = min(request.term_ms, round(self._state.settings.read_lease * 1000))
@@ -150,7 +150,7 @@ class Grants:
                 effects.append(Send(peer, notice))
         return effects
 
-    def _judge(self, holder: NodeId, lease: Lease, now: float) -> None:
+    def _judge(self, holder: NodeId, lease: GrantedLease, now: float) -> None:
         """Pause a holder that was slow again and again."""
         term = self._state.settings.read_lease
         is_slow = lease.waited > lease.waits * term * SLOW_SHARE
@@ -166,11 +166,11 @@ class Grants:
     def _refusal(self, holder: NodeId, now: float) -> LeaseRefused | None:
         settings, pause_ms = self._state.settings, limits.READ_LEASE_IDLE_SECONDS * 1000
         if not settings.read_lease:
-            return LeaseRefused(Refusal.SWITCHED_OFF, pause_ms)
+            return LeaseRefused(RefusalReason.SWITCHED_OFF, pause_ms)
         if settings.request_timeout < 2 * settings.read_lease:
-            return LeaseRefused(Refusal.SHORT_TIMEOUT, pause_ms)
+            return LeaseRefused(RefusalReason.SHORT_TIMEOUT, pause_ms)
         left = self.pauses.get(holder, (now, 0))[0] - now
-        return LeaseRefused(Refusal.SLOW_HOLDER, round(left * 1000) + 1) if left > 0 else None
+        return LeaseRefused(RefusalReason.SLOW_HOLDER, round(left * 1000) + 1) if left > 0 else None
 
     def pause(self, holder: NodeId, now: float) -> None:
         """Refuse a holder that has delayed answers."""
@@ -195,7 +195,7 @@ class Grants:
 
     def unconfirmed(
         self, owners: Iterable[NodeId], confirmed: Collection[bytes], now: float
-    ) -> dict[NodeId, Lease]:
+    ) -> dict[NodeId, GrantedLease]:
         """The running leases of those owners that have not confirmed an answer."""
         found = {}
         for holder in {*owners, *self.former} if self.former else owners:

@@ -31,7 +31,7 @@ from dynamokv.wire.read_leases import (
     LeaseRefused,
     LeaseRequest,
     LeaseReturned,
-    Refusal,
+    RefusalReason,
 )
 
 RENEWALS: Final = 4
@@ -40,9 +40,11 @@ RENEWALS: Final = 4
 NOT_READ: Final = "this member's keys are not being read"
 
 _REFUSALS: Final[dict[int, str]] = {
-    Refusal.SWITCHED_OFF: "has read_lease=0",
-    Refusal.SHORT_TIMEOUT: "has a request_timeout of less than twice its read_lease",
-    Refusal.SLOW_HOLDER: "refuses for a while, because its writes have waited for this member",
+    RefusalReason.SWITCHED_OFF: "has read_lease=0",
+    RefusalReason.SHORT_TIMEOUT: "has a request_timeout of less than twice its read_lease",
+    RefusalReason.SLOW_HOLDER: (
+        "refuses for a while, because its writes have waited for this member"
+    ),
 }
 
 
@@ -65,7 +67,7 @@ class _Grantor:
         self.term = inf
 
 
-class Holder:
+class LeaseHolder:
     """The leases that one member holds.
 
     Attributes:
@@ -159,7 +161,7 @@ class Holder:
     def _why_none(self) -> str:
         state = self._state
         if state.settings.request_timeout < 2 * self._term:
-            return f"this member {_REFUSALS[Refusal.SHORT_TIMEOUT]}"
+            return f"this member {_REFUSALS[RefusalReason.SHORT_TIMEOUT]}"
         if state.doubt.partitions or not state.writable:
             return "this member may have lost writes, or its disk refuses them"
         return "" if self._balance.pays else "leases would cost more than they save: too few reads"

@@ -38,7 +38,7 @@ SHOW_GRACES = 10
 """Horizons are sent at most once in this many grace periods."""
 
 
-class Collector:
+class TombstoneCollector:
     """Tombstone garbage collection of one member.
 
     Attributes:

@@ -79,7 +79,7 @@ class WriteFence(NamedTuple):
     number: int
 
 
-class Horizons:
+class HorizonTable:
     """All horizons of one node.
 
     Attributes:
@@ -286,7 +286,7 @@ class Horizons:
         return []
 
 
-def has_ended(horizons: Horizons, key: bytes, held: bytes) -> KeptOut | None:
+def has_ended(horizons: HorizonTable, key: bytes, held: bytes) -> KeptOut | None:
     """Why a record of this node must not live longer; ``None`` if it may. All of its versions may
     have expired this long ago that other owners delete it now, or have done so."""
     partition, ended = row_keys.partition_of(key), horizon_rules.collectable_at(held)

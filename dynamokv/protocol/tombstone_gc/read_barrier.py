@@ -24,7 +24,7 @@ from dynamokv.protocol.tombstone_gc.interfaces import Reads
 from dynamokv.wire.rounds import Agreed
 
 
-class _Held(NamedTuple):
+class _HeldAnswer(NamedTuple):
     """An answer to ``peer`` that waits for the reads with ids below ``before``."""
 
     peer: bytes
@@ -44,12 +44,12 @@ class ReadBarrier:
         self.due = math.inf
         self._reads = reads
         self._new_id = new_id
-        self._held: list[_Held] = []
+        self._held: list[_HeldAnswer] = []
 
     def hold(self, peer: bytes, answer: Agreed, now: float) -> None:
         """Delay this answer until all reads that are in progress now have ended."""
         until = now + limits.READ_BARRIER_SECONDS
-        self._held.append(_Held(peer, answer, self._new_id(), until))
+        self._held.append(_HeldAnswer(peer, answer, self._new_id(), until))
         self.due = now
 
     def release(self, now: float) -> list[tuple[bytes, Agreed]]:

@@ -37,7 +37,7 @@ results are kept."""
 _join_small: Final = lru_cache(maxsize=8)(records.join_records)
 
 
-class Sample(NamedTuple):
+class TimedRecord(NamedTuple):
     """A record that includes all that was acknowledged before ``time``."""
 
     record: bytes
@@ -93,9 +93,9 @@ def majority_time(times: Mapping[NodeId, float], groups: Groups) -> float:
 
 def sample_of(
     copies: Mapping[NodeId, bytes], times: Mapping[NodeId, float], groups: Groups
-) -> Sample | None:
+) -> TimedRecord | None:
     """The sample of the majority that has answered last; None without a majority. An older copy may
     have a value whose tombstone was collected since."""
     time = majority_time(times, groups)
     recent = [copy for owner, copy in copies.items() if times[owner] >= time]
-    return Sample(merged(recent), time) if time > -inf else None
+    return TimedRecord(merged(recent), time) if time > -inf else None

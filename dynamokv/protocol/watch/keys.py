@@ -29,11 +29,11 @@ from dynamokv import limits
 from dynamokv.protocol.coordinator.read_repair import repair
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.feeds.owner_polls import OwnerPolls
-from dynamokv.protocol.feeds.sessions import Contents, Session, Sessions, is_full
+from dynamokv.protocol.feeds.sessions import Contents, FeedSession, FeedSessions, is_full
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.watch.agreement import (
     Groups,
-    Sample,
+    TimedRecord,
     agreed,
     includes,
     is_majority,
@@ -58,7 +58,7 @@ REPAIR_SECONDS: Final = (0.05, 5.0)
 ordinary write reaches all owners much sooner."""
 
 
-class Watch:
+class KeyWatch:
     """One key that this member watches.
 
     Attributes:
@@ -83,10 +83,10 @@ class Watch:
         self.record: bytes | None = None
         self.confirmed = -inf
         self.witnesses: list[NodeId] = []
-        self.sample: Sample | None = None
+        self.sample: TimedRecord | None = None
         self.sampled_after: bytes | None = None
-        self.subscribers: dict[Session[Watch], set[int]] = {}
-        self.newcomers: dict[tuple[Session[Watch], int], float] = {}
+        self.subscribers: dict[FeedSession[KeyWatch], set[int]] = {}
+        self.newcomers: dict[tuple[FeedSession[KeyWatch], int], float] = {}
 
     @property
     def owners(self) -> Iterable[NodeId]:
@@ -94,7 +94,7 @@ class Watch:
         return dict.fromkeys(chain(*self.groups))
 
 
-class WatchedKeys(Sessions[Watch]):
+class KeySessions(FeedSessions[KeyWatch]):
     """The sessions of ``Feed.KEYS``."""
 
     def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
@@ -103,16 +103,16 @@ class WatchedKeys(Sessions[Watch]):
         self._new_id = new_id
         self._version = state.version
         self._bytes = 0
-        self._by_name: dict[bytes, Watch] = {}
-        self._by_handle: dict[int, Watch] = {}
-        self._by_groups: dict[Groups, dict[Watch, None]] = {}
+        self._by_name: dict[bytes, KeyWatch] = {}
+        self._by_handle: dict[int, KeyWatch] = {}
+        self._by_groups: dict[Groups, dict[KeyWatch, None]] = {}
         # Up to when each owner has reported all changes of its keys.
         self._confirmed: dict[NodeId, float] = {}
         # When each owner was asked for the keys that it has not reported yet, oldest first.
         self._asked: defaultdict[NodeId, dict[int, float]] = defaultdict(dict)
         # The keys that the owners' times do not speak for: when to repair each, and the next pause.
-        self._unsettled: dict[Watch, tuple[float, float]] = {}
-        self._starting: dict[Watch, None] = {}
+        self._unsettled: dict[KeyWatch, tuple[float, float]] = {}
+        self._starting: dict[KeyWatch, None] = {}
         self._repair_due = inf
 
     @property
@@ -138,10 +138,10 @@ class WatchedKeys(Sessions[Watch]):
             f"{WATCHED_BYTES_MAX // limits.MiB} MiB: watch fewer or smaller values"
         )
 
-    def subscribe(self, session: Session[Watch], handle: int, name: bytes) -> Watch:
+    def subscribe(self, session: FeedSession[KeyWatch], handle: int, name: bytes) -> KeyWatch:
         watch, now = self._by_name.get(name), self.state.clock.monotonic()
         if watch is None:
-            watch = Watch(self._new_id(), name, self.state.locate(name)[0])
+            watch = KeyWatch(self._new_id(), name, self.state.locate(name)[0])
             self._by_name[name] = self._by_handle[watch.handle] = watch
             self._place(watch)
         watch.newcomers[session, handle] = now
@@ -149,7 +149,7 @@ class WatchedKeys(Sessions[Watch]):
         self._ask(watch, now)
         return watch
 
-    def unsubscribe(self, session: Session[Watch], handle: int, subject: Watch) -> None:
+    def unsubscribe(self, session: FeedSession[KeyWatch], handle: int, subject: KeyWatch) -> None:
         watch = subject
         if watch.newcomers.pop((session, handle), None) is None:
             watch.subscribers[session].remove(handle)
@@ -160,7 +160,7 @@ class WatchedKeys(Sessions[Watch]):
             if not watch.subscribers:
                 self._end(watch)
 
-    def contents(self, session: Session[Watch], now: float) -> Contents:
+    def contents(self, session: FeedSession[KeyWatch], now: float) -> Contents:
         assert self.state.topology is not None
         secret, size = self.state.topology.context_key, 0
         handles, found, seals = list[int](), list[bytes](), list[bytes]()
@@ -177,7 +177,7 @@ class WatchedKeys(Sessions[Watch]):
         confirmed, behind = self._confirmation(session, now)
         return Contents(confirmed, handles, found, seals, [*behind, *session.changed])
 
-    def _confirmation(self, session: Session[Watch], now: float) -> tuple[float, list[int]]:
+    def _confirmation(self, session: FeedSession[KeyWatch], now: float) -> tuple[float, list[int]]:
         """Up to when the keys of a session are confirmed, and the handles of those that are not."""
         times = {groups: majority_time(self._confirmed, groups) for groups in self._by_groups}
         oldest = now - 2 * session.hold
@@ -196,7 +196,7 @@ class WatchedKeys(Sessions[Watch]):
     # --- owners -----------------------------------------------------------------------------------
 
     def on_news(self, owner: NodeId, news: News, confirmed: float) -> None:
-        """``owner_polls.Listener``."""
+        """``PollListener``."""
         asked, reported = self._asked[owner], []
         for handle, record in zip(news.handles, news.records, strict=True):
             watch = self._by_handle.get(handle)
@@ -219,7 +219,7 @@ class WatchedKeys(Sessions[Watch]):
             self._welcome(watch)
 
     def on_session_lost(self, owner: NodeId) -> None:
-        """``owner_polls.Listener``."""
+        """``PollListener``."""
         handles = self.polls.handles_at(owner)
         self._confirmed.pop(owner, None)
         self._asked[owner] = dict.fromkeys(handles, -inf)
@@ -227,7 +227,7 @@ class WatchedKeys(Sessions[Watch]):
             watch.copies.pop(owner, None)
             self._judge(watch)
 
-    def _judge(self, watch: Watch) -> None:
+    def _judge(self, watch: KeyWatch) -> None:
         """Find the state of a key after its copies have changed, and tell its subscribers."""
         record = agreed(watch.copies, watch.groups)
         if record is not None and record != watch.record:
@@ -249,7 +249,7 @@ class WatchedKeys(Sessions[Watch]):
         if watch.newcomers:
             self._welcome(watch)
 
-    def _use_sample(self, watch: Watch, sample: Sample) -> None:
+    def _use_sample(self, watch: KeyWatch, sample: TimedRecord) -> None:
         """A majority has the sample. A state that was shown meanwhile may be a later one."""
         watch.sample = None
         if watch.record is not None and includes(watch.record, sample.record):
@@ -257,7 +257,7 @@ class WatchedKeys(Sessions[Watch]):
         elif watch.record is watch.sampled_after:
             self._show(watch, *sample)
 
-    def _show(self, watch: Watch, record: bytes, confirmed: float) -> None:
+    def _show(self, watch: KeyWatch, record: bytes, confirmed: float) -> None:
         if confirmed < watch.confirmed:
             return
         self._bytes += len(record) - len(watch.record or b"")
@@ -271,7 +271,7 @@ class WatchedKeys(Sessions[Watch]):
             for handle in sorted(handles):
                 self.mark(session, handle)
 
-    def _welcome(self, watch: Watch) -> None:
+    def _welcome(self, watch: KeyWatch) -> None:
         confirmed = self._time_of(watch)
         for (session, handle), since in list(watch.newcomers.items()):
             if since <= confirmed:
@@ -281,16 +281,16 @@ class WatchedKeys(Sessions[Watch]):
         if not watch.newcomers:
             del self._starting[watch]
 
-    def _time_of(self, watch: Watch) -> float:
+    def _time_of(self, watch: KeyWatch) -> float:
         """Up to when a key is confirmed."""
         times = self._times(watch, watch.witnesses)
         return max(watch.confirmed, majority_time(times, watch.groups))
 
-    def _times(self, watch: Watch, owners: Iterable[NodeId]) -> dict[NodeId, float]:
+    def _times(self, watch: KeyWatch, owners: Iterable[NodeId]) -> dict[NodeId, float]:
         """When each of these owners had its last copy of a key."""
         return {it: max(watch.reported[it], self._confirmed.get(it, -inf)) for it in owners}
 
-    def _unsettle(self, watch: Watch) -> None:
+    def _unsettle(self, watch: KeyWatch) -> None:
         if watch not in self._unsettled:
             due = self.state.clock.monotonic() + REPAIR_SECONDS[0]
             self._unsettled[watch] = due, REPAIR_SECONDS[0]
@@ -310,19 +310,19 @@ class WatchedKeys(Sessions[Watch]):
         self._repair_due = max(soonest, now + REPAIR_SECONDS[0])
         return effects
 
-    def _place(self, watch: Watch) -> None:
+    def _place(self, watch: KeyWatch) -> None:
         """Find the owners of a key. None of them has reported it yet."""
         watch.groups = self.state.groups(partition_of(watch.key))
         watch.copies, watch.witnesses = {}, []
         self._by_groups.setdefault(watch.groups, {})[watch] = None
         self._unsettle(watch)
 
-    def _ask(self, watch: Watch, since: float) -> None:
+    def _ask(self, watch: KeyWatch, since: float) -> None:
         for owner in watch.owners:
             self.polls.add(owner, watch.handle, watch.name)
             self._asked[owner].setdefault(watch.handle, since)
 
-    def _end(self, watch: Watch) -> None:
+    def _end(self, watch: KeyWatch) -> None:
         del self._by_name[watch.name], self._by_handle[watch.handle]
         del self._by_groups[watch.groups][watch]
         if not self._by_groups[watch.groups]:

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from dynamokv.errors import StorageError
-from dynamokv.protocol.feeds.sessions import Contents, Session, Sessions, is_full
+from dynamokv.protocol.feeds.sessions import Contents, FeedSession, FeedSessions, is_full
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import partition_of
@@ -23,13 +23,13 @@ from dynamokv.wire.messages import Failed, FailedCode
 MOVED: Final = "partitions have new owners since the session began"
 
 
-class WatchedReplicas(Sessions[bytes]):
+class WatchedReplicas(FeedSessions[bytes]):
     """The sessions of ``Feed.REPLICAS``. The subject of a subscription is a row key."""
 
     def __init__(self, state: NodeState) -> None:
         super().__init__(state)
         self._watchers = state.watched
-        self._unread: dict[Session[bytes], list[int]] = {}
+        self._unread: dict[FeedSession[bytes], list[int]] = {}
 
     def on_changed(self, keys: Iterable[bytes]) -> None:
         """A batch with these rows has been applied."""
@@ -37,13 +37,13 @@ class WatchedReplicas(Sessions[bytes]):
             for session, handle in self._watchers.get(key, ()):
                 self.mark(session, handle)
 
-    def subscribe(self, session: Session[bytes], handle: int, name: bytes) -> bytes:
+    def subscribe(self, session: FeedSession[bytes], handle: int, name: bytes) -> bytes:
         key, _ = self.state.locate(name)
         self._watchers.setdefault(key, {})[session, handle] = None
         self.mark(session, handle)
         return key
 
-    def unsubscribe(self, session: Session[bytes], handle: int, subject: bytes) -> None:
+    def unsubscribe(self, session: FeedSession[bytes], handle: int, subject: bytes) -> None:
         watchers = self._watchers[subject]
         del watchers[session, handle]
         if not watchers:
@@ -51,12 +51,12 @@ class WatchedReplicas(Sessions[bytes]):
         if not session.subjects:
             self._unread.pop(session, None)
 
-    def objection(self, session: Session[bytes]) -> Failed | None:
+    def objection(self, session: FeedSession[bytes]) -> Failed | None:
         if session.epoch == self.state.version:
             return None
         return Failed.because(0, FailedCode.REGROUP, MOVED)
 
-    def contents(self, session: Session[bytes], now: float) -> Contents:
+    def contents(self, session: FeedSession[bytes], now: float) -> Contents:
         again = [it for it in self._unread.pop(session, ()) if it in session.subjects]
         handles, found, unread, size = list[int](), list[bytes](), list[int](), 0
         for handle in dict.fromkeys([*again, *session.changed]):

@@ -20,7 +20,7 @@ from dynamokv.runtime.calls.batcher import Batcher
 from dynamokv.runtime.calls.call_queue import UNSEEN_BYTES, CallQueue
 from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.latency import Window
-from dynamokv.runtime.timers import Timer
+from dynamokv.runtime.timers import DeadlineTimer
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import ManageRequest, Message
 from dynamokv.wire.schema import Trait, having, is_write
@@ -32,7 +32,7 @@ REJOINING: Final = (
 )
 
 
-class Waiter(Protocol):
+class ReplyFuture(Protocol):
     """The future that gets a reply: an asyncio future, or the ``ThreadFuture`` of a blocking
     call."""
 
@@ -81,11 +81,11 @@ class Calls:
         self._flush = flush
         self._flush_soon = flush_soon
         self._admission = state.load.admission
-        self._waiters: dict[int, tuple[Waiter, float, Window]] = {}
-        self._polls: dict[int, Waiter] = {}
+        self._waiters: dict[int, tuple[ReplyFuture, float, Window]] = {}
+        self._polls: dict[int, ReplyFuture] = {}
         self._ticket = 0
         self._closed = self.is_rejoining = False
-        self._queue_timer = Timer(loop, self._run_queue)
+        self._queue_timer = DeadlineTimer(loop, self._run_queue)
         self._batcher = Batcher(state, executor.request, self._answer, self._queue_timer.within)
         # Called at the end of a round: sends the open batches.
         self.end_round = self._batcher.flush
@@ -106,7 +106,7 @@ class Calls:
         call in Python 3.11, which costs as much as the rest of the way of a call into the core."""
         return get_ident() == self._thread and self._loop.is_running()
 
-    def submit(self, request: Any, waiter: Waiter) -> int:
+    def submit(self, request: Any, waiter: ReplyFuture) -> int:
         """Start or queue a call. ``waiter`` gets its reply. Returns the ticket for ``forget``."""
         if self._closed:
             return self._refuse_new(waiter)
@@ -129,14 +129,14 @@ class Calls:
             self._flush_soon()
         return ticket
 
-    def manage(self, request: ManageRequest, waiter: Waiter) -> int:
+    def manage(self, request: ManageRequest, waiter: ReplyFuture) -> int:
         """Submit a management call. It bypasses the queue and the batches."""
         if ticket := self.expect(waiter):
             self._executor.step(e.Manage(ticket, request))
             self._flush_soon()
         return ticket
 
-    def expect(self, waiter: Waiter) -> int:
+    def expect(self, waiter: ReplyFuture) -> int:
         """A ticket for a call that bypasses the queue and the batches; 0 after ``close``."""
         if self._closed:
             return self._refuse_new(waiter)
@@ -144,7 +144,7 @@ class Calls:
         self._waiters[ticket] = (waiter, perf_counter(), Window())
         return ticket
 
-    def poll(self, request: m.Poll, waiter: Waiter) -> None:
+    def poll(self, request: m.Poll, waiter: ReplyFuture) -> None:
         """Submit a long poll. It waits most of the time, so it does not count as a call in flight,
         and has no latency."""
         if self._closed:
@@ -184,7 +184,7 @@ class Calls:
         self._polls.clear()
         self.queue.clear()
 
-    def _refuse_new(self, waiter: Waiter) -> int:
+    def _refuse_new(self, waiter: ReplyFuture) -> int:
         if self.is_rejoining:
             waiter.set_result(m.Failed.because(0, m.FailedCode.UNAVAILABLE, REJOINING))
         else:

@@ -35,7 +35,7 @@ log = get_logger("dynamokv.runtime")
 STAMP: Final = "RUN.stamp"
 
 
-class MemberTable:
+class MemberCopyTable:
     """The table of one run of a member.
 
     Attributes:
@@ -91,7 +91,7 @@ class MemberTable:
     __del__ = _close_files
 
 
-_tables: Final[WeakSet[MemberTable]] = WeakSet()
+_tables: Final[WeakSet[MemberCopyTable]] = WeakSet()
 
 
 @forks.in_child

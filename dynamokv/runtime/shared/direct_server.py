@@ -20,8 +20,8 @@ from typing import Any, Final
 
 from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
-from dynamokv.runtime.read_table.files import MemberTable
-from dynamokv.runtime.shared.stream import REQUESTS, Stream, can_spare
+from dynamokv.runtime.read_table.files import MemberCopyTable
+from dynamokv.runtime.shared.stream import REQUESTS, UnixStream, can_spare
 from dynamokv.storage.files import PRIVATE, owner_of, pass_on
 from dynamokv.transport.links import local_sockets
 from dynamokv.wire import messages as m
@@ -51,14 +51,14 @@ class DirectServer:
         path: Path,
         greeting: m.Identified,
         serve: Callable[[Any, Callable[[Any], None]], None],
-        copies: MemberTable | None = None,
+        copies: MemberCopyTable | None = None,
     ) -> None:
         self._copies = copies
         self._loop = loop
         self._path = path
         self._greeting = greeting
         self._serve = serve
-        self._streams: set[Stream] = set()
+        self._streams: set[UnixStream] = set()
         local_sockets.add(str(path))
         self._listener = _listen(path)
         self._watch(self._listener)
@@ -101,12 +101,12 @@ class DirectServer:
         if not can_spare(connection, len(self._streams)):
             connection.close()
             return
-        stream = Stream(connection)
+        stream = UnixStream(connection)
         self._streams.add(stream)
         self._loop.add_reader(stream.descriptor, self._read, stream)
         self._greet(stream)
 
-    def _greet(self, stream: Stream) -> None:
+    def _greet(self, stream: UnixStream) -> None:
         copies = self._copies
         if copies is not None and copies.table is not None and copies.descriptors:
             copies.table.show_clock()
@@ -115,7 +115,7 @@ class DirectServer:
                 return
         self._send(stream, self._greeting)
 
-    def _read(self, stream: Stream) -> None:
+    def _read(self, stream: UnixStream) -> None:
         try:
             request = stream.receive()
             if request is None:
@@ -132,21 +132,21 @@ class DirectServer:
         else:
             self._serve(request, partial(self._send, stream))
 
-    def _send(self, stream: Stream, message: Any) -> None:
+    def _send(self, stream: UnixStream, message: Any) -> None:
         try:
             if stream in self._streams and not stream.send(message):
                 self._loop.add_writer(stream.descriptor, self._send_rest, stream)
         except OSError:
             self._drop(stream)
 
-    def _send_rest(self, stream: Stream) -> None:
+    def _send_rest(self, stream: UnixStream) -> None:
         try:
             if stream.send_rest():
                 self._loop.remove_writer(stream.descriptor)
         except OSError:
             self._drop(stream)
 
-    def _drop(self, stream: Stream) -> None:
+    def _drop(self, stream: UnixStream) -> None:
         self._streams.remove(stream)
         if not self._loop.is_closed():
             self._loop.remove_reader(stream.descriptor)

@@ -25,11 +25,11 @@ from dynamokv import limits
 from dynamokv.errors import ClosedError
 from dynamokv.interrupts import ignoring
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.worker import Lost, WorkerNode
+from dynamokv.protocol.worker import LostRequest, WorkerNode
 from dynamokv.runtime.calls.pending import UNDER_WAY
 from dynamokv.runtime.direct import DirectRuntime, Unfinished
 from dynamokv.runtime.greenlets import is_patched
-from dynamokv.runtime.shared.pool import NO_REPLY, NOT_SENT, Pool
+from dynamokv.runtime.shared.pool import NO_REPLY, NOT_SENT, UnixPool
 from dynamokv.runtime.shared.server import Workers
 from dynamokv.runtime.shared.stream import REQUESTS
 from dynamokv.runtime.shared.table_link import TableLink
@@ -47,7 +47,7 @@ LOCAL: Final = -1
 
 @dataclass(slots=True)
 class Unanswered(Unfinished):
-    """A request that a member may have applied, and the times of its call, as in ``Lost``."""
+    """A request that a member may have applied, and its times, as in ``LostRequest``."""
 
     began: float = 0.0
     began_ms: int = 0
@@ -67,7 +67,7 @@ class DirectWorker(DirectRuntime):
     ) -> None:
         super().__init__(loop, core, transport, None, lambda _: b"")
         self._path = path
-        self._pool = Pool(loop, path)
+        self._pool = UnixPool(loop, path)
         self._table_link = TableLink(loop, path, partial(setattr, self, "table"))
         # Interrupted calls that the core has not heard of yet.
         self._interrupted: set[ThreadFuture] = set()
@@ -136,7 +136,7 @@ class DirectWorker(DirectRuntime):
         if self.closed:
             return
         self._pool.close()
-        self._pool = Pool(self.loop, self._path)
+        self._pool = UnixPool(self.loop, self._path)
         if up:
             self.fetch_table()
         else:
@@ -186,7 +186,7 @@ class DirectWorker(DirectRuntime):
     def _give_lost(self, unanswered: Unanswered, future: ThreadFuture) -> None:
         if ticket := self.calls.expect(future):
             future.ticket = ticket
-            lost = Lost(unanswered.request, unanswered.began, unanswered.began_ms)
+            lost = LostRequest(unanswered.request, unanswered.began, unanswered.began_ms)
             self.executor.step(e.Request(ticket, lost))
             self.flush()
 

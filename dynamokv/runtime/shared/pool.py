@@ -19,7 +19,7 @@ from weakref import WeakSet
 
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.logs import get_logger
-from dynamokv.runtime.shared.stream import Stream, can_spare
+from dynamokv.runtime.shared.stream import UnixStream, can_spare
 from dynamokv.transport.links import local_sockets
 
 log = get_logger("dynamokv.runtime")
@@ -42,16 +42,16 @@ NO_REPLY: Final = object()
 """The member may have got the request."""
 
 
-class Pool:
+class UnixPool:
     """The connections to the socket at ``path``. Any thread may use ``exchange``; the other methods
     run on the loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, path: Path) -> None:
         self._loop = loop
         self._path = str(path)
-        self._idle: list[Stream] = []
-        self._streams: WeakSet[Stream] = WeakSet()
-        self._ungreeted: Stream | None = None
+        self._idle: list[UnixStream] = []
+        self._streams: WeakSet[UnixStream] = WeakSet()
+        self._ungreeted: UnixStream | None = None
         self._paused_until = 0.0
         self._closed = False
         local_sockets.add(self._path)
@@ -90,7 +90,7 @@ class Pool:
         self._paused_until = time.monotonic() + PAUSE_SECONDS  # unless it is greeted
         with suppress(OSError):
             connection = socket.socket(socket.AF_UNIX)
-            stream = Stream(connection)
+            stream = UnixStream(connection)
             if can_spare(connection, count):
                 connection.connect(self._path)
                 self._loop.add_reader(stream.descriptor, self._on_greeting, stream)
@@ -102,7 +102,7 @@ class Pool:
         self._idle.clear()
         self._stop_opening()
 
-    def _wait(self, stream: Stream, deadline: float) -> Any:
+    def _wait(self, stream: UnixStream, deadline: float) -> Any:
         while True:
             is_ready = stream.wait(max(0.0, min(deadline - time.monotonic(), CHECK_SECONDS)))
             try:
@@ -118,7 +118,7 @@ class Pool:
             ):
                 return NO_REPLY
 
-    def _on_greeting(self, stream: Stream) -> None:
+    def _on_greeting(self, stream: UnixStream) -> None:
         with suppress(OSError, ValueError):
             if stream.receive() is None:
                 return

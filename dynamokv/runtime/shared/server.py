@@ -33,7 +33,7 @@ from dynamokv.wire.message_size import chunks
 from dynamokv.wire.schema import Trait, having
 
 if TYPE_CHECKING:
-    from dynamokv.protocol.node import Node
+    from dynamokv.protocol.node import MemberNode
     from dynamokv.runtime.loop import Runtime
 
 log = get_logger("dynamokv.runtime")
@@ -147,7 +147,7 @@ class Workers(Watched):
             self._send(route, m.Features(FEATURE_LEVEL))
         elif type(message) is m.TopologyRequest:
             if runtime.state.topology is not None and not self._closing:
-                topology = cast("Node", runtime.core).life.gossip.topology_for(route)
+                topology = cast("MemberNode", runtime.core).life.gossip.topology_for(route)
                 self._send(route, m.TopologyReply(message.id, topology))
         elif type(message) is m.Identify:
             state = runtime.state

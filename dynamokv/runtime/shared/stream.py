@@ -53,7 +53,7 @@ def can_spare(connection: socket.socket, count: int) -> bool:
     return count < limit * DESCRIPTOR_SHARE and connection.fileno() < limit / 2
 
 
-class Stream:
+class UnixStream:
     """One end of a connection, for one thread at a time. It closes when it is dropped, because an
     exception of a signal handler may take it from its caller at any moment.
 

@@ -13,7 +13,7 @@ from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng, StorageEngine
 from dynamokv.protocol.identity import Identity, next_life
 from dynamokv.protocol.membership.ballots import read_votes
 from dynamokv.protocol.membership.paxos import AcceptorState
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import Settings
 from dynamokv.ring.legacy.conversion import ConversionError, read_stored
@@ -70,7 +70,7 @@ def member(
     forgot: bool = False,
     table: CopyTable | None = None,
     bounded: Bounded | None = None,
-) -> Node:
+) -> MemberNode:
     """The core of a member. ``forgot``: the engine reported data loss when it was opened.
     Without a ``table``, it grants read leases, but holds none."""
     identity, topology, votes, was_clean, damaged = known
@@ -88,7 +88,7 @@ def member(
         table=table,
         bounded=bounded,
     )
-    return Node(state, topology, votes)
+    return MemberNode(state, topology, votes)
 
 
 def _identity_row(engine: StorageEngine) -> bytes | None:

@@ -28,7 +28,7 @@ from dynamokv.runtime.key_files import open_keys
 from dynamokv.runtime.leaving import leave_on_exit
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.rate_limits import apply_limits
-from dynamokv.runtime.read_table.files import MemberTable
+from dynamokv.runtime.read_table.files import MemberCopyTable
 from dynamokv.runtime.shared.unshared_warning import tell_alone, warn_of_others
 from dynamokv.runtime.startup import boot, own_address
 from dynamokv.runtime.startup.client import core_settings
@@ -154,7 +154,7 @@ async def _member(
         lambda it: it.close(),
         cleanup_seconds=limits.CLOSE_SECONDS_MAX / 2,
     )
-    copies = MemberTable()
+    copies = MemberCopyTable()
     try:
         clock, rng = SystemClock(), SystemRng()
         known = boot.remembered(engine, rng)

@@ -17,17 +17,17 @@ from dynamokv.ports import FileSystem
 from dynamokv.storage.files import NOT_SUPPORTED
 from dynamokv.storage.lsm.atomic_files import copy_file, create_file
 from dynamokv.storage.lsm.compaction.jobs import LogPart
-from dynamokv.storage.lsm.file_names import Kind, file_name
+from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.manifest.manifest import manifest_pieces, set_current
 from dynamokv.storage.lsm.record_writer import storage_error
-from dynamokv.storage.lsm.store import Store
+from dynamokv.storage.lsm.store import TableStore
 
 _NO_LINKS: Final = NOT_SUPPORTED | {errno.EXDEV, errno.EPERM, errno.EMLINK}
 """Errors of ``link`` that lead to a copy: another file system, or one without hard links."""
 
 
 def write_checkpoint(
-    store: Store, growing: LogPart, directory: Path, salt: Callable[[], bytes]
+    store: TableStore, growing: LogPart, directory: Path, salt: Callable[[], bytes]
 ) -> None:
     """Copy the current state to a new directory. ``growing``: the log in use, synced.
 
@@ -40,20 +40,20 @@ def write_checkpoint(
             raise StorageError(f"{directory} exists already: a checkpoint needs a new directory")
         files.make_dir(directory)
         # The newest log first, then older ones: a partial checkpoint then shows a gap.
-        name = file_name(Kind.WAL, growing.number)
+        name = file_name(FileType.WAL, growing.number)
         copy_file(files, store.directory / name, directory / name, growing.size_bytes)
         # The lock keeps the files of the view from being deleted. Links take microseconds.
         with store.lock:
             view = store.view
             older = [part for memtable in reversed(view.frozen) for part in memtable.logs]
             for part in reversed(older + view.active.logs):
-                _link(store, directory, Kind.WAL, part.number, part.size_bytes)
+                _link(store, directory, FileType.WAL, part.number, part.size_bytes)
             for meta in view.tree.tables():
-                _link(store, directory, Kind.TABLE, meta.number, meta.size_bytes)
+                _link(store, directory, FileType.TABLE, meta.number, meta.size_bytes)
         # The log in use has the highest number of all logs.
         number = 1 + max([growing.number, *(meta.number for meta in view.tree.tables())])
         tree = replace(view.tree, next_number=number + 1)
-        path = directory / file_name(Kind.MANIFEST, number)
+        path = directory / file_name(FileType.MANIFEST, number)
         create_file(files, path, manifest_pieces(tree, salt())).close()
         files.sync_dir(directory)
         set_current(files, directory, number)
@@ -61,7 +61,7 @@ def write_checkpoint(
         raise storage_error(f"cannot write a checkpoint to {directory}", error) from error
 
 
-def _link(store: Store, directory: Path, kind: Kind, number: int, size_bytes: int) -> None:
+def _link(store: TableStore, directory: Path, kind: FileType, number: int, size_bytes: int) -> None:
     source, target = store.folder.path(kind, number), directory / file_name(kind, number)
     try:
         store.files.link(source, target)

@@ -26,9 +26,9 @@ from dynamokv.ports import Bound, FileSystem, Row, Stat
 from dynamokv.storage.files import DirectoryLock, RealFiles, resolved
 from dynamokv.storage.lsm.checkpoint import write_checkpoint
 from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs, JobThreads
-from dynamokv.storage.lsm.compaction.jobs import Outcome, Task, job_bytes
+from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Outcome, job_bytes
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
-from dynamokv.storage.lsm.compaction.supervisor import Worker
+from dynamokv.storage.lsm.compaction.supervisor import CompactionWorker
 from dynamokv.storage.lsm.framing import RECORD_BYTES
 from dynamokv.storage.lsm.manifest.manifest import MANIFEST_BYTES_MAX, Manifest
 from dynamokv.storage.lsm.opening import Opening
@@ -37,7 +37,7 @@ from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.space import Room, Space
 from dynamokv.storage.lsm.sstable.bloom_filter import key_hash
 from dynamokv.storage.lsm.sstable.table import MISSING, TableDamaged
-from dynamokv.storage.lsm.store import Store
+from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.streams import Streams
 from dynamokv.storage.lsm.tree import Range, within
 from dynamokv.storage.lsm.view import View, scan_view
@@ -60,7 +60,7 @@ DROP_BATCH_ROWS: Final = 1000
 ANY_ROOM: Final = Room()
 
 
-class Lock(Protocol):
+class ProcessLock(Protocol):
     """A lock that keeps other processes out of a data directory."""
 
     def release(self) -> None:
@@ -105,7 +105,7 @@ class LSMEngine:
         *,
         files: FileSystem | None = None,
         salt: Callable[[], bytes] = random_salt,
-        lock: Callable[[Path], Lock] = DirectoryLock,
+        lock: Callable[[Path], ProcessLock] = DirectoryLock,
         background: bool = True,
         clock: Callable[[], float] = time.monotonic,
         room: Room = ANY_ROOM,
@@ -114,18 +114,20 @@ class LSMEngine:
         self.options = options = LSMOptions() if options is None else options
         self._files: FileSystem = RealFiles() if files is None else files
         self._salt = salt
-        self._lock: Lock | None = None
+        self._lock: ProcessLock | None = None
         self.wal = WriteAheadLog(self._files, directory, salt)
         self.log = self.wal.writer
         manifest_bytes = min(MANIFEST_BYTES_MAX, int(room.headroom_bytes / 32))
         self.manifest = Manifest(self._files, directory, salt, manifest_bytes)
-        self.store = Store(self._files, directory, options, self.manifest)
+        self.store = TableStore(self._files, directory, options, self.manifest)
         self.store.failed = self.log.stop
         self._get_cached = self.store.rows.get
         self._closed = False
         # A simulated disk exists in this process only, so a child process could not read it.
         use_workers = background and isinstance(self._files, RealFiles)
-        self._workers = [Worker(directory, niceness=n) for n in NICENESS] if use_workers else []
+        self._workers = (
+            [CompactionWorker(directory, niceness=n) for n in NICENESS] if use_workers else []
+        )
         flush, merge, stream = map(self._job_runner, self._workers or (None, None, None))
         self.background_jobs = BackgroundJobs(
             self.store,
@@ -158,7 +160,7 @@ class LSMEngine:
         )
         self._open(lock)
 
-    def _open(self, lock: Callable[[Path], Lock]) -> None:
+    def _open(self, lock: Callable[[Path], ProcessLock]) -> None:
         directory = self.directory
         try:
             self._files.make_dir(directory)
@@ -188,11 +190,11 @@ class LSMEngine:
         self.space.tick()
         return False
 
-    def _job_runner(self, worker: Worker | None) -> Callable[[Task], Outcome]:
+    def _job_runner(self, worker: CompactionWorker | None) -> Callable[[CompactionTask], Outcome]:
         """Returns a function that runs large jobs in ``worker``, because a child process does not
         hold the GIL of this one."""
 
-        def perform(task: Task) -> Outcome:
+        def perform(task: CompactionTask) -> Outcome:
             if worker is not None and job_bytes(task.job) >= CHILD_BYTES_MIN:
                 return worker.run(task)
             return run(task, self._files, self.directory, self._salt)

@@ -15,7 +15,7 @@ may be temporary, and must not make the store set a good file aside."""
 
 
 @dataclass(frozen=True, slots=True)
-class Fault:
+class FileFault:
     """Where and how a file is damaged. ``unreadable``: the disk did not return its bytes at all."""
 
     file: str
@@ -24,7 +24,7 @@ class Fault:
     unreadable: bool = False
 
 
-def read_or_fault(files: FileSystem, directory: Path, name: str) -> tuple[bytes, Fault | None]:
+def read_or_fault(files: FileSystem, directory: Path, name: str) -> tuple[bytes, FileFault | None]:
     """The content of a file, or its fault.
 
     Raises:
@@ -33,7 +33,7 @@ def read_or_fault(files: FileSystem, directory: Path, name: str) -> tuple[bytes,
     try:
         return files.read(directory / name), None
     except OSError as error:
-        return b"", Fault(name, 0, damage_of(error), unreadable=error.errno in UNREADABLE)
+        return b"", FileFault(name, 0, damage_of(error), unreadable=error.errno in UNREADABLE)
 
 
 def damage_of(error: OSError) -> str:

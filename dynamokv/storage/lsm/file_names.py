@@ -31,7 +31,7 @@ _NUMBERED = re.compile(r"(wal|table|manifest)-(\d{8,18})")
 _BUILD = re.compile(r"build-.+-\d{4,}")
 
 
-class Kind(Enum):
+class FileType(Enum):
     """The type of a numbered file."""
 
     WAL = "wal"
@@ -39,7 +39,7 @@ class Kind(Enum):
     MANIFEST = "manifest"
 
 
-def file_name(kind: Kind, number: int) -> str:
+def file_name(kind: FileType, number: int) -> str:
     """For example ``table-00000012``."""
     return f"{kind.value}-{number:08d}"
 
@@ -54,10 +54,10 @@ def build_prefix(tag: str) -> str:
     return f"build-{tag}-"
 
 
-def parse_name(name: str) -> tuple[Kind, int] | None:
+def parse_name(name: str) -> tuple[FileType, int] | None:
     """Kind and number, or ``None`` for any other file."""
     match = _NUMBERED.fullmatch(name)
-    return (Kind(match[1]), int(match[2])) if match else None
+    return (FileType(match[1]), int(match[2])) if match else None
 
 
 def is_ours(name: str) -> bool:

@@ -74,7 +74,7 @@ class Header:
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class FramedRecord:
     """A record with a valid checksum, at ``data[offset:end]`` of its file."""
 
     offset: int
@@ -137,7 +137,7 @@ def encode_record(seed: int, type: int, sequence: int, payload: bytes) -> bytes:
     return _U64.pack(xxh3_64_intdigest(body, seed)) + body
 
 
-def scan(data: bytes, salt: bytes, lowest: int) -> Iterator[Record | Damage]:
+def scan(data: bytes, salt: bytes, lowest: int) -> Iterator[FramedRecord | Damage]:
     """All valid records after the header, in order, and the damaged stretches between them.
 
     ``lowest``: the smallest sequence that a record after damage can have. Values may contain copies
@@ -159,7 +159,7 @@ def scan(data: bytes, salt: bytes, lowest: int) -> Iterator[Record | Damage]:
         lowest = max(lowest, record.sequence + 1)
 
 
-def _record_at(data: bytes, offset: int, seed: int) -> Record | None:
+def _record_at(data: bytes, offset: int, seed: int) -> FramedRecord | None:
     start = offset + _U64.size
     if offset + RECORD_BYTES > len(data):
         return None
@@ -170,12 +170,12 @@ def _record_at(data: bytes, offset: int, seed: int) -> Record | None:
     (checksum,) = _U64.unpack_from(data, offset)
     if checksum != xxh3_64_intdigest(memoryview(data)[start:end], seed):
         return None
-    return Record(offset, end, type, sequence, data[offset + RECORD_BYTES : end])
+    return FramedRecord(offset, end, type, sequence, data[offset + RECORD_BYTES : end])
 
 
 def _search(
     data: bytes, start: int, seed: int, lowest: int, budget: int
-) -> tuple[Record | None, int]:
+) -> tuple[FramedRecord | None, int]:
     """The next valid record at ``start`` or later, and the number of bytes that were examined.
 
     Every record contains a type, and then the upper half of a sequence that is known within 2**32.

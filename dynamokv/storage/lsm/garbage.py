@@ -24,7 +24,7 @@ from dynamokv.storage.lsm.compaction.jobs import Purge, Runs
 from dynamokv.storage.lsm.memtable import Memtable
 from dynamokv.storage.lsm.sstable.bloom_filter import key_hash
 from dynamokv.storage.lsm.sstable.table import MISSING, Table
-from dynamokv.storage.lsm.tree import TableMeta, Tree, overlapping
+from dynamokv.storage.lsm.tree import LevelTree, TableMeta, overlapping
 from dynamokv.storage.lsm.view import View
 
 STORE_SAMPLES: Final = 128
@@ -37,7 +37,7 @@ _GOLDEN_RATIO: Final = (5**0.5 - 1) / 2
 _last_key: Final = attrgetter("last_key")
 
 
-def purge_of(tree: Tree, table: TableMeta) -> Purge:
+def purge_of(tree: LevelTree, table: TableMeta) -> Purge:
     """The job that rewrites a table without its garbage."""
     level, *sides = _around(tree, table)
     newer, older = (
@@ -87,7 +87,7 @@ def _sample(view: View, tables: Sequence[TableMeta], count: int) -> Iterator[tup
         yield table, view.tables[table.number].row_at(1 - (ends[number] - at) / table.size_bytes)
 
 
-def _around(tree: Tree, table: TableMeta) -> tuple[int, Runs, Runs]:
+def _around(tree: LevelTree, table: TableMeta) -> tuple[int, Runs, Runs]:
     """The level of a table, and the sorted runs that are newer and older than it."""
     runs = (*((meta,) for meta in tree.levels[0]), *tree.levels[1:])
     for at, run in enumerate(runs):

@@ -21,14 +21,14 @@ from dynamokv.storage.lsm.framing import (
     MAGIC,
     Damage,
     FileKind,
-    Record,
+    FramedRecord,
     decode_header,
     scan,
 )
 from dynamokv.storage.lsm.manifest.codec import decode_edit
 from dynamokv.storage.lsm.sstable.block import decode_block
 from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
-from dynamokv.storage.lsm.tree import Edit, TableMeta
+from dynamokv.storage.lsm.tree import TableMeta, TreeEdit
 from dynamokv.storage.lsm.wal.batch import decode_batch
 from dynamokv.storage.lsm.wal.synced_mark import decode_mark
 
@@ -101,7 +101,7 @@ def _numbered(path: Path, data: bytes, rows: bool) -> Iterator[str]:
             yield from _edit(item)
 
 
-def _batch(record: Record, rows: bool) -> Iterator[str]:
+def _batch(record: FramedRecord, rows: bool) -> Iterator[str]:
     try:
         batch = decode_batch(record.payload)
     except CorruptionError as error:
@@ -114,7 +114,7 @@ def _batch(record: Record, rows: bool) -> Iterator[str]:
         yield from map(_row, batch)
 
 
-def _edit(record: Record) -> Iterator[str]:
+def _edit(record: FramedRecord) -> Iterator[str]:
     yield f"edit {record.sequence} at {record.offset}, {len(record.payload)} bytes"
     try:
         edit = decode_edit(record.payload)
@@ -124,7 +124,7 @@ def _edit(record: Record) -> Iterator[str]:
     yield from _edit_lines(edit)
 
 
-def _edit_lines(edit: Edit) -> Iterator[str]:
+def _edit_lines(edit: TreeEdit) -> Iterator[str]:
     for label, number in (
         ("logs from", edit.log_number),
         ("first sequence in the logs", edit.sequence),

@@ -27,20 +27,20 @@ from dynamokv.logs import get_logger
 from dynamokv.storage.files import FULL
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
-    Failed,
+    CompactionTask,
     Flush,
+    JobFailed,
     Outcome,
     Salvage,
-    Task,
     format_for,
 )
 from dynamokv.storage.lsm.compaction.run_job import run, write_memtable
-from dynamokv.storage.lsm.faults import Fault
+from dynamokv.storage.lsm.faults import FileFault
 from dynamokv.storage.lsm.file_names import (
     CURRENT,
     DAMAGED,
     TEMPORARY,
-    Kind,
+    FileType,
     file_name,
     is_ours,
     parse_name,
@@ -56,8 +56,8 @@ from dynamokv.storage.lsm.manifest.recovery import (
 from dynamokv.storage.lsm.memtable import Memtable
 from dynamokv.storage.lsm.quarantine import without_known
 from dynamokv.storage.lsm.sstable.table import Table, TableDamaged
-from dynamokv.storage.lsm.store import Store, level_of
-from dynamokv.storage.lsm.tree import Edit, Lost, TableMeta, Tree, heal_written
+from dynamokv.storage.lsm.store import TableStore, level_of
+from dynamokv.storage.lsm.tree import LevelTree, LostRange, TableMeta, TreeEdit, heal_written
 from dynamokv.storage.lsm.wal.log import WriteAheadLog
 from dynamokv.storage.lsm.wal.recovery import FoundLogs, recover_logs
 
@@ -77,7 +77,7 @@ class Opening:
         set_aside: names of damaged files, also from earlier openings.
     """
 
-    def __init__(self, store: Store, wal: WriteAheadLog, salt: Callable[[], bytes]) -> None:
+    def __init__(self, store: TableStore, wal: WriteAheadLog, salt: Callable[[], bytes]) -> None:
         self._store = store
         self._folder = store.folder
         self._files = store.files
@@ -104,20 +104,22 @@ class Opening:
         self._refuse_foreign()
         manifest = recover_manifest(self._files, self._directory, self._names)
         tree = manifest.tree
-        table_numbers = self._numbers(Kind.TABLE)
-        log_numbers = [n for n in self._numbers(Kind.WAL) if n >= tree.log_number]
+        table_numbers = self._numbers(FileType.TABLE)
+        log_numbers = [n for n in self._numbers(FileType.WAL) if n >= tree.log_number]
         mark = self._wal.mark
         mark.read()
         logs = recover_logs(self._files, self._directory, log_numbers, tree.sequence, mark.sequence)
         faults = [*manifest.faults, *logs.faults]
         if manifest.number and not log_numbers:
-            faults.append(Fault(file_name(Kind.WAL, tree.log_number), 0, "the file is missing"))
+            faults.append(
+                FileFault(file_name(FileType.WAL, tree.log_number), 0, "the file is missing")
+            )
         if table_numbers and not manifest.number:
-            faults.append(Fault(CURRENT, 0, "the data directory has SSTables but no manifest"))
+            faults.append(FileFault(CURRENT, 0, "the data directory has SSTables but no manifest"))
         elif logs.rows and not manifest.number:
             # A new store has its manifest before its first row; a checkpoint gets it last.
             faults.append(
-                Fault(CURRENT, 0, "the write-ahead logs contain rows, but there is no manifest")
+                FileFault(CURRENT, 0, "the write-ahead logs contain rows, but there is no manifest")
             )
         if faults == [NO_CURRENT] and not (table_numbers or tree.tables() or logs.rows):
             # No rows yet, so the first opening was interrupted before it wrote ``CURRENT``.
@@ -143,10 +145,10 @@ class Opening:
         for error in damaged:
             tree = self._salvage(tree, tables, error)
         for meta in missing:
-            name = file_name(Kind.TABLE, meta.number)
-            lost = [Lost(name, meta.first_key, meta.last_key + b"\0", "the file is missing")]
+            name = file_name(FileType.TABLE, meta.number)
+            lost = [LostRange(name, meta.first_key, meta.last_key + b"\0", "the file is missing")]
             unknown = without_known(lost, tree, meta.number, tables)
-            tree = tree.apply(Edit(removed=(meta.number,), lost=tuple(unknown)))
+            tree = tree.apply(TreeEdit(removed=(meta.number,), lost=tuple(unknown)))
         # The file of a lost range may have been put back since. It is kept for inspection, too.
         kept = {lost.file for lost in tree.lost} & set(self._names)
         try:
@@ -166,7 +168,7 @@ class Opening:
 
     # Reading.
 
-    def _unreadable_store(self, faults: list[Fault]) -> StorageError:
+    def _unreadable_store(self, faults: list[FileFault]) -> StorageError:
         """The error for a disk that returns no data at all. The failure may be temporary.
         Continuing would set all files aside and start an empty store."""
         reasons = "; ".join(f"{fault.file}: {fault.reason}" for fault in faults[:FAULTS_LOGGED_MAX])
@@ -184,7 +186,7 @@ class Opening:
                 "data directory of its own"
             )
 
-    def _numbers(self, kind: Kind) -> list[int]:
+    def _numbers(self, kind: FileType) -> list[int]:
         parsed = map(parse_name, self._names)
         return sorted(found[1] for found in parsed if found and found[0] is kind)
 
@@ -194,8 +196,8 @@ class Opening:
         return [found[1] for found in map(parse_name, stems) if found]
 
     def _adopt_orphans(
-        self, manifest: FoundManifest, table_numbers: list[int], faults: list[Fault]
-    ) -> Tree:
+        self, manifest: FoundManifest, table_numbers: list[int], faults: list[FileFault]
+    ) -> LevelTree:
         """The tree, with the tables that lost edits may have added. Damage that this reveals is
         appended to ``faults``."""
         known = {meta.number for meta in manifest.tree.tables()}
@@ -205,20 +207,22 @@ class Opening:
                 continue
             orphan = describe(self._files, self._directory, number)
             if orphan is None:
-                name = file_name(Kind.TABLE, number)
-                faults.append(Fault(name, 0, "the SSTable is unreadable, and no manifest lists it"))
+                name = file_name(FileType.TABLE, number)
+                faults.append(
+                    FileFault(name, 0, "the SSTable is unreadable, and no manifest lists it")
+                )
             else:
                 orphans.append(orphan)
         tree, replaced = adopt(manifest.tree, orphans, set(table_numbers))
         if replaced and not manifest.faults:
-            name = file_name(Kind.MANIFEST, manifest.number)
+            name = file_name(FileType.MANIFEST, manifest.number)
             faults.append(
-                Fault(name, manifest.size_bytes, "the last edits of the manifest are lost")
+                FileFault(name, manifest.size_bytes, "the last edits of the manifest are lost")
             )
         return tree
 
     def _open_tables(
-        self, tree: Tree, missing: set[int]
+        self, tree: LevelTree, missing: set[int]
     ) -> tuple[dict[int, Table], list[TableDamaged]]:
         tables: dict[int, Table] = {}
         damaged: list[TableDamaged] = []
@@ -233,15 +237,15 @@ class Opening:
 
     def _report(
         self,
-        faults: list[Fault],
+        faults: list[FileFault],
         missing: list[TableMeta],
         damaged: list[TableDamaged],
         logs: FoundLogs,
     ) -> None:
         lines = [f"{x.file} is damaged at offset {x.offset}: {x.reason}" for x in faults]
         lines += [
-            f"SSTable {file_name(Kind.TABLE, meta.number)} is missing: this member has lost the "
-            f"rows from key {meta.first_key!r} to {meta.last_key!r}"
+            f"SSTable {file_name(FileType.TABLE, meta.number)} is missing: this member has lost "
+            f"the rows from key {meta.first_key!r} to {meta.last_key!r}"
             for meta in missing
         ]
         lines += [f"{error.file} is damaged: {error.reason}" for error in damaged]
@@ -274,7 +278,7 @@ class Opening:
 
     # Writing.
 
-    def _flush(self, tree: Tree, tables: dict[int, Table], logs: FoundLogs) -> Tree:
+    def _flush(self, tree: LevelTree, tables: dict[int, Table], logs: FoundLogs) -> LevelTree:
         """Flush the rows of the logs to a new table, and return the tree with it."""
         if not logs.rows:
             return tree
@@ -291,14 +295,16 @@ class Opening:
         )
         return self._install_tables(tree, tables, 0, outcome, task.tag)
 
-    def _start_new_log(self, tree: Tree, tables: dict[int, Table], logs: FoundLogs) -> None:
+    def _start_new_log(self, tree: LevelTree, tables: dict[int, Table], logs: FoundLogs) -> None:
         """Start a new log, and a new manifest that lists the current tables."""
         # Higher than any sequence in use, even if logs are lost. So every later write is newer than
         # any table.
         sequences = [meta.last_sequence + 1 for meta in tree.tables()]
         self._log.sequence = max([logs.sequence, self._wal.mark.sequence, *sequences])
         self._begin_log(tree.sequence)
-        edit = Edit(log_number=self._log.number, sequence=self._log.sequence, forgot=self.forgot)
+        edit = TreeEdit(
+            log_number=self._log.number, sequence=self._log.sequence, forgot=self.forgot
+        )
         tree = tree.apply(edit)
         number = self._folder.take_number()
         tree = replace(tree, next_number=self._folder.next_number)
@@ -306,7 +312,7 @@ class Opening:
         self._store.begin(tree, tables, Memtable())
 
     def _resume_old_log(
-        self, tree: Tree, tables: dict[int, Table], manifest: FoundManifest, logs: FoundLogs
+        self, tree: LevelTree, tables: dict[int, Table], manifest: FoundManifest, logs: FoundLogs
     ) -> None:
         """On a full disk, append to the existing log and manifest, after their last valid records.
         A torn tail is then the only evidence of a loss, because recording it elsewhere needs space.
@@ -317,7 +323,7 @@ class Opening:
             manifest.number, manifest.salt, manifest.size_bytes, manifest.sequence
         )
         self._wal.resume(last, logs.last_salt, torn=logs.cut_bytes > 0)
-        self._store.begin(tree.apply(Edit(forgot=self.forgot)), tables, active)
+        self._store.begin(tree.apply(TreeEdit(forgot=self.forgot)), tables, active)
 
     def _begin_log(self, proven: int) -> None:
         """Start a new log, whose header claims only the batches below ``proven``. The old logs may
@@ -335,7 +341,7 @@ class Opening:
                 raise
             write()
 
-    def _salvage(self, tree: Tree, tables: dict[int, Table], error: TableDamaged) -> Tree:
+    def _salvage(self, tree: LevelTree, tables: dict[int, Table], error: TableDamaged) -> LevelTree:
         """Replace a damaged table by its readable rows."""
         level = level_of(tree, error.number)
         assert level is not None
@@ -344,31 +350,31 @@ class Opening:
         outcome = run(task, self._files, self._directory, self._salt)
         if isinstance(outcome, Built):
             unknown = without_known(outcome.lost, tree, error.number, tables)
-            tree = tree.apply(Edit(removed=(error.number,), lost=tuple(unknown)))
+            tree = tree.apply(TreeEdit(removed=(error.number,), lost=tuple(unknown)))
         return self._install_tables(tree, tables, level, outcome, task.tag)
 
-    def _task(self, job: Flush | Salvage) -> Task:
-        return Task(job, self._salt().hex(), format_for(job, self._store.options), 0)
+    def _task(self, job: Flush | Salvage) -> CompactionTask:
+        return CompactionTask(job, self._salt().hex(), format_for(job, self._store.options), 0)
 
     def _install_tables(
-        self, tree: Tree, tables: dict[int, Table], level: int, outcome: Outcome, tag: str
-    ) -> Tree:
+        self, tree: LevelTree, tables: dict[int, Table], level: int, outcome: Outcome, tag: str
+    ) -> LevelTree:
         """Name the finished tables of a job, open them, and add them to the tree."""
-        if isinstance(outcome, Failed):
+        if isinstance(outcome, JobFailed):
             kind = DiskFull if outcome.full else StorageError
             raise kind(f"crash recovery of the data directory failed: {outcome.reason}")
         assert isinstance(outcome, Built), outcome
         for meta in self._folder.adopt(tag, outcome.tables):
-            tree = tree.apply(Edit(added=((level, meta),)))
+            tree = tree.apply(TreeEdit(added=((level, meta),)))
             tables[meta.number] = self._store.open_table(meta)
         return tree
 
-    def _delete_obsolete(self, tree: Tree, keep: set[str]) -> None:
+    def _delete_obsolete(self, tree: LevelTree, keep: set[str]) -> None:
         """Delete unfinished files, and those that the manifest does not refer to."""
-        keep |= {file_name(Kind.TABLE, meta.number) for meta in tree.tables()}
-        keep.add(file_name(Kind.MANIFEST, self._store.manifest.writer.number))
-        keep.update(file_name(Kind.WAL, part.number) for part in self._store.view.active.logs)
-        keep.add(file_name(Kind.WAL, self._log.number))
+        keep |= {file_name(FileType.TABLE, meta.number) for meta in tree.tables()}
+        keep.add(file_name(FileType.MANIFEST, self._store.manifest.writer.number))
+        keep.update(file_name(FileType.WAL, part.number) for part in self._store.view.active.logs)
+        keep.add(file_name(FileType.WAL, self._log.number))
         for name in self._files.list_dir(self._directory):
             if is_ours(name) and name not in keep:
                 try:

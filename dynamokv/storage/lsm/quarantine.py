@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Final
 
 from dynamokv.storage.lsm.sstable.table import Table, TableDamaged
-from dynamokv.storage.lsm.tree import LOST_MAX, Lost, Tree, around, newer_than
+from dynamokv.storage.lsm.tree import LOST_MAX, LevelTree, LostRange, around, newer_than
 
 KNOWN_MAX: Final = LOST_MAX // 2
 """Bound on the quarantined ranges that this module makes. The rest of ``LOST_MAX`` is for ranges
@@ -20,12 +20,12 @@ that later writes split."""
 
 
 def without_known(
-    lost: Iterable[Lost], tree: Tree, number: int, tables: Mapping[int, Table]
-) -> list[Lost]:
+    lost: Iterable[LostRange], tree: LevelTree, number: int, tables: Mapping[int, Table]
+) -> list[LostRange]:
     """Subtract the keys that newer tables hold from the lost ranges of table ``number``. If the
     newer tables are unreadable or hold too many keys, the range stays whole and is ``mixed``."""
     newer = [tables[meta.number] for meta in newer_than(tree, number) if meta.number in tables]
-    left: list[Lost] = []
+    left: list[LostRange] = []
     for whole in lost:
         try:
             known = _keys(newer, whole)
@@ -38,7 +38,7 @@ def without_known(
     return left
 
 
-def _keys(tables: Iterable[Table], lost: Lost) -> list[bytes] | None:
+def _keys(tables: Iterable[Table], lost: LostRange) -> list[bytes] | None:
     """The keys that the tables hold in this range, in order; ``None`` if there are too many."""
     keys: set[bytes] = set()
     for table in tables:

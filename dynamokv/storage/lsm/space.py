@@ -40,7 +40,7 @@ from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs
 from dynamokv.storage.lsm.file_names import DAMAGED
 from dynamokv.storage.lsm.memtable import ROW_OVERHEAD_BYTES
 from dynamokv.storage.lsm.record_writer import RecordWriter
-from dynamokv.storage.lsm.store import Store
+from dynamokv.storage.lsm.store import TableStore
 
 VOLUME_HEADROOM_BYTES_MAX: Final = 1024 * MiB
 """Enough for any compaction."""
@@ -121,7 +121,7 @@ class Space:
 
     def __init__(
         self,
-        store: Store,
+        store: TableStore,
         log: RecordWriter,
         jobs: BackgroundJobs,
         room: Room,

@@ -30,7 +30,7 @@ from dynamokv.logs import get_logger
 from dynamokv.ports import FileSystem
 from dynamokv.storage.lsm.cache import BlockCache, Cache, RowCache
 from dynamokv.storage.lsm.compaction.jobs import LogPart, Merge
-from dynamokv.storage.lsm.file_names import DAMAGED, Kind, build_name, file_name
+from dynamokv.storage.lsm.file_names import DAMAGED, FileType, build_name, file_name
 from dynamokv.storage.lsm.manifest.manifest import Manifest
 from dynamokv.storage.lsm.memtable import Memtable
 from dynamokv.storage.lsm.options import LSMOptions
@@ -38,11 +38,11 @@ from dynamokv.storage.lsm.quarantine import without_known
 from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.sstable.table import Table
 from dynamokv.storage.lsm.tree import (
-    Edit,
-    Lost,
+    LevelTree,
+    LostRange,
     Range,
     TableMeta,
-    Tree,
+    TreeEdit,
     heal,
     heal_written,
     without,
@@ -58,7 +58,7 @@ CACHE_SHARE_MIN: Final = 8
 _logger = get_logger("dynamokv.storage")
 
 
-class Store:
+class TableStore:
     """Tables, memtables, caches and the manifest of one directory.
 
     Attributes:
@@ -82,18 +82,18 @@ class Store:
         self.failed: Callable[[str], object] = lambda reason: None
         """Called once, with the reason, when the manifest has failed."""
         self._drops_since_pick: list[Range] = []
-        self.view = View(Memtable(), (), Tree(), {})
+        self.view = View(Memtable(), (), LevelTree(), {})
 
     # Opening.
 
-    def begin(self, tree: Tree, tables: dict[int, Table], active: Memtable) -> None:
+    def begin(self, tree: LevelTree, tables: dict[int, Table], active: Memtable) -> None:
         """Set the initial state, as recovered by ``Opening``."""
         self.view = View(active, (), tree, tables)
         self._resize_caches(tree)
 
     def open_table(self, meta: TableMeta) -> Table:
         """Open an SSTable. Raises ``TableDamaged``."""
-        path = self.folder.path(Kind.TABLE, meta.number)
+        path = self.folder.path(FileType.TABLE, meta.number)
         return Table(self.files, path, meta, blocks=self.blocks)
 
     # Changes.
@@ -125,13 +125,13 @@ class Store:
             )
             assert self.view.frozen[-1] is memtable
             self._install(edit, self.view.frozen[:-1])
-        self.folder.remove([self.folder.path(Kind.WAL, part.number) for part in memtable.logs])
+        self.folder.remove([self.folder.path(FileType.WAL, part.number) for part in memtable.logs])
 
     def install_ingested(self, tag: str, built: Sequence[TableMeta]) -> None:
         """Add the table of a stream to level 0. Raises as ``install_flush`` does."""
         with self.lock:
             if added := self.folder.adopt(tag, built):
-                self._install(Edit(added=tuple((0, meta) for meta in added)), self.view.frozen)
+                self._install(TreeEdit(added=tuple((0, meta) for meta in added)), self.view.frozen)
 
     def begin_merge(self) -> View:
         """The view from which to pick a compaction or a purge. Ranges that are dropped from now on
@@ -151,15 +151,15 @@ class Store:
                 replace(meta, dropped=(*meta.dropped, *dropped_since))
                 for meta in self.folder.adopt(tag, built)
             ]
-            edit = Edit(
+            edit = TreeEdit(
                 removed=tuple(sorted(inputs & known)),
                 added=tuple((merge.level, meta) for meta in added),
             )
             self._install(edit, self.view.frozen)
-        self.folder.remove([self.folder.path(Kind.TABLE, number) for number in inputs & known])
+        self.folder.remove([self.folder.path(FileType.TABLE, number) for number in inputs & known])
 
     def install_salvage(
-        self, table: TableMeta, tag: str, built: Sequence[TableMeta], lost: Sequence[Lost]
+        self, table: TableMeta, tag: str, built: Sequence[TableMeta], lost: Sequence[LostRange]
     ) -> None:
         """Replace a damaged table by its readable rows, and set its file aside. Raises as
         ``install_flush`` does."""
@@ -171,7 +171,7 @@ class Store:
             added = self.folder.adopt(tag, built)
             dropped_since = tuple(self._drops_since_pick)
             lost = without_known(lost, self.view.tree, table.number, self.view.tables)
-            edit = Edit(
+            edit = TreeEdit(
                 removed=(table.number,),
                 added=tuple(
                     (level, replace(meta, dropped=(*meta.dropped, *dropped_since)))
@@ -180,22 +180,22 @@ class Store:
                 lost=tuple(without(lost, dropped_since)),
             )
             self._install(edit, self.view.frozen)
-        self.folder.set_aside([file_name(Kind.TABLE, table.number)])
+        self.folder.set_aside([file_name(FileType.TABLE, table.number)])
 
-    def install_move(self, move: Edit) -> None:
+    def install_move(self, move: TreeEdit) -> None:
         """Move tables to another level without rewriting them. Ranges that were dropped since the
         move was picked stay dropped. Raises as ``install_flush`` does."""
         with self.lock:
             now = {meta.number: meta for meta in self.view.tree.tables()}
             there = [(level, meta.number) for level, meta in move.added if meta.number in now]
-            edit = Edit(
+            edit = TreeEdit(
                 removed=tuple(number for _, number in there),
                 added=tuple((level, now[number]) for level, number in there),
             )
             if there:
                 self._install(edit, self.view.frozen)
 
-    def heal(self, back: Sequence[Lost]) -> None:
+    def heal(self, back: Sequence[LostRange]) -> None:
         """Lift the quarantine of these ranges, which come from an earlier view. Ranges that were
         lost since stay in quarantine. Raises as ``install_flush`` does."""
         with self.lock:
@@ -208,7 +208,7 @@ class Store:
         loss. Raises as ``install_flush`` does."""
         with self.lock:
             if self.view.tree.forgot:
-                self._install(Edit(forgot=forgot), self.view.frozen)
+                self._install(TreeEdit(forgot=forgot), self.view.frozen)
 
     def drop(self, start: bytes, end: bytes) -> None:
         """Hide keys with start <= key < end in all tables. Raises as ``install_flush`` does."""
@@ -237,11 +237,11 @@ class Store:
             self._drops_since_pick.append((start, end))
             if removed or healed:
                 self._install(
-                    Edit(removed=tuple(removed), added=tuple(added), healed=tuple(healed)),
+                    TreeEdit(removed=tuple(removed), added=tuple(added), healed=tuple(healed)),
                     self.view.frozen,
                 )
             self.rows.clear()
-        self.folder.remove([self.folder.path(Kind.TABLE, number) for number in deleted])
+        self.folder.remove([self.folder.path(FileType.TABLE, number) for number in deleted])
 
     def tidy_manifest(self) -> None:
         """Restore the disk reserve, and rewrite the manifest if it has grown too large. A failed
@@ -269,7 +269,7 @@ class Store:
                 self._fail(error)
                 raise
 
-    def _install(self, edit: Edit, frozen: tuple[Memtable, ...]) -> None:
+    def _install(self, edit: TreeEdit, frozen: tuple[Memtable, ...]) -> None:
         """Make an edit durable, then visible. The caller holds the lock."""
         view = self.view
         edit = replace(edit, next_number=self.folder.next_number)
@@ -281,7 +281,7 @@ class Store:
         except (DiskFull, CorruptionError, OSError) as error:
             # ``DiskFull`` and ``CorruptionError`` are also ``StorageError``, so they come first.
             # The edit was not written, so nothing refers to the new files.
-            self.folder.remove(self.folder.path(Kind.TABLE, number) for number in new)
+            self.folder.remove(self.folder.path(FileType.TABLE, number) for number in new)
             if isinstance(error, OSError):
                 raise storage_error(f"cannot open an SSTable in {self.directory}", error) from error
             raise
@@ -291,7 +291,7 @@ class Store:
         self.view = View(view.active, frozen, tree, tables)
         self._resize_caches(tree)
 
-    def _open_all(self, tree: Tree, view: View) -> dict[int, Table]:
+    def _open_all(self, tree: LevelTree, view: View) -> dict[int, Table]:
         """All tables of a tree. Tables that are open already are reused."""
         tables: dict[int, Table] = {}
         for meta in tree.tables():
@@ -315,7 +315,7 @@ class Store:
         """Add a row to the row cache, if the view in which it was found is still current."""
         self.rows.offer(key, value, lambda: self.view is view)
 
-    def _resize_caches(self, tree: Tree) -> None:
+    def _resize_caches(self, tree: LevelTree) -> None:
         """Resize the caches: indexes and filters of open tables count against their budget."""
         options = self.options
         metadata = sum(
@@ -331,12 +331,12 @@ class Store:
         """Release tables and caches. Running scans keep the tables that they need until they
         end."""
         with self.lock:
-            self.view = View(Memtable(), (), Tree(), {})
+            self.view = View(Memtable(), (), LevelTree(), {})
             self.rows.clear()
             self.blocks.clear()
 
 
-def level_of(tree: Tree, number: int) -> int | None:
+def level_of(tree: LevelTree, number: int) -> int | None:
     """The level of a table, or ``None`` if the tree does not hold it."""
     for level, tables in enumerate(tree.levels):
         if any(meta.number == number for meta in tables):
@@ -359,7 +359,7 @@ class Folder:
         self.removal_failures = 0
         self._lock = threading.Lock()
 
-    def path(self, kind: Kind, number: int) -> Path:
+    def path(self, kind: FileType, number: int) -> Path:
         """Path of a numbered file."""
         return self.directory / file_name(kind, number)
 
@@ -381,11 +381,11 @@ class Folder:
             for index, meta in enumerate(built):
                 numbered.append(replace(meta, number=self.take_number()))
                 temporary = self.directory / build_name(tag, index)
-                self.files.replace(temporary, self.path(Kind.TABLE, numbered[-1].number))
+                self.files.replace(temporary, self.path(FileType.TABLE, numbered[-1].number))
             if numbered:
                 self.files.sync_dir(self.directory)
         except OSError as error:
-            self.remove(self.path(Kind.TABLE, meta.number) for meta in numbered)
+            self.remove(self.path(FileType.TABLE, meta.number) for meta in numbered)
             self.discard(tag, len(built))
             raise storage_error(
                 f"cannot rename a new SSTable to its final name in {self.directory}", error

@@ -25,18 +25,18 @@ from dynamokv.classes import NamedTuple
 from dynamokv.errors import CorruptionError, StorageError
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
+    CompactionTask,
     Damaged,
     Export,
-    Failed,
     Ingest,
     Job,
+    JobFailed,
     Outcome,
-    Task,
     format_for,
 )
 from dynamokv.storage.lsm.compaction.picker import pick
 from dynamokv.storage.lsm.record_writer import RecordWriter, storage_error
-from dynamokv.storage.lsm.store import Store
+from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.tree import Range
 from dynamokv.storage.lsm.view import View
 from dynamokv.storage.lsm.write_stall import WriteStall
@@ -64,12 +64,12 @@ class Streams:
 
     def __init__(
         self,
-        store: Store,
+        store: TableStore,
         log: RecordWriter,
         write_stall: WriteStall,
         *,
         salt: Callable[[], bytes],
-        perform: Callable[[Task], Outcome],
+        perform: Callable[[CompactionTask], Outcome],
         scan: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]],
         damaged: Callable[[int, str], None],
     ) -> None:
@@ -153,12 +153,12 @@ class Streams:
             self._closed = True
 
     def _run(self, job: Job) -> tuple[str, Outcome]:
-        task = Task(job, self._salt().hex(), format_for(job, self._store.options), 0)
+        task = CompactionTask(job, self._salt().hex(), format_for(job, self._store.options), 0)
         with self._working:
             if self._closed:
-                return task.tag, Failed("the store was closed", full=False)
+                return task.tag, JobFailed("the store was closed", full=False)
             outcome = self._perform(task)
-        if isinstance(outcome, Failed) and outcome.sync:
+        if isinstance(outcome, JobFailed) and outcome.sync:
             self._log.stop(f"fsync failed for the SSTable of a stream: {outcome.reason}")
         return task.tag, outcome
 

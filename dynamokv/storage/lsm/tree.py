@@ -1,6 +1,6 @@
 """LSM tree structure: which SSTables make up the store, level by level. Pure.
 
-Invariants of a ``Tree``, which let a read stop at the first table that holds its key:
+Invariants of a ``LevelTree``, which let a read stop at the first table that holds its key:
 
 - Level 0 is ordered from new to old. Every row of a table is newer than any row of the same key in
   the tables after it. Its tables may overlap.
@@ -61,7 +61,7 @@ class TableMeta:
 
 
 @dataclass(frozen=True, slots=True)
-class Lost:
+class LostRange:
     """A quarantined range: keys whose rows were in a damaged part of a file."""
 
     file: str
@@ -77,9 +77,9 @@ EMPTY_LEVELS: Final[Levels] = ((),) * LEVELS
 
 
 @dataclass(frozen=True, slots=True)
-class Edit:
+class TreeEdit:
     """A change of the tree: one record of the manifest. ``None`` and empty fields change nothing. A
-    whole tree is written as an edit of the empty one (``Tree.as_edit``).
+    whole tree is written as an edit of the empty one (``LevelTree.as_edit``).
     """
 
     removed: tuple[int, ...] = ()
@@ -90,24 +90,24 @@ class Edit:
     """Logs with smaller numbers are obsolete."""
     sequence: int | None = None
     next_number: int | None = None
-    lost: tuple[Lost, ...] = ()
+    lost: tuple[LostRange, ...] = ()
     healed: tuple[Range, ...] = ()
     forgot: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Tree:
+class LevelTree:
     """The state of all levels at one moment."""
 
     levels: Levels = EMPTY_LEVELS
     log_number: int = 1
     sequence: int = 1
     next_number: int = 1
-    lost: tuple[Lost, ...] = ()
+    lost: tuple[LostRange, ...] = ()
     forgot: bool = False
     """An opening found a data loss, and its consequences are not durable yet."""
 
-    def apply(self, edit: Edit) -> Tree:
+    def apply(self, edit: TreeEdit) -> LevelTree:
         """The tree after an edit.
 
         Raises:
@@ -133,7 +133,7 @@ class Tree:
             tables.sort(key=_age if level == 0 else _first_key)
             if level and any(b.first_key <= a.last_key for a, b in pairwise(tables)):
                 raise ValueError(f"the key ranges of the SSTables in level {level} overlap")
-        return Tree(
+        return LevelTree(
             levels=tuple(map(tuple, levels)),
             log_number=self.log_number if edit.log_number is None else edit.log_number,
             sequence=self.sequence if edit.sequence is None else edit.sequence,
@@ -142,9 +142,9 @@ class Tree:
             forgot=self.forgot if edit.forgot is None else edit.forgot,
         )
 
-    def as_edit(self) -> Edit:
+    def as_edit(self) -> TreeEdit:
         """The edit that turns an empty tree into this one."""
-        return Edit(
+        return TreeEdit(
             added=tuple((n, table) for n, level in enumerate(self.levels) for table in level),
             log_number=self.log_number,
             sequence=self.sequence,
@@ -158,20 +158,20 @@ class Tree:
         return [table for level in self.levels for table in level]
 
 
-def heal_written(tree: Tree, memtable: OrderedRows) -> Edit:
+def heal_written(tree: LevelTree, memtable: OrderedRows) -> TreeEdit:
     """The edit that lifts the quarantine of all keys in a memtable, when it is flushed. Its rows
     are newer than the lost ones. The ranges around these keys stay in quarantine."""
     healed: list[Range] = []
-    lost: list[Lost] = []
+    lost: list[LostRange] = []
     for whole in sorted(tree.lost, key=lambda lost: lost.start):
         keys = [key for key, _ in memtable.between(whole.start, whole.end)]
         if keys:
             healed.append((whole.start, whole.end))
             lost += around(whole, keys, LOST_MAX - len(tree.lost) - len(lost))
-    return Edit(healed=tuple(healed), lost=tuple(lost))
+    return TreeEdit(healed=tuple(healed), lost=tuple(lost))
 
 
-def around(whole: Lost, known: Sequence[bytes], room: int) -> list[Lost]:
+def around(whole: LostRange, known: Sequence[bytes], room: int) -> list[LostRange]:
     """Split a lost range around known keys, which are in order. At most ``room`` keys are
     separated. The first ones have precedence, because records sort before the node's own rows. The
     last piece then still contains known keys, and is ``mixed``."""
@@ -187,7 +187,7 @@ def around(whole: Lost, known: Sequence[bytes], room: int) -> list[Lost]:
     return pieces
 
 
-def without(lost: Iterable[Lost], ranges: Iterable[Range]) -> list[Lost]:
+def without(lost: Iterable[LostRange], ranges: Iterable[Range]) -> list[LostRange]:
     """Subtract dropped ranges from lost ones, because dropped rows are not missed."""
     pieces = list(lost)
     for start, end in ranges:
@@ -203,7 +203,7 @@ def without(lost: Iterable[Lost], ranges: Iterable[Range]) -> list[Lost]:
     return pieces
 
 
-def within(lost: Iterable[Lost], ranges: Iterable[Range]) -> list[Lost]:
+def within(lost: Iterable[LostRange], ranges: Iterable[Range]) -> list[LostRange]:
     """Intersect lost ranges with others, which may overlap and come in any order."""
     disjoint: list[Range] = []
     for start, end in sorted(ranges):
@@ -219,7 +219,7 @@ def within(lost: Iterable[Lost], ranges: Iterable[Range]) -> list[Lost]:
     ]
 
 
-def heal(tree: Tree, back: Sequence[Lost]) -> Edit:
+def heal(tree: LevelTree, back: Sequence[LostRange]) -> TreeEdit:
     """The edit that lifts the quarantine of these pieces. If another file has lost the same keys
     since, they stay in quarantine for that file: a damaged file leaves the tree at once, so each
     loss has its own file."""
@@ -230,10 +230,10 @@ def heal(tree: Tree, back: Sequence[Lost]) -> Edit:
     healed = {(whole.start, whole.end) for whole, pieces in left.items() if pieces != [whole]}
     # An edit identifies ranges by their keys only, and another file may have lost the same range.
     changed = [left[whole] for whole in left if (whole.start, whole.end) in healed]
-    return Edit(healed=tuple(sorted(healed)), lost=tuple(chain.from_iterable(changed)))
+    return TreeEdit(healed=tuple(sorted(healed)), lost=tuple(chain.from_iterable(changed)))
 
 
-def newer_than(tree: Tree, number: int) -> list[TableMeta]:
+def newer_than(tree: LevelTree, number: int) -> list[TableMeta]:
     """The tables that a read checks before this one."""
     tables = tree.tables()
     return tables[: [table.number for table in tables].index(number)]
@@ -249,7 +249,7 @@ def key_range(tables: Sequence[TableMeta]) -> tuple[bytes, bytes]:
     return min(t.first_key for t in tables), max(t.last_key for t in tables)
 
 
-def _is_of(piece: Lost, whole: Lost) -> bool:
+def _is_of(piece: LostRange, whole: LostRange) -> bool:
     return piece.file == whole.file and piece.start < whole.end and whole.start < piece.end
 
 

@@ -19,7 +19,7 @@ from dynamokv.storage.lsm.memtable import Memtable
 from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.sstable.bloom_filter import MASK_SHIFT, OPEN, masks
 from dynamokv.storage.lsm.sstable.table import MISSING, Found, Table, TableDamaged
-from dynamokv.storage.lsm.tree import Tree
+from dynamokv.storage.lsm.tree import LevelTree
 
 _MASKS: Final = masks()
 
@@ -51,7 +51,7 @@ class View:
     )
 
     def __init__(
-        self, active: Memtable, frozen: tuple[Memtable, ...], tree: Tree, tables: Tables
+        self, active: Memtable, frozen: tuple[Memtable, ...], tree: LevelTree, tables: Tables
     ) -> None:
         self.active = active
         self.rows = active.rows

@@ -16,7 +16,7 @@ from dynamokv.limits import MiB
 from dynamokv.logs import get_logger
 from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs, JobThreads
 from dynamokv.storage.lsm.record_writer import storage_error
-from dynamokv.storage.lsm.store import Store
+from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.view import View
 from dynamokv.storage.lsm.wal.log import WriteAheadLog
 
@@ -66,7 +66,7 @@ class WriteStall:
 
     def __init__(
         self,
-        store: Store,
+        store: TableStore,
         wal: WriteAheadLog,
         background_jobs: BackgroundJobs,
         background: JobThreads | None,

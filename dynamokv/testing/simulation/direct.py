@@ -21,11 +21,11 @@ from typing import Any, Final, cast
 from dynamokv import limits
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.client import Attempt, ClientNode
-from dynamokv.protocol.worker import MEMBER, Lost, WorkerNode
+from dynamokv.protocol.worker import MEMBER, LostRequest, WorkerNode
 from dynamokv.runtime.client import SUCCESSES
 from dynamokv.runtime.shared.direct_worker import is_refusal
 from dynamokv.runtime.shared.stream import REQUESTS
-from dynamokv.testing.simulation.process import LINE, Process, Timer
+from dynamokv.testing.simulation.process import LINE, Process, SimulatedTimer
 from dynamokv.testing.simulation.schedule import MILLISECOND, nanoseconds
 from dynamokv.transport.lines import LINES_PER_MEMBER
 from dynamokv.wire import frame as frames
@@ -35,7 +35,7 @@ WAKE_NS: Final = 2 * MILLISECOND
 """Time until the event loop of a client has a call that a thread hands over."""
 
 
-class Line:
+class SimulatedLine:
     """One connection to a peer.
 
     Attributes:
@@ -50,7 +50,7 @@ class Line:
         self.frames: list[bytes] = []
         self.messages = frames.FrameReader().messages
         self.user: Callable[[], None] | None = None
-        self.timer = Timer(lambda: None)
+        self.timer = SimulatedTimer(lambda: None)
         self.ticket = 0
         self.is_up = self.is_closed = False
 
@@ -65,8 +65,8 @@ class DirectCalls:
     def __init__(self, process: Process) -> None:
         self.process = process
         self.counters: Counter[str] = Counter()
-        self._lines: dict[bytes, Line] = {}
-        self._waiting: dict[int, Line] = {}
+        self._lines: dict[bytes, SimulatedLine] = {}
+        self._waiting: dict[int, SimulatedLine] = {}
         self._numbers = count()
 
     def call(self, ticket: int, request: Any) -> bool:
@@ -97,7 +97,7 @@ class DirectCalls:
             if user is not None:
                 user()
 
-    def _send(self, ticket: int, peer: bytes, messages: list[Any]) -> Line | None:
+    def _send(self, ticket: int, peer: bytes, messages: list[Any]) -> SimulatedLine | None:
         """Borrow a line, and send a frame on it. None if nothing was sent."""
         endpoint, topology = self.process.endpoint, self.process.state.topology
         assert topology is not None, "a process that is ready has one"
@@ -114,7 +114,7 @@ class DirectCalls:
                 return line
         if len(lines) < LINES_PER_MEMBER:
             name = LINE + b"%d" % next(self._numbers)
-            self._lines[name] = Line(name, peer)
+            self._lines[name] = SimulatedLine(name, peer)
             endpoint.connect(name, address)
         return None
 
@@ -122,22 +122,22 @@ class DirectCalls:
         assert self.process.state.topology is not None
         return frames.head(frames.tag_of(self.process.state.topology.cluster_id), sender)
 
-    def _wait(self, line: Line, seconds: float, user: Callable[[], None]) -> None:
+    def _wait(self, line: SimulatedLine, seconds: float, user: Callable[[], None]) -> None:
         """Call ``user`` at each frame, when the line breaks, and after this time."""
-        line.user, line.timer = user, Timer(user)
+        line.user, line.timer = user, SimulatedTimer(user)
         self.process.later(nanoseconds(seconds), line.timer.fire)
         if line.frames or line.is_closed:
             user()
 
-    def _stop_waiting(self, line: Line) -> None:
+    def _stop_waiting(self, line: SimulatedLine) -> None:
         line.user = None
         line.timer.cancel()
 
-    def _give_back(self, line: Line) -> None:
+    def _give_back(self, line: SimulatedLine) -> None:
         self._stop_waiting(line)
         line.ticket = 0
 
-    def _close(self, line: Line) -> None:
+    def _close(self, line: SimulatedLine) -> None:
         self._stop_waiting(line)
         line.is_closed = True
         self._lines.pop(line.name, None)
@@ -163,7 +163,7 @@ class ClientCalls(DirectCalls):
             self._wait(line, attempt.patience, partial(self._on_first, attempt, line))
         return line is not None
 
-    def _on_first(self, attempt: Attempt, line: Line) -> None:
+    def _on_first(self, attempt: Attempt, line: SimulatedLine) -> None:
         """The calling thread returns a success, and hands everything else over."""
         process, ticket = self.process, line.ticket
         self._stop_waiting(line)
@@ -177,7 +177,7 @@ class ClientCalls(DirectCalls):
         else:
             process.later(WAKE_NS, partial(self._resume, attempt, line))
 
-    def _resume(self, attempt: Attempt, line: Line) -> None:
+    def _resume(self, attempt: Attempt, line: SimulatedLine) -> None:
         if self._waiting.pop(line.ticket, None) is None:
             return  # interrupted
         self.counters["direct calls handed over"] += 1
@@ -187,7 +187,7 @@ class ClientCalls(DirectCalls):
         if attempt.owners[0] not in self.process.state.up:
             self.process.executor.perform(self._core.lose(attempt))
 
-    def _on_late(self, attempt: Attempt, line: Line) -> None:
+    def _on_late(self, attempt: Attempt, line: SimulatedLine) -> None:
         """The event loop reads the line, until the answer comes or is lost."""
         is_over = line.is_closed or not line.frames
         while line.frames:
@@ -212,13 +212,13 @@ class WorkerCalls(DirectCalls):
         """Send a request to the member, if one is linked."""
         if type(request) not in REQUESTS or not self._core.may_be_bypassed:
             return False
-        call = Lost(request, self.process.clock.monotonic(), self.process.clock.wall_ms())
+        call = LostRequest(request, self.process.clock.monotonic(), self.process.clock.wall_ms())
         line = self._send(ticket, MEMBER, [request])
         if line is not None:
             self._wait(line, request.budget_ms / 1000, partial(self._on_end, call, line))
         return line is not None
 
-    def _on_end(self, call: Lost, line: Line) -> None:
+    def _on_end(self, call: LostRequest, line: SimulatedLine) -> None:
         """Return the answer, or pass a request that was refused or lost to the core."""
         executor, ticket = self.process.executor, line.ticket
         del self._waiting[ticket]

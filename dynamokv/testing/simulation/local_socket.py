@@ -6,7 +6,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, cast
 
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.runtime.shared.server import Answer
 from dynamokv.testing.simulation.network import Network
 from dynamokv.testing.simulation.process import Process
@@ -49,7 +49,7 @@ class LocalSocket:
             send(m.Identified(message.id, member.state.node_id, member.state.epoch))
         elif type(message) is m.TopologyRequest:
             if not self._closing:
-                topology = cast(Node, member.core).life.gossip.topology_for(route)
+                topology = cast(MemberNode, member.core).life.gossip.topology_for(route)
                 send(m.TopologyReply(message.id, topology))
         elif self._closing:
             send(m.Refused(message.id, m.RefusedReason.NOT_READY, m.CLOSING))

@@ -30,7 +30,7 @@ NOTICE_NS: Final = 1 * MILLISECOND
 LATE_NS: Final = 10 * SECOND
 
 
-class Listener(Protocol):
+class EndpointListener(Protocol):
     """The owner of an endpoint, which gets its frames and link events."""
 
     def on_frame(self, source: bytes, frame: bytes) -> None:
@@ -42,7 +42,7 @@ class Listener(Protocol):
         ...
 
 
-class Link:
+class SimulatedLink:
     """A connection from ``owner`` to an address, which reconnects forever.
 
     Attributes:
@@ -68,12 +68,12 @@ class Link:
 class Endpoint:
     """``ports.Transport`` of one process."""
 
-    def __init__(self, network: Network, address: str, listener: Listener) -> None:
+    def __init__(self, network: Network, address: str, listener: EndpointListener) -> None:
         self.network = network
         self.address = address
         self.listener = listener
-        self.links: dict[bytes, Link] = {}
-        self.routes: dict[bytes, Link] = {}
+        self.links: dict[bytes, SimulatedLink] = {}
+        self.routes: dict[bytes, SimulatedLink] = {}
         self.news: list[tuple[bytes, bool]] = []
         self._remembered: dict[bytes, bytes] = {}
 
@@ -82,7 +82,7 @@ class Endpoint:
         link = self.links.get(peer)
         if link is None or link.address != address:
             self.disconnect(peer)
-            self.links[peer] = link = Link(self, peer, address)
+            self.links[peer] = link = SimulatedLink(self, peer, address)
             self.network.update_link(link)
 
     def disconnect(self, peer: bytes) -> None:
@@ -148,7 +148,7 @@ class Network:
 
     # --- processes --------------------------------------------------------------------------------
 
-    def add(self, address: str, listener: Listener) -> Endpoint:
+    def add(self, address: str, listener: EndpointListener) -> Endpoint:
         """Add a process that listens at this address."""
         assert address not in self._at, f"{address} is in use"
         endpoint = self._at[address] = Endpoint(self, address, listener)
@@ -232,7 +232,9 @@ class Network:
 
     # --- frames -----------------------------------------------------------------------------------
 
-    def carry(self, link: Link, way: int, source: Endpoint, target: Endpoint, frame: bytes) -> bool:
+    def carry(
+        self, link: SimulatedLink, way: int, source: Endpoint, target: Endpoint, frame: bytes
+    ) -> bool:
         """Send a frame over a working connection. ``way``: 0 from its owner, 1 to it."""
         full = link.under_way[way] >= SEND_QUEUE_FRAMES
         if full or (self.refuse.share and self.refuse.strikes()):
@@ -249,7 +251,7 @@ class Network:
         return True
 
     def _carry(
-        self, link: Link, way: int, source: Endpoint, target: Endpoint, frame: bytes
+        self, link: SimulatedLink, way: int, source: Endpoint, target: Endpoint, frame: bytes
     ) -> None:
         now_ns = self.schedule.now_ns
         pair = (source.address, target.address)
@@ -282,13 +284,13 @@ class Network:
             for link in endpoint.links.values():
                 self.update_link(link)
 
-    def update_link(self, link: Link) -> None:
+    def update_link(self, link: SimulatedLink) -> None:
         """If the state of a link has to change, do so after the usual delay."""
         if link.to is not self._reached(link):
             delay_ns = self.connect_ns if link.to is None else self.notice_ns
             self.schedule.after(delay_ns, lambda: self._flip(link))
 
-    def unmake(self, link: Link) -> None:
+    def unmake(self, link: SimulatedLink) -> None:
         """Break a connection, and notify its owner."""
         assert link.to is not None
         link.to.routes.pop(link.route, None)
@@ -296,7 +298,7 @@ class Network:
         link.route = b""
         self._tell(link, up=False)
 
-    def _flip(self, link: Link) -> None:
+    def _flip(self, link: SimulatedLink) -> None:
         reached = self._reached(link)
         if link.to is reached or link.owner.links.get(link.name) is not link:
             return
@@ -312,7 +314,7 @@ class Network:
         reached.routes[link.route] = link
         self._tell(link, up=True)
 
-    def _reached(self, link: Link) -> Endpoint | None:
+    def _reached(self, link: SimulatedLink) -> Endpoint | None:
         """The process that a link reaches at its address, or None."""
         here, there = link.owner.address, link.address
         if self._at.get(here) is not link.owner or here in self.silent or there in self.silent:
@@ -321,7 +323,7 @@ class Network:
             return None
         return self._at.get(there)
 
-    def _tell(self, link: Link, *, up: bool) -> None:
+    def _tell(self, link: SimulatedLink, *, up: bool) -> None:
         owner = link.owner
         owner.news.append((link.name, up))
 

@@ -39,7 +39,7 @@ from dynamokv.runtime.executor import Core, Executor
 from dynamokv.testing.disk_faults import Crash
 from dynamokv.testing.simulation.committer import SimulatedCommitter
 from dynamokv.testing.simulation.machine import Machine
-from dynamokv.testing.simulation.network import Endpoint, Listener
+from dynamokv.testing.simulation.network import Endpoint, EndpointListener
 from dynamokv.testing.simulation.schedule import Action, Schedule
 from dynamokv.types import Durability
 from dynamokv.wire import codec
@@ -70,7 +70,7 @@ class Surroundings(Protocol):
         ...
 
 
-class Lines(Listener, Protocol):
+class Lines(EndpointListener, Protocol):
     """The connections of a process's direct calls (``direct.py``)."""
 
     def call(self, ticket: int, request: Message) -> bool:
@@ -87,7 +87,7 @@ class Process:
 
     Attributes:
         number: identifies the process in this simulation.
-        core: ``Node``, ``ClientNode`` or ``WorkerNode``.
+        core: ``MemberNode``, ``ClientNode`` or ``WorkerNode``.
         committer: None for a client or a worker.
         bounded: the bound on a member's store, if it has one.
         direct: if it is set, single requests try the way of blocking calls first.
@@ -160,7 +160,7 @@ class Process:
         if self.bounded is not None:
             self.bounded.watch_bound(self._on_full)
         self.endpoint = endpoint
-        listener = _Listener(self)
+        listener = _ProcessListener(self)
         self.watched = _WatchedCore(self, core)
         self.executor = Executor(self.watched, endpoint, self.committer, listener, on_bug=raised)
         self.calls = SimulatedCalls(self, listener.answer)
@@ -377,8 +377,8 @@ class _WatchedCore:
         return effects
 
 
-class _Listener:
-    """``executor.Listener`` of a process."""
+class _ProcessListener:
+    """``ExecutorListener`` of a process."""
 
     def __init__(self, process: Process) -> None:
         self.process = process
@@ -478,13 +478,13 @@ class _Loop:
         self.call_soon = partial(process.later, 0)
         self._process = process
 
-    def call_at(self, at: float, action: Callable[[], None]) -> Timer:
-        process, timer = self._process, Timer(action)
+    def call_at(self, at: float, action: Callable[[], None]) -> SimulatedTimer:
+        process, timer = self._process, SimulatedTimer(action)
         process.later(process.clock.due_ns(at) - process.world.schedule.now_ns, timer.fire)
         return timer
 
 
-class Timer:
+class SimulatedTimer:
     """An action that is due later, unless it is cancelled."""
 
     def __init__(self, action: Callable[[], None]) -> None:

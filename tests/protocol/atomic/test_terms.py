@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dynamokv.protocol.atomic.terms import Terms
+from dynamokv.protocol.atomic.terms import NodeTerms
 from dynamokv.types import Actor
 from dynamokv.wire import atomic
 from dynamokv.wire.keys import TERMS
@@ -11,8 +11,8 @@ from tests.protocol.fakes import Store
 ACTOR, OTHER = Actor(b"actor 01"), Actor(b"actor 02")
 
 
-def terms_on(store: Store, now: int = 50) -> Terms:
-    terms = Terms(store)
+def terms_on(store: Store, now: int = 50) -> NodeTerms:
+    terms = NodeTerms(store)
     terms.load(now, sure=True)
     return terms
 

@@ -6,7 +6,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.wire import messages as m
 from dynamokv.wire.channels import GAP, SUBSCRIBED
 from dynamokv.wire.polls import Feed
-from dynamokv.wire.probes import State
+from dynamokv.wire.probes import ProbedState
 from tests.protocol.channels.members import A, B, C, D, Member, message
 from tests.protocol.single_node import NAME
 from tests.ring.records import owned_by, renewed
@@ -46,7 +46,7 @@ class Serving(Member):
     def records(self):
         return [record for _, record in self.got()]
 
-    def lose(self, owner, state=State.ALIVE):
+    def lose(self, owner, state=ProbedState.ALIVE):
         """The link to an owner breaks. ``state`` is what the other members say of it."""
         self.step(e.PeerDown(owner))
         self.take(m.Poll, owner)
@@ -105,7 +105,7 @@ def test_a_newcomer_gets_no_message_from_before_the_owners_have_answered(node):
 
 
 def test_an_owner_that_is_gone_leaves_one_gap_and_another_when_it_returns(node):
-    node.lose(A, State.SUSPECT)
+    node.lose(A, ProbedState.SUSPECT)
     assert node.records() == [GAP]
     node.report(B, message(1), message(2))
     assert node.records() == [GAP, message(1), message(2)]
@@ -131,8 +131,8 @@ def test_a_channel_is_behind_while_only_others_reach_its_first_owner(node):
 
 
 def test_a_channel_is_behind_without_a_majority(node):
-    node.lose(B, State.DOWN)
-    node.lose(C, State.DOWN)
+    node.lose(B, ProbedState.DOWN)
+    node.lose(C, ProbedState.DOWN)
     assert node.later()
 
 

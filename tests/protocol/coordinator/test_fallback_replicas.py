@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.hinted_handoff.hint_store import Hint, Kind
+from dynamokv.protocol.hinted_handoff.hint_store import HintKind, StoredHint
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
@@ -58,11 +58,11 @@ class Away(SingleNode):
         self.id = request_id(effects)
         return effects
 
-    def hinted(self, effects: list[e.Effect]) -> dict[NodeId, Hint]:
+    def hinted(self, effects: list[e.Effect]) -> dict[NodeId, StoredHint]:
         """The hints that are written with the record, by their targets."""
         (write,) = of(e.Write, effects)
         assert write.rows[0][0] == self.row
-        hints = [Hint.read(at, value or b"") for at, value in write.rows[1:]]
+        hints = [StoredHint.read(at, value or b"") for at, value in write.rows[1:]]
         assert all(hint.key == self.row for hint in hints)
         return {hint.target: hint for hint in hints}
 
@@ -75,7 +75,7 @@ def test_an_owner_that_is_away_gets_a_hint_in_the_write_itself() -> None:
     effects = lone.begin()
     ((target, hint),) = lone.hinted(effects).items()
     assert target == lone.others[0]
-    assert hint.kind is Kind.REFERENCE
+    assert hint.kind is HintKind.REFERENCE
     record = lone.store.newest(lone.row)
     assert hint.content == records.digest(record).to_bytes(8)
     assert hint.since_ms == lone.state.clock.wall_ms()

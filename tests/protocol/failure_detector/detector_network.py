@@ -14,10 +14,10 @@ from random import Random
 
 from dynamokv.protocol.failure_detector.detector import FailureDetector, Outgoing
 from dynamokv.protocol.failure_detector.gossip import Incarnation
-from dynamokv.protocol.failure_detector.members import DetectorSettings, Verdict
+from dynamokv.protocol.failure_detector.members import DetectorSettings, MemberVerdict
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
-from dynamokv.wire.probes import LivenessMessage, State
+from dynamokv.wire.probes import LivenessMessage, ProbedState
 from tests.ring.rings import node_id
 
 BOOT = Incarnation(1_700_000_000_000, 0)
@@ -53,7 +53,7 @@ class Wire:
         self.cuts: set[tuple[int, int]] = set()
         self.paused: dict[int, list[Callable[[], None]]] = {}
         self.lag: dict[int, float] = {}
-        self.changes: list[tuple[float, int, int, Verdict]] = []
+        self.changes: list[tuple[float, int, int, MemberVerdict]] = []
         self.sent: Counter[int] = Counter()
         self.bytes: Counter[int] = Counter()
         self.weigh = False
@@ -212,23 +212,25 @@ class Net(Wire):
 
     # --- what is seen -----------------------------------------------------------------------------
 
-    def verdict(self, number: int, other: int) -> Verdict:
+    def verdict(self, number: int, other: int) -> MemberVerdict:
         return self.lives[number].verdict(self.ids[other]).verdict
 
     def why(self, number: int, other: int) -> str:
         return self.lives[number].verdict(self.ids[other]).why
 
-    def believed(self, number: int, other: int) -> State:
-        return State(self.lives[number].member_table.peers[self.ids[other]].update.state)
+    def believed(self, number: int, other: int) -> ProbedState:
+        return ProbedState(self.lives[number].member_table.peers[self.ids[other]].update.state)
 
-    def all_see(self, other: int, verdict: Verdict) -> bool:
+    def all_see(self, other: int, verdict: MemberVerdict) -> bool:
         return all(self.verdict(n, other) is verdict for n in self.lives if n != other)
 
     def all_up(self) -> bool:
-        return all(self.all_see(number, Verdict.UP) for number in self.lives)
+        return all(self.all_see(number, MemberVerdict.UP) for number in self.lives)
 
     def total(self, counter: str) -> int:
         return sum(life.member_table.counters[counter] for life in self.lives.values())
 
-    def seen(self, verdict: Verdict, since: float = 0.0) -> list[tuple[float, int, int, Verdict]]:
+    def seen(
+        self, verdict: MemberVerdict, since: float = 0.0
+    ) -> list[tuple[float, int, int, MemberVerdict]]:
         return [change for change in self.changes if change[3] is verdict and change[0] >= since]

@@ -6,15 +6,15 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.protocol.failure_detector.gossip import Incarnation, Update
-from dynamokv.protocol.failure_detector.members import DetectorSettings, Verdict
+from dynamokv.protocol.failure_detector.members import DetectorSettings, MemberVerdict
 from dynamokv.wire.probes import (
     BOOT_MS_MAX,
     COUNTER_MAX,
     LivenessMessage,
     Probe,
     ProbeAck,
+    ProbedState,
     ProbeFor,
-    State,
 )
 from tests.protocol.failure_detector.detector_network import BOOT, Net
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.unmeasured
 
 DEFAULT = DetectorSettings()
 PERIOD = DEFAULT.period
-UP, SLOW, DOWN = Verdict.UP, Verdict.SLOW, Verdict.DOWN
+UP, SLOW, DOWN = MemberVerdict.UP, MemberVerdict.SLOW, MemberVerdict.DOWN
 
 
 def settled(count: int, **options: object) -> Net:
@@ -98,7 +98,7 @@ def test_a_loop_that_runs_late_says_so_itself() -> None:
     net.run(15 * PERIOD)
     assert net.all_see(4, SLOW)
     assert net.why(0, 4).startswith("its event loop lags by 4")
-    assert net.lives[4].member_table.own.state == State.SLOW
+    assert net.lives[4].member_table.own.state == ProbedState.SLOW
     start = net.now
     net.lag[4] = 0.0
     net.run_until(net.all_up, 8 * PERIOD)
@@ -110,7 +110,7 @@ def test_one_stall_is_no_reason_to_call_oneself_slow() -> None:
     net = settled(3)
     net.pause(1, 10.0)
     net.run(20.0)
-    assert net.lives[1].member_table.own.state == State.ALIVE
+    assert net.lives[1].member_table.own.state == ProbedState.ALIVE
 
 
 @pytest.mark.slow
@@ -147,7 +147,7 @@ def test_a_dead_process_is_avoided_at_once_and_declared_soon(count: int) -> None
     assert net.all_see(1, DOWN)
     members = range(count)
     dead = [number for number in members if number != 1]
-    took = net.run_until(lambda: all(net.believed(n, 1) == State.DOWN for n in dead), 30.0)
+    took = net.run_until(lambda: all(net.believed(n, 1) == ProbedState.DOWN for n in dead), 30.0)
     assert took <= 20 * PERIOD
     assert net.total("declared_down") == count - 1, "only this one, once by each"
     assert net.why(0, 1) == "no link to it"
@@ -187,7 +187,7 @@ def test_a_restart_outranks_every_obituary(boot_ms: int, links: bool) -> None:
     took = net.run_until(net.all_up, 30.0)
     assert took <= (1 if links else 20) * PERIOD
     net.run(5.0)
-    assert all(net.believed(n, 1) == State.ALIVE for n in (0, 2, 3, 4))
+    assert all(net.believed(n, 1) == ProbedState.ALIVE for n in (0, 2, 3, 4))
     assert life.member_table.own.incarnation > BOOT
     assert {net.lives[n].member_table.peers[net.ids[1]].update for n in (0, 2, 3, 4)} == {
         life.member_table.own
@@ -251,7 +251,7 @@ def test_a_way_that_is_cut_is_this_members_own_problem() -> None:
     assert net.verdict(0, 1) is DOWN
     assert net.why(0, 1) == "no link to it; other members report it as alive"
     assert all(net.verdict(n, 1) is UP for n in (2, 3, 4))
-    assert net.believed(0, 1) == State.ALIVE
+    assert net.believed(0, 1) == ProbedState.ALIVE
     assert net.total("suspicions") == 0
     # The other way round, answers are missing.
     assert net.why(1, 0) == "does not answer in time"
@@ -277,7 +277,7 @@ def test_a_link_of_another_member_keeps_a_held_gil_from_being_declared_down() ->
     net.cut(0, 1)
     net.pause(1, 120.0)
     net.run(119.0)
-    assert net.believed(0, 1) == State.SUSPECT
+    assert net.believed(0, 1) == ProbedState.SUSPECT
     assert net.total("declared_down") == 0
 
 
@@ -321,9 +321,9 @@ def test_everything_is_exchanged_now_and_then() -> None:
 # --- accusations ----------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("state", [State.SUSPECT, State.DOWN])
+@pytest.mark.parametrize("state", [ProbedState.SUSPECT, ProbedState.DOWN])
 @pytest.mark.parametrize("links", [True, False])
-def test_a_false_accusation_is_objected_to(state: State, links: bool) -> None:
+def test_a_false_accusation_is_objected_to(state: ProbedState, links: bool) -> None:
     net = settled(10, links=links)
     accused = Update(net.ids[1], BOOT.boot_ms, BOOT.counter, state, 0, net.ids[9])
     net.lives[9].member_table.learn(accused, net.now)
@@ -341,10 +341,10 @@ def test_no_incarnation_keeps_a_member_out() -> None:
     """Row 44 of the failure catalogue: at the highest one no member can object, and what answers is
     still up."""
     net = settled(5)
-    accused = Update(net.ids[1], BOOT_MS_MAX, COUNTER_MAX, State.DOWN, 0, net.ids[4])
+    accused = Update(net.ids[1], BOOT_MS_MAX, COUNTER_MAX, ProbedState.DOWN, 0, net.ids[4])
     net.lives[4].member_table.learn(accused, net.now)
     net.run(20 * PERIOD)
-    assert all(net.believed(n, 1) == State.DOWN for n in (0, 2, 3, 4))
+    assert all(net.believed(n, 1) == ProbedState.DOWN for n in (0, 2, 3, 4))
     assert net.all_up()
 
 

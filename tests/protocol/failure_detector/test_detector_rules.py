@@ -18,9 +18,9 @@ from dynamokv.protocol.failure_detector.gossip import (
 from dynamokv.protocol.failure_detector.members import (
     DetectorSettings,
     MemberTable,
+    MemberVerdict,
     Peer,
     Suspicion,
-    Verdict,
 )
 from dynamokv.protocol.failure_detector.probes import Health, Lateness, Turns
 from dynamokv.types import NodeId
@@ -29,9 +29,9 @@ from dynamokv.wire.probes import (
     COUNTER_MAX,
     Probe,
     ProbeAck,
+    ProbedState,
     ProbeFor,
     ProbeNack,
-    State,
 )
 from tests.ring.rings import node_id
 
@@ -41,11 +41,13 @@ BOOT = Incarnation(1000, 0)
 DEFAULT = DetectorSettings()
 
 
-def word(id: NodeId, counter: int = 0, state: State = State.ALIVE) -> Update:
+def word(id: NodeId, counter: int = 0, state: ProbedState = ProbedState.ALIVE) -> Update:
     return Update(id, BOOT.boot_ms, counter, state, 0, id)
 
 
-def accusation(id: NodeId, by: NodeId, counter: int = 0, state: State = State.SUSPECT) -> Update:
+def accusation(
+    id: NodeId, by: NodeId, counter: int = 0, state: ProbedState = ProbedState.SUSPECT
+) -> Update:
     return Update(id, BOOT.boot_ms, counter, state, 0, by)
 
 
@@ -84,7 +86,7 @@ def test_incarnations_have_an_order_and_an_end() -> None:
 
 
 def test_the_lists_of_a_message_are_its_news() -> None:
-    news = [word(ME), accusation(A, B), Update(C, 2, 3, State.SLOW, 450, C)]
+    news = [word(ME), accusation(A, B), Update(C, 2, 3, ProbedState.SLOW, 450, C)]
     for message in (
         Probe(1, True, *columns(news)),
         ProbeAck(1, *columns(news)),
@@ -126,8 +128,8 @@ def test_strangers_are_answered_but_not_believed() -> None:
     assert (peer, type(answer), answer.id) == (STRANGER, ProbeAck, 5)
     life.on_message(STRANGER, ack(STRANGER, 5), 0.0)
     assert life.on_link(STRANGER, True, 0.0) == life.doubt(STRANGER, 0.0) == []
-    assert life.verdict(STRANGER) == (Verdict.DOWN, "no member", 0.0)
-    assert life.verdict(ME).verdict is Verdict.UP
+    assert life.verdict(STRANGER) == (MemberVerdict.DOWN, "no member", 0.0)
+    assert life.verdict(ME).verdict is MemberVerdict.UP
     assert list(life.member_table.peers) == [A]
 
 
@@ -137,8 +139,8 @@ def test_news_holds_in_any_order() -> None:
         word(A),
         accusation(A, B),
         accusation(A, C, 1),
-        word(A, 2, State.SLOW),
-        accusation(A, C, 2, State.DOWN),
+        word(A, 2, ProbedState.SLOW),
+        accusation(A, C, 2, ProbedState.DOWN),
         word(A, 3),
     ]
     random = Random(3)
@@ -160,7 +162,9 @@ def test_old_news_is_answered_with_what_is_held() -> None:
         member_table.attached(B)
     assert A not in member_table.attached(B)[0]
     member_table.learn(word(A, 4), 0.0)
-    member_table.learn(Update(D, 0, 0, State.ALIVE, 0, D), 0.0)  # below what was never heard of
+    member_table.learn(
+        Update(D, 0, 0, ProbedState.ALIVE, 0, D), 0.0
+    )  # below what was never heard of
     assert member_table.attached(B)[0] == [ME, A]
     assert member_table.attached(B)[0] == [ME], "once"
 
@@ -184,7 +188,7 @@ def test_a_member_objects_to_what_it_did_not_say() -> None:
     assert member_table.own == word(ME, 1)
     member_table.learn(word(ME, 7), 0.0)  # of an earlier life, with a clock ahead
     assert member_table.own == word(ME, 8)
-    member_table.learn(word(ME, 8, State.SLOW), 0.0)
+    member_table.learn(word(ME, 8, ProbedState.SLOW), 0.0)
     assert member_table.own == word(ME, 9)
     assert member_table.counters["objections"] == 1
     assert MemberTable(ME, NEVER, DEFAULT).own.incarnation > NEVER
@@ -194,9 +198,9 @@ def test_a_slow_member_objects_as_slow() -> None:
     member_table = MemberTable(ME, BOOT, DEFAULT)
     for _ in range(3):
         member_table.record_lag(400, True)
-    assert member_table.own == word(ME, 1, State.SLOW)._replace(lag_ms=400)
+    assert member_table.own == word(ME, 1, ProbedState.SLOW)._replace(lag_ms=400)
     member_table.learn(accusation(ME, A, 1), 0.0)
-    assert member_table.own == word(ME, 2, State.SLOW)._replace(lag_ms=400)
+    assert member_table.own == word(ME, 2, ProbedState.SLOW)._replace(lag_ms=400)
 
 
 # --- suspicion ------------------------------------------------------------------------------------
@@ -231,9 +235,9 @@ def test_each_further_accuser_is_told_of_and_counts_here() -> None:
     assert member_table.next_deadline() < first
     assert member_table.attached(B)[5][1] == ME
     member_table.expire(member_table.next_deadline())
-    assert member_table.peers[A].update == accusation(A, ME, 0, State.DOWN)
+    assert member_table.peers[A].update == accusation(A, ME, 0, ProbedState.DOWN)
     member_table.accuse(A, 99.0)
-    assert member_table.peers[A].update.state == State.DOWN
+    assert member_table.peers[A].update.state == ProbedState.DOWN
     assert member_table.counters["suspicions"] == member_table.counters["declared_down"] == 1
 
 
@@ -246,11 +250,11 @@ def test_a_sign_of_life_starts_the_time_to_object_again(sign: str) -> None:
     deadline = member_table.next_deadline()
     setattr(member_table.peers[A], sign, True if sign == "linked" else 1.0)
     member_table.expire(deadline)
-    assert member_table.peers[A].update.state == State.SUSPECT
+    assert member_table.peers[A].update.state == ProbedState.SUSPECT
     assert member_table.next_deadline() == 2 * deadline
     member_table.peers[A].linked = False
     member_table.expire(2 * deadline)
-    assert member_table.peers[A].update.state == State.DOWN
+    assert member_table.peers[A].update.state == ProbedState.DOWN
 
 
 # --- probes ---------------------------------------------------------------------------------------
@@ -333,7 +337,7 @@ def quiet_ring(*ids: NodeId) -> FailureDetector:
         life.on_message(id, ack(id, probe.id), 0.5)
     life.health.change(-9)
     life.changed()
-    assert all(life.verdict(id).verdict is Verdict.UP for id in ids)
+    assert all(life.verdict(id).verdict is MemberVerdict.UP for id in ids)
     return life
 
 
@@ -368,15 +372,15 @@ def test_silence_is_seen_at_the_deadline_and_over_with_the_answer() -> None:
     assert life.next_deadline() == 1.0 + PATIENCE
     assert life.doubt(A, 1.1) == [], "one is under way"
     life.tick(1.0 + PATIENCE)
-    assert life.verdict(A) == (Verdict.SLOW, "does not answer in time", 1.0 + PATIENCE)
+    assert life.verdict(A) == (MemberVerdict.SLOW, "does not answer in time", 1.0 + PATIENCE)
     assert life.changed() == [A]
     assert life.changed() == []
     life.on_message(A, ack(A, probe - 1), 2.0)
-    assert life.verdict(A).verdict is Verdict.SLOW, "an earlier answer proves nothing"
+    assert life.verdict(A).verdict is MemberVerdict.SLOW, "an earlier answer proves nothing"
     life.on_message(A, Probe(9, False, *columns([word(A)])), 2.0)
-    assert life.verdict(A).verdict is Verdict.SLOW, "it asks, but does not answer"
+    assert life.verdict(A).verdict is MemberVerdict.SLOW, "it asks, but does not answer"
     life.on_message(A, ack(A, probe), 2.1)
-    assert life.verdict(A) == (Verdict.UP, "answers", 2.1)
+    assert life.verdict(A) == (MemberVerdict.UP, "answers", 2.1)
 
 
 def test_who_always_answers_late_stays_slow() -> None:
@@ -388,12 +392,12 @@ def test_who_always_answers_late_stays_slow() -> None:
         life.on_message(A, ack(A, probe), now + PATIENCE + 0.05)
         life.on_message(A, ack(A, probe), now + PATIENCE + 0.05)  # twice on the wire
         now += 1.0
-    assert life.verdict(A)[:2] == (Verdict.SLOW, "answers late")
+    assert life.verdict(A)[:2] == (MemberVerdict.SLOW, "answers late")
     for _ in range(3):
-        assert life.verdict(A).verdict is Verdict.SLOW
+        assert life.verdict(A).verdict is MemberVerdict.SLOW
         life.on_message(A, ack(A, doubted(life, A, now)), now)
         now += 1.0
-    assert life.verdict(A).verdict is Verdict.UP
+    assert life.verdict(A).verdict is MemberVerdict.UP
 
 
 def test_a_silent_member_is_probed_indirectly_and_then_suspected() -> None:
@@ -401,12 +405,12 @@ def test_a_silent_member_is_probed_indirectly_and_then_suspected() -> None:
     out = life.on_link(A, False, 1.0)
     helpers = asked_for(out, A)
     assert {peer for peer, _ in helpers} == {B, C}
-    assert life.verdict(A).verdict is Verdict.DOWN
+    assert life.verdict(A).verdict is MemberVerdict.DOWN
     probe = helpers[0][1]
     for helper in (B, B, STRANGER):
         nack = ProbeNack(probe, False, *columns([word(helper)]))
         life.on_message(helper, nack, 1.1)
-    assert life.member_table.peers[A].update.state == State.ALIVE
+    assert life.member_table.peers[A].update.state == ProbedState.ALIVE
     life.tick(1.0 + 2 * PATIENCE)
     assert life.member_table.peers[A].update == accusation(A, ME)
     assert life.health.score == 1, "C did not say a word"
@@ -424,7 +428,7 @@ def test_who_is_not_in_a_hurry_asks_again_beside_its_helpers() -> None:
     assert again.id == first.id
     life.on_message(A, ack(A, first.id), 1.4)
     life.tick(1.0 + 3 * PATIENCE)
-    assert life.member_table.peers[A].update.state == State.ALIVE
+    assert life.member_table.peers[A].update.state == ProbedState.ALIVE
 
 
 def test_who_distrusts_itself_waits_longer() -> None:
@@ -446,7 +450,7 @@ def test_a_helper_that_knows_better_is_believed(answer: str) -> None:
         life.on_message(B, ProbeNack(probe, True, *columns([word(B)])), 1.1)
     assert life.member_table.peers[A].vouched_at == 1.1
     life.tick(1.0 + 2 * PATIENCE)
-    accused = life.member_table.peers[A].update.state == State.SUSPECT
+    accused = life.member_table.peers[A].update.state == ProbedState.SUSPECT
     assert accused == (answer == "nack"), "its process lives, and does not answer"
 
 
@@ -457,29 +461,29 @@ def test_helpers_that_answer_are_asked_before_others() -> None:
     for _ in range(20):
         assert asked_for(life.on_link(A, False, 1.0), A)[0][0] == C
         life.on_link(A, True, 1.0)
-    assert life.verdict(B).verdict is Verdict.SLOW
+    assert life.verdict(B).verdict is MemberVerdict.SLOW
 
 
 def test_an_accusation_is_checked_at_once() -> None:
     life = quiet_ring(A, B)
     out = life.on_message(B, ack(B, 1, accusation(A, B)), 1.0)
-    assert life.verdict(A)[:2] == (Verdict.SLOW, f"did not answer a probe from {B.hex()[:8]}")
+    assert life.verdict(A)[:2] == (MemberVerdict.SLOW, f"did not answer a probe from {B.hex()[:8]}")
     [probe] = probes(out, A)
     assert probe.ids[:2] == [ME, A], "and the accused hears of it"
     life.on_message(A, ack(A, probe.id, word(A, 1)), 1.1)
-    assert life.verdict(A).verdict is Verdict.UP
+    assert life.verdict(A).verdict is MemberVerdict.UP
     assert life.on_message(B, ack(B, 1, accusation(A, B)), 1.2) == [], "old news"
     life.on_link(A, False, 2.0)
-    life.member_table.learn(accusation(A, B, 2, State.DOWN), 2.0)
+    life.member_table.learn(accusation(A, B, 2, ProbedState.DOWN), 2.0)
     assert life.tick(2.0) == [], "there is no way to check"
 
 
 def test_a_member_that_has_answered_since_is_up_despite_a_suspicion() -> None:
     life = quiet_ring(A, B)
-    life.on_message(B, ack(B, 1, accusation(A, B, 0, State.DOWN)), 1.0)
-    assert life.verdict(A).verdict is Verdict.SLOW
+    life.on_message(B, ack(B, 1, accusation(A, B, 0, ProbedState.DOWN)), 1.0)
+    assert life.verdict(A).verdict is MemberVerdict.SLOW
     life.on_message(A, Probe(1, False, *columns([word(A)])), 1.1)
-    assert life.verdict(A).verdict is Verdict.UP
+    assert life.verdict(A).verdict is MemberVerdict.UP
 
 
 def test_a_stalled_member_extends_all_deadlines_by_its_stall() -> None:
@@ -489,7 +493,7 @@ def test_a_stalled_member_extends_all_deadlines_by_its_stall() -> None:
     life.on_message(B, ProbeFor(9, A, *columns([word(B), accusation(C, B)])), 1.0)
     case = life.member_table.suspects[C].deadline
     out = life.tick(21.0)
-    assert life.verdict(A).verdict is Verdict.UP
+    assert life.verdict(A).verdict is MemberVerdict.UP
     assert not [m for _, m in out if type(m) is ProbeNack]
     late = 21.0 - 1.0 - PATIENCE
     assert life.member_table.suspects[C].deadline == pytest.approx(case + late + PATIENCE)
@@ -497,16 +501,16 @@ def test_a_stalled_member_extends_all_deadlines_by_its_stall() -> None:
     life.on_message(A, ack(A, probe), 21.01)
     life.tick(22.0)
     assert life.member_table.peers[A].silent_since is None
-    assert life.verdict(A).verdict is Verdict.UP
+    assert life.verdict(A).verdict is MemberVerdict.UP
 
 
 def test_lag_is_measured_here() -> None:
     life = ring()
     life.tick(0.0)
     for _ in range(3):
-        assert life.member_table.own.state == State.ALIVE
+        assert life.member_table.own.state == ProbedState.ALIVE
         life.tick(life.next_deadline() + 0.4)
-    assert life.member_table.own.state == State.SLOW
+    assert life.member_table.own.state == ProbedState.SLOW
     assert life.member_table.own.lag_ms in (399, 400)
     assert life.health.score == 3, "and a late prober trusts itself less"
     life.tick(life.next_deadline())
@@ -561,12 +565,12 @@ def test_who_leaves_the_ring_is_forgotten_with_all_that_concerns_it() -> None:
     out = life.tick(1.0 + PATIENCE)
     assert A not in [peer for peer, _ in out]
     assert not life.member_table.suspects
-    assert life.verdict(A).verdict is Verdict.DOWN
+    assert life.verdict(A).verdict is MemberVerdict.DOWN
     life.on_message(C, ack(C, probe), 2.0)
     life.members([A, B, C], 2.0)
     assert life.verdict(A).why == "not heard of yet"
     life.on_link(A, True, 2.0)
-    assert life.verdict(A)[:2] == (Verdict.SLOW, "not heard of yet")
+    assert life.verdict(A)[:2] == (MemberVerdict.SLOW, "not heard of yet")
 
 
 def test_of_many_that_are_silent_only_some_are_looked_at_in_a_period() -> None:

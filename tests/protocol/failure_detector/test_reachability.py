@@ -7,7 +7,7 @@ from dynamokv.limits import SLOW_MISSES_SECONDS
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.failure_detector.gossip import Update, columns
-from dynamokv.protocol.failure_detector.members import DetectorSettings, Verdict
+from dynamokv.protocol.failure_detector.members import DetectorSettings, MemberVerdict
 from dynamokv.protocol.failure_detector.reachability import (
     levels_in_reach,
     loop_lag_of,
@@ -17,7 +17,7 @@ from dynamokv.protocol.failure_detector.reachability import (
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.probes import BOOT_MS_MAX, Probe, ProbeAck, ProbeFor, State
+from dynamokv.wire.probes import BOOT_MS_MAX, Probe, ProbeAck, ProbedState, ProbeFor
 from tests.protocol.single_node import Bench, SingleNode, of, sent
 from tests.ring import rings
 from tests.ring.records import ids, joint_with, newcomer, owned_by, ring_record
@@ -26,7 +26,7 @@ DEFAULT = DetectorSettings()
 
 
 def word(
-    of: NodeId, reported: int = State.ALIVE, *, by: NodeId | None = None, lag: int = 0
+    of: NodeId, reported: int = ProbedState.ALIVE, *, by: NodeId | None = None, lag: int = 0
 ) -> Update:
     return Update(of, START_MS, 0, reported, lag, by or of)
 
@@ -98,8 +98,8 @@ def test_only_serving_members_probe_and_all_answer() -> None:
     assert newcomer.probes == []
     assert newcomer.state.up == {newcomer.me, peer}
     assert newcomer.state.slow == set()
-    assert member_status(newcomer.state, peer)[:2] == (Verdict.UP, "linked")
-    assert member_status(newcomer.state, newcomer.peers[1]).verdict is Verdict.DOWN
+    assert member_status(newcomer.state, peer)[:2] == (MemberVerdict.UP, "linked")
+    assert member_status(newcomer.state, newcomer.peers[1]).verdict is MemberVerdict.DOWN
     assert loop_lag_of(newcomer.state, peer) == 0.0
     effects = newcomer.receive(peer, Probe(7, False, *columns([word(peer)])))
     assert reports(effects) == []
@@ -127,7 +127,7 @@ def test_who_has_another_address_is_not_ready_and_heard_without_a_link_is_not_up
     silent = lone.peers[1]
     lone.receive(silent, Probe(7, False, *columns([word(silent, lag=40)])))
     assert silent not in lone.state.up
-    assert member_status(lone.state, silent)[:2] == (Verdict.DOWN, "no link to it yet")
+    assert member_status(lone.state, silent)[:2] == (MemberVerdict.DOWN, "no link to it yet")
     assert loop_lag_of(lone.state, silent) == 0.04
     assert loop_lag_of(lone.state, lone.me) == 0.0
 
@@ -140,7 +140,7 @@ def test_a_probe_that_never_left_is_as_good_as_a_link_that_broke() -> None:
     lone.after(1.0)
     [probe] = [s.message for s in lone.probes if s.peer == silent and type(s.message) is Probe][:1]
     lone.step(e.Undelivered(silent, probe))
-    assert member_status(lone.state, silent)[:2] == (Verdict.DOWN, "no link to it")
+    assert member_status(lone.state, silent)[:2] == (MemberVerdict.DOWN, "no link to it")
     before = len(lone.probes)
     lone.step(e.Undelivered(silent, probe))
     lone.step(e.Undelivered(lone.peers[0], probe))
@@ -193,10 +193,10 @@ def test_a_member_that_was_slow_for_long_is_reported_without_further_reads() -> 
 
     lone.node.reach.on_return.append(made_good)
     for at, (seconds, told) in enumerate(((0.9, []), (1.1, [late]))):
-        for pause, reported in ((seconds, State.SLOW), (0.0, State.ALIVE)):
-            own = word(late, reported)._replace(counter=2 * at + 2 - (reported == State.SLOW))
+        for pause, reported in ((seconds, ProbedState.SLOW), (0.0, ProbedState.ALIVE)):
+            own = word(late, reported)._replace(counter=2 * at + 2 - (reported == ProbedState.SLOW))
             lone.receive(late, Probe(1, False, *columns([own])))
-            assert lone.state.slow == ({late} if reported == State.SLOW else set())
+            assert lone.state.slow == ({late} if reported == ProbedState.SLOW else set())
             lone.wait(pause)
         assert seen == told
     assert lone.state.returned == {}
@@ -208,7 +208,9 @@ def test_who_was_declared_down_and_answers_after_all_has_returned() -> None:
     peer, other = lone.peers
     known = lone.node.reach.detector.member_table.peers[peer]
     known.linked = False
-    lone.receive(other, Probe(9, False, *columns([word(other), word(peer, State.DOWN, by=other)])))
+    lone.receive(
+        other, Probe(9, False, *columns([word(other), word(peer, ProbedState.DOWN, by=other)]))
+    )
     assert peer in lone.state.linked
     assert peer not in lone.state.up
     lone.state.returned.clear()
@@ -228,7 +230,7 @@ def slow(lone: SingleNode, *peers: NodeId) -> None:
             Probe(
                 1,
                 False,
-                *columns([word(peer)._replace(counter=1, state=State.SLOW, lag_ms=900)]),
+                *columns([word(peer)._replace(counter=1, state=ProbedState.SLOW, lag_ms=900)]),
             ),
         )
     assert lone.state.slow == set(peers)

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.protocol.failure_detector.members import DetectorSettings
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from tests.simulation.campaign.detector_checks import doubts, verdicts_of
@@ -21,7 +21,9 @@ STALLS = 10
 def incarnations_agree(members: list[Process]) -> bool:
     """Whether all members know the present life of all."""
     cores = [member.core for member in members]
-    member_table = [core.reach.detector.member_table for core in cores if isinstance(core, Node)]
+    member_table = [
+        core.reach.detector.member_table for core in cores if isinstance(core, MemberNode)
+    ]
     own = {each.me: each.own.incarnation for each in member_table}
     return all(
         peer.update.incarnation == own[id]

@@ -14,9 +14,9 @@ from dynamokv.ports import Range, Row
 from dynamokv.protocol.hinted_handoff.hint_store import (
     STRAY_ITEMS,
     WINDOW_PARTITIONS,
-    Hint,
+    HintKind,
     HintStore,
-    Kind,
+    StoredHint,
 )
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import SECOND, Schedule
@@ -124,9 +124,9 @@ class Shelf:
         self.store.apply(rows)
         return rows is not None
 
-    def hint(self, target: NodeId, key: bytes) -> Hint:
+    def hint(self, target: NodeId, key: bytes) -> StoredHint:
         at = hint_row(target, key)
-        return Hint.read(at, self.store.rows[at])
+        return StoredHint.read(at, self.store.rows[at])
 
     def sums(self) -> dict[NodeId, tuple[int, int]]:
         return {target: (a.keys, a.size) for target, a in self.hints.by_target.items()}
@@ -154,8 +154,8 @@ def test_what_is_owed_is_a_mark_and_what_is_kept_is_the_record() -> None:
     shelf.keep(TWO, A, OLD)
     now_ms = shelf.schedule.now_ns // 1_000_000
     owed, kept = shelf.hint(ONE, A), shelf.hint(TWO, A)
-    assert (owed.kind, owed.content) == (Kind.REFERENCE, records.digest(OLD).to_bytes(8))
-    assert (kept.kind, kept.content, kept.partition) == (Kind.DATA, OLD, 0)
+    assert (owed.kind, owed.content) == (HintKind.REFERENCE, records.digest(OLD).to_bytes(8))
+    assert (kept.kind, kept.content, kept.partition) == (HintKind.DATA, OLD, 0)
     assert owed.since_ms == kept.since_ms >= now_ms
     shelf.check()
 
@@ -190,7 +190,7 @@ def test_a_member_keeps_its_hints_when_it_becomes_an_owner_or_stops_being_one() 
     shelf.keep(TWO, A, BESIDE)
     shelf.owe(TWO, A, NEW)
     hint = shelf.hint(TWO, A)
-    assert (hint.kind, hint.content) == (Kind.DATA, records.join_records(BESIDE, NEW))
+    assert (hint.kind, hint.content) == (HintKind.DATA, records.join_records(BESIDE, NEW))
     shelf.check()
 
 

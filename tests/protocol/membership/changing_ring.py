@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.ring.record import MovePhase, RingRecord
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.memory import MemoryDisk
@@ -30,9 +30,9 @@ def record_of(process: Process) -> RingRecord:
     return topology
 
 
-def core_of(process: Process) -> Node:
+def core_of(process: Process) -> MemberNode:
     """The core of a member."""
-    assert isinstance(process.core, Node)
+    assert isinstance(process.core, MemberNode)
     return process.core
 
 

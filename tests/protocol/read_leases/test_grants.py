@@ -13,7 +13,7 @@ from dynamokv.wire.read_leases import (
     LeaseGranted,
     LeaseRefused,
     LeaseReturned,
-    Refusal,
+    RefusalReason,
 )
 from tests.protocol.read_leases.leasing import RUN, TERM, Leasing, replies
 from tests.protocol.single_node import only, sent
@@ -28,7 +28,7 @@ def test_a_lease_has_the_shorter_of_the_two_terms():
 
 def test_a_member_with_a_short_timeout_grants_none():
     lone = Leasing(request_timeout=0.9)
-    assert only(LeaseRefused, lone.lease_to(lone.peers[0])).reason == Refusal.SHORT_TIMEOUT
+    assert only(LeaseRefused, lone.lease_to(lone.peers[0])).reason == RefusalReason.SHORT_TIMEOUT
 
 
 def test_only_a_member_gets_a_lease_and_only_under_the_stored_topology():

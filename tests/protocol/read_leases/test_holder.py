@@ -16,7 +16,7 @@ from dynamokv.wire.read_leases import (
     LeaseRefused,
     LeaseRequest,
     LeaseReturned,
-    Refusal,
+    RefusalReason,
 )
 from tests.protocol.read_leases.leasing import OLD, RUN, TERM, Leasing, holding
 from tests.protocol.single_node import reply, sent
@@ -171,9 +171,9 @@ def test_no_lease_is_asked_for_while_any_member_runs_an_earlier_release():
 
 def test_a_refusal_is_respected_for_its_time():
     lone = holding()
-    lone.receive(b"a stranger", LeaseRefused(Refusal.SLOW_HOLDER, 1000))
+    lone.receive(b"a stranger", LeaseRefused(RefusalReason.SLOW_HOLDER, 1000))
     assert lone.renew()
-    lone.receive(lone.peers[0], LeaseRefused(Refusal.SLOW_HOLDER, 1000))
+    lone.receive(lone.peers[0], LeaseRefused(RefusalReason.SLOW_HOLDER, 1000))
     assert set(sent(LeaseReturned, lone.after(0))) == set(lone.peers)
     assert "have waited" in lone.holder.why_not
     assert lone.renew() == {}
@@ -227,7 +227,7 @@ def test_with_leases_off_a_member_only_refuses():
     lone.read()
     assert (lone.holder, sent(m.TopologyRequest, lone.after(TERM))) == (None, {})
     assert sent(LeaseRefused, lone.lease_to(lone.peers[0]))[lone.peers[0]].reason == (
-        Refusal.SWITCHED_OFF
+        RefusalReason.SWITCHED_OFF
     )
 
 

@@ -14,7 +14,7 @@ from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import Settings
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
-from dynamokv.protocol.tombstone_gc.collector import Collector
+from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.types import Actor, NodeId
@@ -98,7 +98,7 @@ class Seat:
         self.state.up = {mb.node_id for mb in council.topology.members}
         self._ids = number * 1000
         views = self.trees, self.hints, self.reads
-        self.collector = Collector(self.state, *views, self.new_id)
+        self.collector = TombstoneCollector(self.state, *views, self.new_id)
         self.state.topology_listeners.append(self.collector.on_topology_changed)
 
     def new_id(self) -> int:

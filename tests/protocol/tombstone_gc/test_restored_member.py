@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import pytest
 
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
@@ -51,7 +51,7 @@ class Restored:
     def acknowledged(self, ready: Callable[[], bool]) -> list[bytes]:
         """Write as soon as the member is ready; the names whose write was acknowledged."""
         node = self.started.core
-        assert isinstance(node, Node)
+        assert isinstance(node, MemberNode)
         self.cluster.run_until(lambda: self.started.ready and ready())
         assert not node.state.horizons.heard, "it knows no horizon of another member yet"
         return [name for name in NAMES if self.put(self.started, name)]

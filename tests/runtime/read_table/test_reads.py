@@ -19,7 +19,7 @@ from dynamokv.api.sessions.session import HITS_IN_A_ROW
 from dynamokv.runtime.read_table import files
 from dynamokv.runtime.read_table.table import shown_clock
 from dynamokv.runtime.shared import table_link
-from dynamokv.runtime.shared.stream import Stream
+from dynamokv.runtime.shared.stream import UnixStream
 from dynamokv.runtime.status import read_counters
 from tests.api.shared_workers import sharing
 from tests.support.lines import held, runtime_of
@@ -247,7 +247,7 @@ def test_without_the_table_a_worker_asks_the_member(tmp_path, monkeypatch, lack)
     elif lack == "clock":
         monkeypatch.setattr(table_link, "monotonic", lambda: time.monotonic() - 1000)
     else:  # as a member of an earlier release greets
-        monkeypatch.setattr(Stream, "send_with_files", refuse)
+        monkeypatch.setattr(UnixStream, "send_with_files", refuse)
     with start(tmp_path) as kv:
         until(lambda: greetings or lack == "memfd", "the member has greeted")
         leased(kv).put("key", 1)
@@ -280,7 +280,7 @@ def test_a_run_that_finds_no_stamp_after_a_kill_waits_for_a_term(tmp_path, monke
         waits.append(seconds)
 
     async def run(**options):
-        table = files.MemberTable()
+        table = files.MemberCopyTable()
         await table.open(
             dynamokv.NodeConfig(shared=True, data_dir=tmp_path, read_lease=0), **options
         )

@@ -339,7 +339,7 @@ def test_the_member_closes_a_connection_that_sends_nonsense(host, folder, sent, 
     with socket.socket(socket.AF_UNIX) as connection:
         connection.connect(str(folder / "CALLS.sock"))
         assert connection.recv(1000)
-        end = stream.Stream(connection)
+        end = stream.UnixStream(connection)
         connection.send(sent) if type(sent) is bytes else end.send(sent)
         assert end.wait(20)
         assert connection.recv(1000) == b""
@@ -349,7 +349,7 @@ def test_the_member_closes_a_connection_that_sends_nonsense(host, folder, sent, 
 def test_a_message_is_received_however_it_is_cut():
     message = m.GetDone(0, 1, 1, [], [b"record"], [])
     one, other = socket.socketpair()
-    sender, receiver = stream.Stream(one), stream.Stream(other)
+    sender, receiver = stream.UnixStream(one), stream.UnixStream(other)
     sender.send(message)
     data = other.recv(1000)
     for cut in range(1, len(data)):

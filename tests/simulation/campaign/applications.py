@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError
-from dynamokv.testing.session import Run, SimulatedScheduler
+from dynamokv.testing.session import LockedCluster, SimulatedScheduler
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND, nanoseconds
@@ -46,7 +46,7 @@ class Host:
 
     def __init__(self, world: World, process: Process) -> None:
         self.process = process
-        self.scheduler = SimulatedScheduler(Run(world.cluster), process)
+        self.scheduler = SimulatedScheduler(LockedCluster(world.cluster), process)
         self.scope = Scope(budget_ms=world.plan.budget_ms, clock=process.clock, copies={})
         self.awake_since_ns = world.now_ns
         self.on_tick: list[Callable[[], None]] = []

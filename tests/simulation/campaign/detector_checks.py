@@ -19,10 +19,10 @@ from dynamokv.protocol.failure_detector.detector import FailureDetector
 from dynamokv.protocol.failure_detector.gossip import NEVER, Incarnation, Update
 from dynamokv.protocol.failure_detector.members import Peer
 from dynamokv.protocol.failure_detector.reachability import member_status
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
-from dynamokv.wire.probes import PROBES, State
+from dynamokv.wire.probes import PROBES, ProbedState
 
 _PROBES = frozenset(PROBES)
 
@@ -43,12 +43,12 @@ class DetectorChecks:
 
     def watch(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
         """One step."""
-        if event is None and isinstance(process.core, Node):
+        if event is None and isinstance(process.core, MemberNode):
             self._begins(process, process.core.reach.detector.member_table.own)
         if type(event) is not e.Received or type(event.message) not in _PROBES:
             return
         core = process.core
-        assert isinstance(core, Node), "clients take no part"
+        assert isinstance(core, MemberNode), "clients take no part"
         if not core.reach.speaks:
             return  # a life that is not on the disk is not gossiped
         detector = core.reach.detector
@@ -87,7 +87,7 @@ def _doubt(one: Process, other: Process) -> str:
     if id not in state.up or id in state.slow:
         return why
     news = state.detector.member_table.peers[id].update
-    return "" if news.state == State.ALIVE else f"says it is {State(news.state).name}"
+    return "" if news.state == ProbedState.ALIVE else f"says it is {ProbedState(news.state).name}"
 
 
 def verdicts_of(process: Process) -> int:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from dynamokv.errors import StorageError
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.file_names import SYNCED
 from dynamokv.storage.lsm.wal.synced_mark import decode_mark
@@ -188,5 +188,5 @@ def _row(process: Process, key: bytes) -> bytes:
 
 
 def _votes(process: Process) -> object:
-    assert isinstance(process.core, Node)
+    assert isinstance(process.core, MemberNode)
     return process.core.life.ballots.acceptor.state

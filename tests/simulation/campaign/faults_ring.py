@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.protocol.effects import Send
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire.blocks import BlockFetched
 from tests.simulation.campaign.family import Family
@@ -138,7 +138,7 @@ class KilledProposer(Change):
             return False
         for process in self.world.members():
             core = process.core
-            proposes = isinstance(core, Node) and core.life.ballots.is_busy
+            proposes = isinstance(core, MemberNode) and core.life.ballots.is_busy
             if proposes and self.random.random() < 0.5:
                 self.world.kill(process)
                 return True

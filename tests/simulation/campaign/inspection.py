@@ -13,8 +13,8 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Row, Staged
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.effects import Write
-from dynamokv.protocol.hinted_handoff.hint_store import Hint, Kind
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.hinted_handoff.hint_store import HintKind, StoredHint
+from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
@@ -124,8 +124,8 @@ def kept(process: Process, key: bytes) -> bytes | None:
     """Its hints of this row, for any target."""
     joined = None
     for target, row, value in hints_of(process) or []:
-        hint = Hint.read(row_keys.hint_row(target, row), value)
-        if row == key and hint.kind is Kind.DATA:
+        hint = StoredHint.read(row_keys.hint_row(target, row), value)
+        if row == key and hint.kind is HintKind.DATA:
             joined = records.join_records(joined, hint.content)
     return joined
 
@@ -162,9 +162,9 @@ def dead_rows(process: Process, within_ms: int = 0) -> list[bytes]:
 def remembered(process: Process) -> int:
     """Requests that its core knows."""
     core = process.core
-    assert isinstance(core, (Node, ClientNode))
+    assert isinstance(core, (MemberNode, ClientNode))
     left = len(core.pending.operations) + len(core.pending.by_ticket)
-    if isinstance(core, Node):
+    if isinstance(core, MemberNode):
         left += len(core.gate.parked) + len(core.hint_delivery.under_way) + len(core.scans)
     return left
 
@@ -172,4 +172,4 @@ def remembered(process: Process) -> int:
 def subscribed(process: Process) -> bool:
     """Whether a member has sessions of any feed, or watched rows."""
     core = process.core
-    return isinstance(core, Node) and (core.feeds.active or bool(core.state.watched))
+    return isinstance(core, MemberNode) and (core.feeds.active or bool(core.state.watched))

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from dynamokv.api.calls import Scope
 from dynamokv.api.locks.lease import Candidacy, Lease, terms_of
 from dynamokv.runtime.thread import ThreadFuture
-from dynamokv.testing.session import Run, SimulatedScheduler
+from dynamokv.testing.session import LockedCluster, SimulatedScheduler
 from dynamokv.testing.simulation.process import Process
 from tests.simulation.campaign.checkers.locks import OneHolder, Tenure
 from tests.simulation.campaign.findings import Rule
@@ -40,7 +40,7 @@ class _Scheduler(SimulatedScheduler):
     """A scheduler that knows whether its process is late."""
 
     def __init__(self, world: World, process: Process) -> None:
-        super().__init__(Run(world.cluster), process)
+        super().__init__(LockedCluster(world.cluster), process)
         self.process = process
         self._due: list[float] = []
 

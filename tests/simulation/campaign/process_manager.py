@@ -15,7 +15,7 @@ from random import Random
 from typing import Final
 
 from dynamokv.errors import CorruptionError, StorageError
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_loss import Kill, Loss
@@ -180,7 +180,7 @@ class ProcessManager(Machines):
         stranger = self.process_on(machine)
         if stranger is not None:
             topology, core = stranger.state.topology, stranger.core
-            assert isinstance(core, Node)
+            assert isinstance(core, MemberNode)
             if core.ready and topology and not stranger.state.is_member(stranger.state.node_id):
                 text = f"{machine.name} serves, and knows that it is no member any more"
                 self.history.report(Rule.LIVENESS, b"", text)

@@ -17,10 +17,10 @@ from dynamokv.causality.vector_clock import Dot
 from dynamokv.ports import Row
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.fast_path import FastOperation
-from dynamokv.protocol.coordinator.pending import Operation
+from dynamokv.protocol.coordinator.pending import PendingOperation
 from dynamokv.protocol.effects import Effect, Event
 from dynamokv.protocol.eviction.removal import FreeOp
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -42,7 +42,7 @@ class Put(NamedTuple):
     """A request under way, under the id that it began with, and what it made of each row."""
 
     id: int
-    operation: Operation | FastOperation | None
+    operation: PendingOperation | FastOperation | None
     request: m.PutRequest
     made: dict[bytes, Minted]
 
@@ -116,7 +116,7 @@ class Writes:
     def _is_touch(self, process: Process, rows: Iterable[Row], id: int) -> bool:
         """Whether a coordinator extends the expiry of versions, and makes none."""
         core = process.core
-        assert isinstance(core, Node)
+        assert isinstance(core, MemberNode)
         operation = core.pending.operations.get(id)
         if operation is not None:
             return type(operation.request) is m.Touch
@@ -152,7 +152,7 @@ class Writes:
 
     def _put_of(self, process: Process, event: Event | None, id: int) -> Put:
         core, puts = process.core, self._puts.setdefault(process, [])
-        assert isinstance(core, Node)
+        assert isinstance(core, MemberNode)
         operation = core.pending.operations.get(id)
         answered = event.message if type(event) is e.Received else event
         for put in puts:

@@ -17,7 +17,7 @@ from dynamokv.protocol.atomic.leases import LeaseTimers
 from dynamokv.protocol.atomic.operation import AtomicOp
 from dynamokv.protocol.atomic.reads import AtomicReadsOp
 from dynamokv.protocol.atomic.survey import Surveys
-from dynamokv.protocol.atomic.terms import Terms
+from dynamokv.protocol.atomic.terms import NodeTerms
 from dynamokv.runtime.commit_queue import CommitQueue
 from dynamokv.wire.atomic import Register, term_of
 from tests.protocol.atomic import (
@@ -116,7 +116,7 @@ _MUTANTS: Final = (
     Mutant(
         "a coordinator keeps its term after another had one",
         "a coordinator that wrote a key under its present term knows it",
-        (Edit(Terms.own, "own < promised or ", ""),),
+        (Edit(NodeTerms.own, "own < promised or ", ""),),
     ),
     Mutant(
         "a coordinator takes every key that it lacks for a new one",
@@ -204,7 +204,7 @@ _MUTANTS: Final = (
     Mutant(
         "a coordinator keeps its term after its disk refused a proposal",
         "a coordinator that wrote a key under its present term knows it",
-        (Edit(Terms.end_own, "self._own.clear()", "pass"),),
+        (Edit(NodeTerms.end_own, "self._own.clear()", "pass"),),
         trial=shown_by(
             test_reads.test_a_proposal_that_the_own_disk_refused_ends_the_term, False, "waits"
         ),
@@ -212,13 +212,13 @@ _MUTANTS: Final = (
     Mutant(
         "an owner that lost its last writes keeps its promises",
         "a node that may have lost something refuses all terms so far",
-        (Edit(Terms.load, "if not sure:", "if False:"),),
+        (Edit(NodeTerms.load, "if not sure:", "if False:"),),
         trial=shown_by(test_reads.test_an_owner_that_lost_its_last_second_confirms_nothing),
     ),
     Mutant(
         "an owner that could not read a row keeps its promises",
         "a node that may have lost something refuses all terms so far",
-        (Edit(Terms.doubt, "self._unknown = now", "pass"),),
+        (Edit(NodeTerms.doubt, "self._unknown = now", "pass"),),
         trial=shown_by(test_reads.test_an_owner_that_could_not_read_a_row_confirms_nothing),
     ),
     Mutant(

@@ -14,7 +14,7 @@ import pytest
 from dynamokv.api.feeds.channels import _Channel
 from dynamokv.api.feeds.inbox import Inbox
 from dynamokv.protocol.channels.owner import OwnedChannels
-from dynamokv.protocol.channels.publisher import Publisher
+from dynamokv.protocol.channels.publisher import ChannelPublisher
 from dynamokv.protocol.channels.queues import QueuedSessions
 from dynamokv.protocol.channels.subscribers import SubscribedChannels
 from dynamokv.testing import Ring
@@ -87,7 +87,7 @@ CHANNELS: Final = (
     Mutant(
         "a message without an answer counts as not sent",
         "a message arrives only if its publisher was told that it may",
-        (Edit(Publisher._end, "and call.is_uncertain", "and False"),),
+        (Edit(ChannelPublisher._end, "and call.is_uncertain", "and False"),),
         trial=messages_under_faults,
     ),
     Mutant(
@@ -169,7 +169,7 @@ CHANNELS: Final = (
     Mutant(
         "a message is sent to a member of an earlier release",
         "a member is sent only what it understands",
-        (Edit(Publisher._send, "if not level:", "if False:"),),
+        (Edit(ChannelPublisher._send, "if not level:", "if False:"),),
         trial=shown_by(test_publisher.test_a_member_of_an_earlier_release_is_sent_no_message),
     ),
 )

@@ -9,9 +9,9 @@ from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
-from dynamokv.protocol.tombstone_gc.collector import Collector
+from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.protocol.tombstone_gc.horizon_gossip import HorizonGossip
-from dynamokv.protocol.tombstone_gc.horizons import Horizons
+from dynamokv.protocol.tombstone_gc.horizons import HorizonTable
 from dynamokv.protocol.tombstone_gc.notes import ChangeNotes
 from dynamokv.protocol.tombstone_gc.read_barrier import ReadBarrier
 from dynamokv.protocol.tombstone_gc.resync import Resync
@@ -43,7 +43,7 @@ ROUNDS: Final = (
         "a round confirms that all owners hold what the driver holds",
         (
             Edit(
-                Collector._same,
+                TombstoneCollector._same,
                 "if state.node_id not in state.owners_of(p)",
                 "if roots is not None",
             ),
@@ -72,7 +72,7 @@ ROUNDS: Final = (
         "nobody makes a write below a time that it settled on",
         (
             Edit(
-                Collector._settle,
+                TombstoneCollector._settle,
                 "not state.hybrid.observe(message.time, state.clock.wall_ms())",
                 "message.time < 0",
             ),
@@ -88,7 +88,7 @@ ROUNDS: Final = (
     Mutant(
         "a store that forgot keeps its horizons",
         "a node that may have lost something has no horizon any more",
-        (Edit(Horizons.load, "self.doubt(partition)", "pass"),),
+        (Edit(HorizonTable.load, "self.doubt(partition)", "pass"),),
         trial=nothing_deleted_returns,
     ),
     Mutant(
@@ -116,7 +116,7 @@ ROUNDS: Final = (
         "writes from below the horizon prove nothing, their row may be gone",
         (
             Edit(
-                Horizons.forgets,
+                HorizonTable.forgets,
                 "return claimed >= self.adopted.get(row_keys.partition_of(key), 0)",
                 "return True",
             ),
@@ -180,12 +180,12 @@ ROUNDS: Final = (
                 "fenced = False",
             ),
             Edit(
-                Collector._same,
+                TombstoneCollector._same,
                 "if state.node_id not in state.owners_of(p)",
                 "if message.step == 1",
             ),
             Edit(
-                Collector._confirm,
+                TombstoneCollector._confirm,
                 "horizons.lift(partition, time, peer)",
                 "pass",
             ),
@@ -201,7 +201,7 @@ ROUNDS: Final = (
     Mutant(
         "hints do not hold a round up",
         "nothing goes while somebody keeps a hint of its partition",
-        (Edit(Collector._settle, "if not self.hints.holds(p)", ""),),
+        (Edit(TombstoneCollector._settle, "if not self.hints.holds(p)", ""),),
         trial=nothing_deleted_returns,
     ),
 )
@@ -218,7 +218,7 @@ LOSSES: Final = (
         "no two fences have the same number",
         (
             Edit(
-                Horizons.is_fenced,
+                HorizonTable.is_fenced,
                 "return drawn is None or fence.number <= drawn",
                 "return True",
             ),
@@ -230,7 +230,7 @@ LOSSES: Final = (
         "that a node has no horizon any more is written down",
         (
             Edit(
-                Horizons.before,
+                HorizonTable.before,
                 "return [Write(self._reader.stage(rows), HorizonsGone(self._doubts)), *effects]",
                 "return effects",
             ),
@@ -290,7 +290,7 @@ BUSY_ROUNDS: Final = (
         "the compared root has each write below the round's time that its coordinator stores",
         (
             Edit(
-                Collector._settle,
+                TombstoneCollector._settle,
                 "done = WriteBarrier(peer, message._replace(partitions=free))",
                 "self._notes.begin(free)",
             ),
@@ -300,7 +300,7 @@ BUSY_ROUNDS: Final = (
     Mutant(
         "hints do not hold a busy round up",
         "nothing goes while somebody keeps a hint of its partition",
-        (Edit(Collector._settle, "message._replace(partitions=free)", "message"),),
+        (Edit(TombstoneCollector._settle, "message._replace(partitions=free)", "message"),),
         trial=shown_by(busy.test_a_hint_keeps_the_tombstone),
     ),
     Mutant(
@@ -312,7 +312,11 @@ BUSY_ROUNDS: Final = (
     Mutant(
         "an earlier release is sent a busy round",
         "a ring with a member of an earlier release has plain rounds",
-        (Edit(Collector._begin, "features.supports(member, Feature.BUSY_ROUNDS)", "True"),),
+        (
+            Edit(
+                TombstoneCollector._begin, "features.supports(member, Feature.BUSY_ROUNDS)", "True"
+            ),
+        ),
         trial=shown_by(busy.test_a_member_of_an_earlier_release_is_sent_no_busy_round),
     ),
     Mutant(

@@ -50,7 +50,7 @@ LIVENESS: Final = (
         (
             Edit(
                 MemberTable._refute,
-                "self._announce(update.incarnation.next(), own.state == State.SLOW)",
+                "self._announce(update.incarnation.next(), own.state == ProbedState.SLOW)",
                 "pass",
             ),
         ),

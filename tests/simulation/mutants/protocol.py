@@ -18,7 +18,7 @@ from dynamokv.protocol.coordinator.quorum import Quorum
 from dynamokv.protocol.membership.join_server import JoinServer
 from dynamokv.protocol.membership.joining import Seeker
 from dynamokv.protocol.membership.lifecycle import Lifecycle
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record_codec import is_known
 from dynamokv.types import replicas_needed
@@ -40,7 +40,7 @@ IDENTITY: Final = (
         "once a write is known elsewhere and not here, the next dot has a new actor",
         (
             Edit(
-                Node._on_write_failed,
+                MemberNode._on_write_failed,
                 "self.state.writable = False\n        self.state.take_new_actor()",
                 "self.state.writable = False",
             ),
@@ -103,7 +103,7 @@ QUORUMS: Final = (
         "what a replica refused, it does not hold",
         (
             Edit(
-                Node._on_reply,
+                MemberNode._on_reply,
                 "if type(message) is m.Refused:",
                 "if False:",
             ),

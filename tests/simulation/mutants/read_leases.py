@@ -14,15 +14,15 @@ from dynamokv.protocol.coordinator.fast_path import FastPut
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.membership import request_gate
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.read_leases.answers import HeldAnswers
-from dynamokv.protocol.read_leases.copies import Copies
+from dynamokv.protocol.read_leases.copies import LeasedCopies
 from dynamokv.protocol.read_leases.dispatch import ReadLeases
 from dynamokv.protocol.read_leases.grants import Grants
-from dynamokv.protocol.read_leases.holder import Holder
+from dynamokv.protocol.read_leases.holder import LeaseHolder
 from dynamokv.protocol.read_leases.replies import reply_from
-from dynamokv.protocol.watch.keys import WatchedKeys
+from dynamokv.protocol.watch.keys import KeySessions
 from dynamokv.runtime.read_table.table import TableReader
 from dynamokv.testing.simulation.cluster import Cluster
 from tests.protocol.read_leases import test_holder
@@ -112,7 +112,11 @@ _ANSWERS: Final = (
     Mutant(
         "any member coordinates a touch",
         "only an owner knows the holders, so any other member would need all owners",
-        (Edit(Node._coordinate, "kind is TouchOp and not state.owns(request.name)", "False"),),
+        (
+            Edit(
+                MemberNode._coordinate, "kind is TouchOp and not state.owns(request.name)", "False"
+            ),
+        ),
         trial=when(scenarios.a_member_that_owns_nothing_touches_the_key),
     ),
     Mutant(
@@ -133,7 +137,7 @@ _LEASES: Final = (
     Mutant(
         "the lease of one other owner is enough",
         "a holder needs a lease from every other owner",
-        (Edit(Holder._reset, "owners <= granted", "owners & granted"),),
+        (Edit(LeaseHolder._reset, "owners <= granted", "owners & granted"),),
         trial=when(scenarios.one_owner_grants_nothing),
     ),
     Mutant(
@@ -141,7 +145,7 @@ _LEASES: Final = (
         "a table is closed when the first lease ends",
         (
             Edit(
-                Holder._open,
+                LeaseHolder._open,
                 "if grantor.generation]",
                 "if grantor.generation]\n"
                 "    granted = sorted(granted, key=lambda it: it.until)[-1:]",
@@ -154,7 +158,7 @@ _LEASES: Final = (
         "a holder counts a lease from when it asked",
         (
             Edit(
-                Holder.on_granted,
+                LeaseHolder.on_granted,
                 "grantor.after = message.number",
                 "grantor.after = message.number\n"
                 "    sent = self._state.clock.monotonic(), self._state.clock.wall_ms()",
@@ -171,7 +175,11 @@ _LEASES: Final = (
     Mutant(
         "a holder ignores generations",
         "a holder drops all copies when it gets a lease of another generation",
-        (Edit(Holder.on_granted, "generation != grantor.generation", "not grantor.generation"),),
+        (
+            Edit(
+                LeaseHolder.on_granted, "generation != grantor.generation", "not grantor.generation"
+            ),
+        ),
         trial=when(scenarios.a_holder_returns_after_a_write, has_waited=False),
     ),
     Mutant(
@@ -195,13 +203,13 @@ _LEASES: Final = (
     Mutant(
         "a table ignores the wall clock",
         "the monotonic clock stands still while a machine is suspended",
-        (Edit(Holder._open, "min([wall_ms + ", "max([1 << 62, wall_ms + "),),
+        (Edit(LeaseHolder._open, "min([wall_ms + ", "max([1 << 62, wall_ms + "),),
         trial=when(scenarios.a_holder_is_suspended),
     ),
     Mutant(
         "a table ignores the monotonic clock",
         "the wall clock may be set back",
-        (Edit(Holder._open, "min([now + ", "max([inf, now + "),),
+        (Edit(LeaseHolder._open, "min([now + ", "max([inf, now + "),),
         trial=when(scenarios.the_wall_clock_of_a_holder_is_set_back),
     ),
 )
@@ -210,13 +218,13 @@ _COPIES: Final = (
     Mutant(
         "a write keeps the copy",
         "whatever changes a record drops its copy first",
-        (Edit(Copies._on_stage, "self._drop(key)", "pass"),),
+        (Edit(LeasedCopies._on_stage, "self._drop(key)", "pass"),),
         trial=when(scenarios.nothing_goes_wrong),
     ),
     Mutant(
         "any read makes a copy",
         "a copy is made only if the result of the read is the holder's own record",
-        (Edit(Copies._make, "records.digest(record) != digest", "False"),),
+        (Edit(LeasedCopies._make, "records.digest(record) != digest", "False"),),
         trial=when(scenarios.a_proposal_overtakes_a_read),
     ),
     Mutant(
@@ -228,25 +236,25 @@ _COPIES: Final = (
     Mutant(
         "a read from before a lease makes a copy",
         "a copy is made from a read that began under the present generations",
-        (Edit(Copies.after_read, "began > self.since", "True"),),
+        (Edit(LeasedCopies.after_read, "began > self.since", "True"),),
         trial=when(scenarios.a_write_overtakes_a_read, has_leases=False),
     ),
     Mutant(
         "a holder keeps the copy that it is asked to drop",
         "a holder that lacks a record confirms it by dropping its copy",
-        (Edit(Copies.drop_others, "self._drop(key)", "pass"),),
+        (Edit(LeasedCopies.drop_others, "self._drop(key)", "pass"),),
         trial=when(scenarios.a_holder_misses_a_write),
     ),
     Mutant(
         "a read from before a drop makes a copy",
         "a holder that has dropped a copy makes no older one",
-        (Edit(Copies.drop_others, "self._distrust_reads()", "pass"),),
+        (Edit(LeasedCopies.drop_others, "self._distrust_reads()", "pass"),),
         trial=when(scenarios.a_write_overtakes_a_read, has_leases=True),
     ),
     Mutant(
         "a watch leaves an older copy in the table",
         "a read shows at least what a watch of the same member has shown",
-        (Edit(WatchedKeys._show, "if self.state.copies.partitions:", "if False:"),),
+        (Edit(KeySessions._show, "if self.state.copies.partitions:", "if False:"),),
         trial=when(scenarios.a_watch_is_ahead_of_its_member),
     ),
     Mutant(
@@ -288,13 +296,13 @@ _COPIES: Final = (
     Mutant(
         "a member that finds a loss keeps its copies",
         "a read in which a member with lost writes has counted is not given again",
-        (Edit(Node._on_loss, "state.copies.clear()", "pass"),),
+        (Edit(MemberNode._on_loss, "state.copies.clear()", "pass"),),
         trial=_LOSS,
     ),
     Mutant(
         "a member in doubt holds leases",
         "writes do not wait for a holder that is catching up",
-        (Edit(Holder._why_none, "state.doubt.partitions or ", ""),),
+        (Edit(LeaseHolder._why_none, "state.doubt.partitions or ", ""),),
         trial=_LOSS,
     ),
 )
@@ -315,13 +323,13 @@ _RESTARTS: Final = (
     Mutant(
         "a holder keeps the lease of a grantor's earlier run",
         "a holder that has heard of a new run uses no earlier lease",
-        (Edit(Holder.on_run, "self._forget([peer])", "pass"),),
+        (Edit(LeaseHolder.on_run, "self._forget([peer])", "pass"),),
         trial=when(scenarios.a_grantor_restarts_between_two_renewals),
     ),
     Mutant(
         "a late grant of an earlier run counts",
         "a grant counts only if it was asked for after the holder heard of the grantor's run",
-        (Edit(Holder.on_granted, "message.number <= grantor.after", "False"),),
+        (Edit(LeaseHolder.on_granted, "message.number <= grantor.after", "False"),),
         trial=when(scenarios.a_grantor_restarts_between_two_renewals),
     ),
     Mutant(
@@ -347,7 +355,7 @@ _RESTARTS: Final = (
         "a member that closes first closes its table",
         (
             Edit(
-                Holder.close,
+                LeaseHolder.close,
                 "self._rest()",
                 "[Send(it, LeaseReturned(self._run, self._number)) for it in self._grantors]",
             ),
@@ -357,7 +365,7 @@ _RESTARTS: Final = (
     Mutant(
         "leases are held beside an earlier release",
         "such a member may coordinate a write of keys that it does not own",
-        (Edit(Holder.tick, "if self._outdated:", "if False:"),),
+        (Edit(LeaseHolder.tick, "if self._outdated:", "if False:"),),
         trial=when(scenarios.an_earlier_release_touches_a_key_that_it_does_not_own),
     ),
     Mutant(
@@ -372,7 +380,7 @@ _MOVES: Final = (
     Mutant(
         "a moving partition has copies",
         "a holder that knows of a move has no copy that a new owner could miss",
-        (Edit(Holder.on_topology_changed, " and not state.is_moving(partition)", ""),),
+        (Edit(LeaseHolder.on_topology_changed, " and not state.is_moving(partition)", ""),),
         trial=when(scenarios.a_holder_freezes_just_before_its_move_ends),
     ),
     Mutant(

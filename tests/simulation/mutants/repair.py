@@ -9,7 +9,7 @@ from dynamokv.protocol.anti_entropy.damage import DamagedPartitions
 from dynamokv.protocol.anti_entropy.exchange import ExchangeSession
 from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler, SlowRounds
 from dynamokv.protocol.anti_entropy.trees import MerkleTrees, PartitionTree
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.runtime.commit_queue import CommitQueue
 from tests.protocol.anti_entropy import test_quarantine_repair, test_scheduler_damage
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
@@ -70,7 +70,7 @@ TREES: Final = (
         "what is kept says what is in the store when the life ends",
         (
             Edit(
-                Node._event_handlers,
+                MemberNode._event_handlers,
                 "*shutdown.begin(state)",
                 "*life.identity.write_clean_shutdown(_)",
             ),

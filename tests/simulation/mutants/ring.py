@@ -21,10 +21,10 @@ from dynamokv.protocol.membership.departures import Departures
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.paxos import Acceptor, Proposer
 from dynamokv.protocol.membership.recovery import Recovery
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
-from dynamokv.protocol.tombstone_gc.collector import Collector
+from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.ring.record import RingRecord
 from dynamokv.runtime.executor import Executor
 from tests.protocol.anti_entropy import test_scheduler_damage
@@ -170,7 +170,7 @@ REQUESTS: Final = (
         "next owners take writes, but coordinate none before the move has settled",
         (
             Edit(
-                Node._coordinate,
+                MemberNode._coordinate,
                 "state.node_id in state.locate(request.names[0])[1]",
                 "any(state.node_id in group for owners in [state.locate(request.names[0])[1]] "
                 "for group in (owners, getattr(owners, 'next_owners', ())))",
@@ -187,9 +187,13 @@ REQUESTS: Final = (
         "a removed member serves",
         "a member that has learned of its removal serves nobody",
         (
-            Edit(Node._coordinate, "if self.life.replaced or state.closing:", "if state.closing:"),
             Edit(
-                Node._after_event,
+                MemberNode._coordinate,
+                "if self.life.replaced or state.closing:",
+                "if state.closing:",
+            ),
+            Edit(
+                MemberNode._after_event,
                 "or life.replaced",
                 "or False",
             ),
@@ -321,10 +325,10 @@ MOVES: Final = (
         "tombstones are collected in a move",
         "no collection in a move",
         (
-            Edit(Collector._collectable, "if state.is_moving(partition):", "if False:"),
-            Edit(Collector.serve_round, "and not state.is_moving(p)", ""),
+            Edit(TombstoneCollector._collectable, "if state.is_moving(partition):", "if False:"),
+            Edit(TombstoneCollector.serve_round, "and not state.is_moving(p)", ""),
             Edit(
-                Collector._same,
+                TombstoneCollector._same,
                 "not state.is_moving(p) and",
                 "",
             ),

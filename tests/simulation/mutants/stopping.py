@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.overload.queue_delay import QueueDelay, _Sender
 from tests.protocol import test_requests_while_stopping
 from tests.protocol.membership import test_shutdown
@@ -19,7 +19,7 @@ STOPPING: Final = (
     Mutant(
         "copies are taken in after the stop",
         "from its stop on a member takes nothing in",
-        (Edit(Node._on_received, "if self.state.closing:", "if False:"),),
+        (Edit(MemberNode._on_received, "if self.state.closing:", "if False:"),),
         trial=shown_by(test_shutdown.test_a_stopping_replica_refuses_records),
     ),
     Mutant(
@@ -27,7 +27,7 @@ STOPPING: Final = (
         "from its stop on a member coordinates nothing",
         (
             Edit(
-                Node._coordinate,
+                MemberNode._coordinate,
                 "if self.life.replaced or state.closing:",
                 "if self.life.replaced:",
             ),
@@ -40,8 +40,8 @@ STOPPING: Final = (
         "work in the background goes on after the stop",
         "last words say what is in the store, so nothing changes it after them",
         (
-            Edit(Node._on_tick, "if self.state.closing:", "if False:"),
-            Edit(Node.next_deadline, "if self.state.closing:", "if False:"),
+            Edit(MemberNode._on_tick, "if self.state.closing:", "if False:"),
+            Edit(MemberNode.next_deadline, "if self.state.closing:", "if False:"),
         ),
         trial=shown_by(test_requests_while_stopping.test_no_tombstone_is_collected_after_the_stop),
     ),

@@ -15,7 +15,7 @@ from dynamokv.storage.lsm.manifest.manifest import Manifest
 from dynamokv.storage.lsm.opening import Opening
 from dynamokv.storage.lsm.record_writer import RecordWriter
 from dynamokv.storage.lsm.sstable.builder import TableBuilder
-from dynamokv.storage.lsm.store import Folder, Store
+from dynamokv.storage.lsm.store import Folder, TableStore
 from dynamokv.storage.lsm.wal.log import WriteAheadLog
 from dynamokv.storage.lsm.write_stall import WriteStall
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
@@ -146,10 +146,10 @@ TABLES: Final = (
         "a log is deleted only after the manifest's edit is durable",
         (
             Edit(
-                Store.install_flush,
+                TableStore.install_flush,
                 "self._refresh_cached(memtable)",
                 "self._refresh_cached(memtable)\n"
-                "    self.folder.remove([self.folder.path(Kind.WAL, p.number) "
+                "    self.folder.remove([self.folder.path(FileType.WAL, p.number) "
                 "for p in memtable.logs])",
             ),
         ),
@@ -157,7 +157,7 @@ TABLES: Final = (
     Mutant(
         "the row cache keeps what a flush replaced",
         "the row cache never holds a value older than the newest",
-        (Edit(Store._refresh_cached, "self.rows.refresh(memtable.rows)", "pass"),),
+        (Edit(TableStore._refresh_cached, "self.rows.refresh(memtable.rows)", "pass"),),
     ),
     Mutant(
         "the older row wins a merge",

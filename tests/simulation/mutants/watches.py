@@ -10,10 +10,10 @@ from dynamokv.api.atomic.watcher import AtomicWatcher
 from dynamokv.api.feeds import watcher
 from dynamokv.protocol.feeds.owner_polls import OwnerPolls
 from dynamokv.protocol.feeds.poller import Poller
-from dynamokv.protocol.feeds.relay import Relay
-from dynamokv.protocol.feeds.sessions import Sessions
+from dynamokv.protocol.feeds.relay import PollRelay
+from dynamokv.protocol.feeds.sessions import FeedSessions
 from dynamokv.protocol.watch import agreement
-from dynamokv.protocol.watch.keys import WatchedKeys
+from dynamokv.protocol.watch.keys import KeySessions
 from dynamokv.protocol.watch.replicas import WatchedReplicas
 from tests.api import test_watch
 from tests.protocol.feeds import test_poller, test_relay
@@ -56,7 +56,7 @@ WATCHES: Final = (
     Mutant(
         "a new watch gets the state that its member has",
         "the first entry includes all that was acknowledged before the watch began",
-        (Edit(WatchedKeys._welcome, "since <= confirmed", "watch.record is not None"),),
+        (Edit(KeySessions._welcome, "since <= confirmed", "watch.record is not None"),),
         trial=_CROWD,
     ),
     Mutant(
@@ -68,7 +68,7 @@ WATCHES: Final = (
     Mutant(
         "news waits for the end of the hold time",
         "in a healthy ring a change is shown at once",
-        (Edit(Sessions.mark, "self._woken[session] = None", "pass"),),
+        (Edit(FeedSessions.mark, "self._woken[session] = None", "pass"),),
         trial=_CUTS,
     ),
     Mutant(
@@ -118,7 +118,7 @@ WATCHES: Final = (
         "when partitions move, keys are watched at their new owners",
         (
             Edit(
-                WatchedKeys._follow_topology,
+                KeySessions._follow_topology,
                 "self._place(watch)",
                 "self._by_groups.setdefault(watch.groups, {})[watch] = None",
             ),
@@ -128,7 +128,7 @@ WATCHES: Final = (
     Mutant(
         "sessions are never forgotten",
         "a session that is not polled again ends without a message",
-        (Edit(Sessions.flush, "self._forget(session)", "session.since = now"),),
+        (Edit(FeedSessions.flush, "self._forget(session)", "session.since = now"),),
         trial=_AFTERMATH,
     ),
     Mutant(
@@ -142,7 +142,7 @@ WATCHES: Final = (
     Mutant(
         "a watch repairs nothing",
         "a write that only one reachable owner has is sent to the others",
-        (Edit(WatchedKeys._repair, "effects += repair", "repair"),),
+        (Edit(KeySessions._repair, "effects += repair", "repair"),),
         trial=_scripted(
             test_keys.test_an_owner_that_is_ahead_does_not_confirm_the_key_and_repairs_the_other
         ),
@@ -150,13 +150,13 @@ WATCHES: Final = (
     Mutant(
         "an owner confirms keys that it has not reported",
         "an owner confirms nothing past the moment at which it was asked for a key",
-        (Edit(WatchedKeys.on_news, "next(iter(asked.values()), inf)", "inf"),),
+        (Edit(KeySessions.on_news, "next(iter(asked.values()), inf)", "inf"),),
         trial=_scripted(test_keys.test_an_owner_that_has_not_reported_the_key_does_not_confirm_it),
     ),
     Mutant(
         "an old report replaces a later state",
         "a deleted value does not return after its tombstone was collected",
-        (Edit(WatchedKeys._show, "confirmed < watch.confirmed", "False"),),
+        (Edit(KeySessions._show, "confirmed < watch.confirmed", "False"),),
         trial=_scripted(
             test_keys.test_a_value_does_not_return_from_the_last_report_of_a_silent_owner
         ),
@@ -164,7 +164,7 @@ WATCHES: Final = (
     Mutant(
         "a watch waits until two owners report the same",
         "a busy key is shown while one of its owners is away",
-        (Edit(WatchedKeys._use_sample, "self._show(watch, *sample)", "pass"),),
+        (Edit(KeySessions._use_sample, "self._show(watch, *sample)", "pass"),),
         trial=_scripted(
             test_keys.test_a_busy_key_is_shown_and_confirmed_though_two_owners_never_report_the_same,
             "down",
@@ -173,7 +173,7 @@ WATCHES: Final = (
     Mutant(
         "a sample replaces a later state",
         "a watch never goes back",
-        (Edit(WatchedKeys._use_sample, "watch.record is watch.sampled_after", "True"),),
+        (Edit(KeySessions._use_sample, "watch.record is watch.sampled_after", "True"),),
         trial=_scripted(test_keys.test_a_sample_is_not_shown_after_a_state_that_it_lacks),
     ),
     Mutant(
@@ -191,7 +191,7 @@ WATCHES: Final = (
     Mutant(
         "a client stays with a member that is cut off",
         "a client whose member confirms nothing tries another one",
-        (Edit(Relay._should_move, "return True", "return False"),),
+        (Edit(PollRelay._should_move, "return True", "return False"),),
         trial=shown_by(test_relay.test_a_client_leaves_a_member_that_confirms_nothing),
     ),
 )

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.protocol.client import Attempt, ClientNode
-from dynamokv.protocol.lost_write import Lookup
+from dynamokv.protocol.lost_write import LostPutLookup
 from dynamokv.protocol.worker import WorkerNode
 from tests.protocol import test_client, test_lost_write
 from tests.simulation.mutants.applications import short_runs
@@ -29,36 +29,36 @@ WORKERS: Final = (
     Mutant(
         "a worker repeats a put that was overwritten",
         "a put is repeated only if its key knows no later write",
-        (Edit(Lookup._on_read, "self._may_be_applied(at, record)", "False"),),
+        (Edit(LostPutLookup._on_read, "self._may_be_applied(at, record)", "False"),),
     ),
     Mutant(
         "a worker repeats a put that waits for a disk",
         "a barrier comes before the read that finds nothing",
-        (Edit(Lookup._on_read, "self._has_barrier and not", "not"),),
+        (Edit(LostPutLookup._on_read, "self._has_barrier and not", "not"),),
         trial=short_runs(**_TAKEOVERS, disk_us=20_000),
     ),
     Mutant(
         "a worker takes any version for its own",
         "a lost put is acknowledged only if it was applied",
-        (Edit(Lookup._context_if_applied, "self._is_alike(at, it)", "True"),),
+        (Edit(LostPutLookup._context_if_applied, "self._is_alike(at, it)", "True"),),
         trial=short_runs(**_TAKEOVERS),
     ),
     Mutant(
         "a majority shows that a put was not applied",
         "a put that one replica has is not repeated",
-        (Edit(Lookup._on_read, "self._level != Consistency.ALL", "False"),),
+        (Edit(LostPutLookup._on_read, "self._level != Consistency.ALL", "False"),),
         trial=shown_by(test_lost_write.test_without_an_owner_a_put_is_found_and_never_repeated),
     ),
     Mutant(
         "a put is acknowledged before its repair is durable",
         "a lost put that is acknowledged is on a majority",
-        (Edit(Lookup.on_answer, " and self._repaired.issubset(answer.replicas)", ""),),
+        (Edit(LostPutLookup.on_answer, " and self._repaired.issubset(answer.replicas)", ""),),
         trial=shown_by(test_lost_write.test_a_barrier_of_other_replicas_does_not_show_the_repair),
     ),
     Mutant(
         "a worker repeats a put whose delete may be forgotten",
         "an empty key proves nothing after the grace period",
-        (Edit(Lookup._on_read, ">= state.settings.tombstone_grace", "< 0"),),
+        (Edit(LostPutLookup._on_read, ">= state.settings.tombstone_grace", "< 0"),),
         trial=shown_by(test_lost_write.test_absence_proves_nothing_once_a_delete_may_be_forgotten),
     ),
     Mutant(

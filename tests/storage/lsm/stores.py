@@ -15,7 +15,7 @@ from dynamokv.storage.lsm.file_names import SYNCED
 from dynamokv.storage.lsm.framing import (
     HEADER_BYTES,
     FileKind,
-    Record,
+    FramedRecord,
     RecordType,
     encode_header,
     encode_record,
@@ -120,11 +120,11 @@ def salt_of(data: bytes) -> bytes:
     return data[12:20]
 
 
-def records(data: bytes) -> list[Record]:
+def records(data: bytes) -> list[FramedRecord]:
     """All records of a good log or manifest."""
     found = list(scan(data, salt_of(data), 0))
-    assert all(isinstance(item, Record) for item in found)
-    return [item for item in found if isinstance(item, Record)]
+    assert all(isinstance(item, FramedRecord) for item in found)
+    return [item for item in found if isinstance(item, FramedRecord)]
 
 
 def record(

@@ -11,7 +11,7 @@ from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.file_names import CURRENT, RESERVE, SYNCED
 from dynamokv.storage.lsm.manifest.codec import decode_edit
 from dynamokv.storage.lsm.manifest.recovery import recover_manifest
-from dynamokv.storage.lsm.tree import Edit, Tree
+from dynamokv.storage.lsm.tree import LevelTree, TreeEdit
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import Call, Operation
 from tests.storage.conformance import apply_to_dict
@@ -35,7 +35,7 @@ class Story:
         self.disk.on_call = self._keep_removed
         self.rows: Rows = {}
         self.ever: dict[bytes, set[bytes | None]] = {}
-        self.moments: list[tuple[SimulatedDisk, Rows, Edit]] = []
+        self.moments: list[tuple[SimulatedDisk, Rows, TreeEdit]] = []
         self.removed: dict[str, bytes] = {}
         rng = random.Random(7)
         engine = open_store(self.disk, TINY)
@@ -73,7 +73,7 @@ def manifest_of(disk: SimulatedDisk) -> str:
     return name
 
 
-def tree_on(disk: SimulatedDisk) -> Tree:
+def tree_on(disk: SimulatedDisk) -> LevelTree:
     found = recover_manifest(disk, STORE, disk.list_dir(STORE))
     assert not found.faults
     return found.tree
@@ -124,7 +124,7 @@ def manifest_of_current(disk: SimulatedDisk) -> str:
     return listing(disk)[CURRENT].decode().strip()
 
 
-def replaced_by(edit: Edit) -> set[int]:
+def replaced_by(edit: TreeEdit) -> set[int]:
     return set(edit.removed) - {meta.number for _, meta in edit.added}
 
 

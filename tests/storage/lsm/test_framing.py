@@ -17,8 +17,8 @@ from dynamokv.storage.lsm.framing import (
     SEARCH_BUDGET,
     Damage,
     FileKind,
+    FramedRecord,
     Header,
-    Record,
     RecordType,
     decode_header,
     encode_header,
@@ -40,7 +40,7 @@ def file_of(payloads: list[bytes], first: int = 1) -> bytes:
     return data
 
 
-def found_in(data: bytes, lowest: int = 1, salt: bytes = SALT) -> list[Record | Damage]:
+def found_in(data: bytes, lowest: int = 1, salt: bytes = SALT) -> list[FramedRecord | Damage]:
     """What a scan finds. It accounts for every byte."""
     found = list(scan(data, salt, lowest))
     ends = [HEADER_BYTES, *(item.end for item in found)]
@@ -50,7 +50,7 @@ def found_in(data: bytes, lowest: int = 1, salt: bytes = SALT) -> list[Record | 
 
 
 def payloads_in(data: bytes, lowest: int = 1) -> list[bytes]:
-    return [item.payload for item in found_in(data, lowest) if isinstance(item, Record)]
+    return [item.payload for item in found_in(data, lowest) if isinstance(item, FramedRecord)]
 
 
 # Headers.
@@ -104,7 +104,7 @@ def test_a_newer_version_is_refused() -> None:
 def test_records_are_read_as_they_were_written() -> None:
     found = found_in(file_of(PAYLOADS))
     assert [
-        (item.type, item.sequence, item.payload) for item in found if isinstance(item, Record)
+        (item.type, item.sequence, item.payload) for item in found if isinstance(item, FramedRecord)
     ] == [(RecordType.BATCH, n, payload) for n, payload in enumerate(PAYLOADS, 1)]
 
 
@@ -132,7 +132,7 @@ def test_a_flipped_bit_costs_the_record_that_it_is_in() -> None:
             found = found_in(flipped(data, bit))
             assert found[number] == Damage(item.offset, item.end)
             others = PAYLOADS[:number] + PAYLOADS[number + 1 :]
-            assert [x.payload for x in found if isinstance(x, Record)] == others
+            assert [x.payload for x in found if isinstance(x, FramedRecord)] == others
 
 
 @pytest.mark.parametrize("first", [1, 1 << 32, (1 << 32) - 1, (1 << 40) + 3])
@@ -214,4 +214,4 @@ def test_damage_in_many_places_shares_one_budget() -> None:
         data[rng.randrange(HEADER_BYTES, len(data))] ^= 0xFF
     found = found_in(bytes(data))
     assert not [item for item in found if isinstance(item, Damage) and item.gave_up]
-    assert len([item for item in found if isinstance(item, Record)]) > 150
+    assert len([item for item in found if isinstance(item, FramedRecord)]) > 150

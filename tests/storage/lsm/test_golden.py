@@ -16,7 +16,7 @@ from dynamokv.storage.lsm.framing import FileKind
 from dynamokv.storage.lsm.inspect import inspect
 from dynamokv.storage.lsm.manifest.manifest import Manifest, current_text
 from dynamokv.storage.lsm.manifest.recovery import recover_manifest
-from dynamokv.storage.lsm.tree import Edit, Lost, TableMeta, Tree
+from dynamokv.storage.lsm.tree import LevelTree, LostRange, TableMeta, TreeEdit
 from dynamokv.testing.disk import SimulatedDisk
 from tests.storage.lsm.stores import (
     WAL,
@@ -42,15 +42,15 @@ BATCHES: list[list[Row]] = [
 
 FRUIT = TableMeta(3, 300, bytes(range(16)), 2, 1, b"apple", b"pear", 1, 2)
 NUTS = TableMeta(5, 200, bytes(range(16, 32)), 1, 0, b"cashew", b"walnut", 3, 3, ((b"d", b"e"),))
-TREE = Tree().apply(Edit(added=((1, FRUIT),), log_number=2, sequence=3, next_number=5))
+TREE = LevelTree().apply(TreeEdit(added=((1, FRUIT),), log_number=2, sequence=3, next_number=5))
 EDITS = [
-    Edit(added=((0, NUTS),), log_number=4, sequence=4, next_number=6),
-    Edit(
+    TreeEdit(added=((0, NUTS),), log_number=4, sequence=4, next_number=6),
+    TreeEdit(
         removed=(3,),
         next_number=7,
-        lost=(Lost("table-00000003", b"apple", b"pear\0", "it is missing"),),
+        lost=(LostRange("table-00000003", b"apple", b"pear\0", "it is missing"),),
     ),
-    Edit(healed=((b"apple", b"pear\0"),)),
+    TreeEdit(healed=((b"apple", b"pear\0"),)),
 ]
 
 

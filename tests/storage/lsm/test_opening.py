@@ -22,7 +22,7 @@ from dynamokv.storage.lsm.file_names import CURRENT, DAMAGED, RESERVE
 from dynamokv.storage.lsm.framing import HEADER_BYTES, FileKind
 from dynamokv.storage.lsm.memtable import Memtable
 from dynamokv.storage.lsm.sstable.format import FOOTER_BYTES
-from dynamokv.storage.lsm.tree import LOST_MAX, Lost, Tree, heal_written
+from dynamokv.storage.lsm.tree import LOST_MAX, LevelTree, LostRange, heal_written
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import WRITES, Call, Fault, Operation
 from dynamokv.testing.disk_loss import USUAL_LOSSES, Kill, Loss
@@ -353,10 +353,10 @@ def test_a_written_key_leaves_the_lost_range_whatever_else_is_written() -> None:
 
     After data loss, a member writes rows of its own for each partition, which are as many.
     """
-    lost = Lost("table-00000003", b"\x00", b"\xff\xff", "the file is missing")
+    lost = LostRange("table-00000003", b"\x00", b"\xff\xff", "the file is missing")
     key = b"\x00\x01\x01\x00key"
     rows: dict[bytes, bytes | None] = {b"\xff\xfc%d" % n: b"row" for n in range(LOST_MAX + 9)}
-    edit = heal_written(Tree(lost=(lost,)), Memtable({**rows, key: b"again"}))
+    edit = heal_written(LevelTree(lost=(lost,)), Memtable({**rows, key: b"again"}))
     assert edit.healed == ((lost.start, lost.end),)
     assert len(edit.lost) <= LOST_MAX + 1
     assert not [piece for piece in edit.lost if piece.start <= key < piece.end]

@@ -11,7 +11,7 @@ import pytest
 
 from dynamokv.errors import CorruptionError
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.storage.lsm.file_names import DAMAGED, Kind, parse_name
+from dynamokv.storage.lsm.file_names import DAMAGED, FileType, parse_name
 from dynamokv.storage.lsm.framing import HEADER_BYTES
 from dynamokv.storage.lsm.options import Compression, LSMOptions
 from dynamokv.testing.disk import SimulatedDisk
@@ -54,7 +54,7 @@ class Store:
     def table(self) -> Path:
         """The first table."""
         names = [path for path in self.disk.contents() if path.parent == STORE]
-        tables = [p for p in names if (found := parse_name(p.name)) and found[0] is Kind.TABLE]
+        tables = [p for p in names if (found := parse_name(p.name)) and found[0] is FileType.TABLE]
         return min(tables)
 
     def damage_a_block(self) -> Path:

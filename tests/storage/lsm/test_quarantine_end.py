@@ -15,7 +15,7 @@ import pytest
 from dynamokv.errors import CorruptionError
 from dynamokv.ports import Range
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.storage.lsm.file_names import Kind, file_name
+from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.framing import HEADER_BYTES
 from tests.storage.lsm.test_quarantine import END, KEYS, OPTIONS, Store
 from tests.storage.lsm.workload import STORE
@@ -83,7 +83,7 @@ def test_a_row_written_again_and_lost_again_stays_in_quarantine() -> None:
         engine.write_stall._rotate()
         engine.write_stall.work_off()
         newest = engine.store.view.tree.levels[0][0].number
-        store.disk.flip(STORE / file_name(Kind.TABLE, newest), (HEADER_BYTES + 30) * 8)
+        store.disk.flip(STORE / file_name(FileType.TABLE, newest), (HEADER_BYTES + 30) * 8)
         with pytest.raises(CorruptionError):
             engine.get(first[0])
         engine.write_stall.work_off()
@@ -100,7 +100,7 @@ def test_a_removed_row_stays_removed(ranges: str) -> None:
     store.engine.apply(newer, sync=True)
     store.reopen()
     number = store.engine.store.view.tree.levels[0][0].number
-    store.disk.flip(STORE / file_name(Kind.TABLE, number), (HEADER_BYTES + 1500) * 8)
+    store.disk.flip(STORE / file_name(FileType.TABLE, number), (HEADER_BYTES + 1500) * 8)
     with pytest.raises(CorruptionError):
         list(store.engine.scan(KEYS[20], END))
     store.engine.write_stall.work_off()
@@ -113,7 +113,7 @@ def test_a_removed_row_stays_removed(ranges: str) -> None:
     def more() -> None:
         level_0 = engine.store.view.tree.levels[0]
         number = next(meta.number for meta in level_0 if meta.first_key == KEYS[0])
-        store.disk.flip(STORE / file_name(Kind.TABLE, number), (HEADER_BYTES + 30) * 8)
+        store.disk.flip(STORE / file_name(FileType.TABLE, number), (HEADER_BYTES + 30) * 8)
         with pytest.raises(CorruptionError):
             engine.get(REMOVED)
         engine.write_stall.work_off()

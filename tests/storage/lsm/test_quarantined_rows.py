@@ -14,7 +14,7 @@ import pytest
 from dynamokv.errors import CorruptionError, DiskFull
 from dynamokv.storage.lsm import quarantine
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.storage.lsm.file_names import Kind, file_name
+from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.framing import HEADER_BYTES
 from dynamokv.storage.lsm.options import Compression, LSMOptions
 from dynamokv.storage.lsm.tree import LOST_MAX
@@ -44,7 +44,7 @@ class Store:
         self.add_table([(key, b"old") for key in KEYS])
         damaged = self.add_table([(key, None if key == DELETED else b"new" * 9) for key in KEYS])
         self.newest = self.add_table([(REWRITTEN, b"newest")])
-        self.path = STORE / file_name(Kind.TABLE, damaged)
+        self.path = STORE / file_name(FileType.TABLE, damaged)
 
     def add_table(self, rows: list[tuple[bytes, bytes | None]]) -> int:
         """Write these rows into a table of their own, and return its number."""
@@ -139,7 +139,7 @@ def test_the_quarantine_stays_while_a_full_disk_refuses_its_end() -> None:
 
 def test_a_newer_row_with_a_read_error_is_kept() -> None:
     store = Store()
-    path = STORE / file_name(Kind.TABLE, store.newest)
+    path = STORE / file_name(FileType.TABLE, store.newest)
     # Reopen, so that the newest table is read from the disk and not from a cache.
     store.reopen()
     store.disk.faults = [Fault(operations=[Operation.READ_AT], name=path.name)]
@@ -165,7 +165,7 @@ def test_rows_written_later_fit_beside_many_known_ones() -> None:
     """The list of known rows has a limit, and the known ones alone reach it here."""
     store = Store()
     rows: list[tuple[bytes, bytes | None]] = [(b"own %04d" % n, b"x") for n in range(LOST_MAX)]
-    store.path = STORE / file_name(Kind.TABLE, store.add_table([*rows, (KEYS[0], b"new")]))
+    store.path = STORE / file_name(FileType.TABLE, store.add_table([*rows, (KEYS[0], b"new")]))
     store.add_table([(key, b"y") for key, _ in rows])
     store.engine.close()
     store.disk.lose(store.path)

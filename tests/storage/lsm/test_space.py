@@ -11,7 +11,7 @@ import pytest
 from dynamokv.limits import KiB, MiB
 from dynamokv.storage.lsm import garbage, space
 from dynamokv.storage.lsm.compaction import channel
-from dynamokv.storage.lsm.compaction.jobs import Task, format_for
+from dynamokv.storage.lsm.compaction.jobs import CompactionTask, format_for
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.garbage import purge_of
 from dynamokv.storage.lsm.options import LSMOptions
@@ -174,7 +174,7 @@ def test_a_large_store_with_a_delete_every_second_is_seldom_sampled(monkeypatch)
 def test_a_purge_reaches_a_worker_process_unchanged():
     tree = filled(SimulatedDisk(tracing=False)).store.view.tree
     job = purge_of(tree, tree.tables()[0])
-    task = Task(job, "tag", format_for(job, LEVELS), 0)
+    task = CompactionTask(job, "tag", format_for(job, LEVELS), 0)
     assert job.older
     assert channel.decode_task(channel.encode_task(task)) == task
 

@@ -28,24 +28,24 @@ from dynamokv.resources import start_thread
 from dynamokv.storage.lsm import garbage
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
+    CompactionTask,
     Damaged,
-    Failed,
     Flush,
     Job,
+    JobFailed,
     Merge,
     Outcome,
     Purge,
     Salvage,
     Scrub,
-    Task,
     format_for,
 )
 from dynamokv.storage.lsm.compaction.picker import pick
 from dynamokv.storage.lsm.compaction.run_job import write_memtable
-from dynamokv.storage.lsm.file_names import Kind, file_name
+from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.memtable import Memtable
-from dynamokv.storage.lsm.store import Store
-from dynamokv.storage.lsm.tree import Edit, Lost, TableMeta, Tree
+from dynamokv.storage.lsm.store import TableStore
+from dynamokv.storage.lsm.tree import LevelTree, LostRange, TableMeta, TreeEdit
 from dynamokv.storage.lsm.view import View
 from dynamokv.threads import OwnThread
 
@@ -94,12 +94,12 @@ class BackgroundJobs:
 
     def __init__(
         self,
-        store: Store,
+        store: TableStore,
         *,
         clock: Callable[[], float],
         salt: Callable[[], bytes],
-        perform_flush: Callable[[Task], Outcome],
-        perform_merge: Callable[[Task], Outcome],
+        perform_flush: Callable[[CompactionTask], Outcome],
+        perform_merge: Callable[[CompactionTask], Outcome],
         stop: Callable[[str], object],
     ) -> None:
         self._store = store
@@ -113,7 +113,7 @@ class BackgroundJobs:
         self._verified: dict[int, float] = {}
         self._failures = {"flush": 0, "merge": 0}
         self.retry_at = {"flush": 0.0, "merge": 0.0}
-        self.trouble: dict[str, Failed] = {}
+        self.trouble: dict[str, JobFailed] = {}
         self._purge = _PurgePass(0.0)
         self.closing = False
         self.counters = dict.fromkeys(COUNTERS, 0)
@@ -137,14 +137,14 @@ class BackgroundJobs:
         try:
             self._store.install_flush(memtable, task.tag, outcome.tables)
         except DynamoKVError as error:
-            self._failed("flush", Failed(str(error), full=isinstance(error, DiskFull)))
+            self._failed("flush", JobFailed(str(error), full=isinstance(error, DiskFull)))
             return False
         self._succeeded("flush")
         self.counters["flushes"] += 1
         self.counters["flush_bytes"] += outcome.written_bytes
         return True
 
-    def _flush_from_memory(self, memtable: Memtable, task: Task) -> Outcome:
+    def _flush_from_memory(self, memtable: Memtable, task: CompactionTask) -> Outcome:
         store = self._store
         return write_memtable(
             task,
@@ -164,7 +164,7 @@ class BackgroundJobs:
         if number in self._damaged:
             return False
         self._damaged[number] = reason
-        _logger.error("%s: %s", self._store.folder.path(Kind.TABLE, number), reason)
+        _logger.error("%s: %s", self._store.folder.path(FileType.TABLE, number), reason)
         return True
 
     def merge_step(self) -> bool:
@@ -179,16 +179,16 @@ class BackgroundJobs:
             job = self._next_merge(self._store.begin_merge(), purge)
             if job is None:
                 return was_purging and purge.is_done  # a writer may wait for the end
-            if isinstance(job, Edit):
+            if isinstance(job, TreeEdit):
                 self._store.install_move(job)
                 self.counters["moves"] += 1
                 return True
             return self._run_merge_job(job)
         except DynamoKVError as error:
-            self._failed("merge", Failed(str(error), full=isinstance(error, DiskFull)))
+            self._failed("merge", JobFailed(str(error), full=isinstance(error, DiskFull)))
             return False
 
-    def _next_merge(self, view: View, purge: _PurgePass) -> Job | Edit | None:
+    def _next_merge(self, view: View, purge: _PurgePass) -> Job | TreeEdit | None:
         tree = view.tree
         for number in self._damaged.copy():
             meta = next((meta for meta in tree.tables() if meta.number == number), None)
@@ -228,7 +228,7 @@ class BackgroundJobs:
         purge.is_done = True
         return None
 
-    def _next_scrub(self, tree: Tree) -> Scrub | None:
+    def _next_scrub(self, tree: LevelTree) -> Scrub | None:
         period = self._store.options.scrub_seconds
         if not period:
             return None
@@ -247,7 +247,7 @@ class BackgroundJobs:
     def _run_merge_job(self, job: Job) -> bool:
         task = self._task(job)
         outcome = self._perform_merge(task)
-        if isinstance(outcome, Failed):
+        if isinstance(outcome, JobFailed):
             self._failed("merge", outcome)
             return False
         if isinstance(outcome, Damaged):
@@ -272,8 +272,8 @@ class BackgroundJobs:
         return True
 
     def _install_salvage(self, table: TableMeta, tag: str, outcome: Built) -> None:
-        name = file_name(Kind.TABLE, table.number)
-        lost = [Lost(name, x.start, x.end, x.reason) for x in outcome.lost]
+        name = file_name(FileType.TABLE, table.number)
+        lost = [LostRange(name, x.start, x.end, x.reason) for x in outcome.lost]
         self._store.install_salvage(table, tag, outcome.tables, lost)
         self.counters["salvages"] += 1
         self._damaged.pop(table.number, None)
@@ -294,12 +294,12 @@ class BackgroundJobs:
                 len(lost),
             )
 
-    def _task(self, job: Job) -> Task:
+    def _task(self, job: Job) -> CompactionTask:
         options = self._store.options
         level0_is_behind = len(self._store.view.tree.levels[0]) >= 2 * options.merge_tables
         unlimited = level0_is_behind or isinstance(job, Flush)
         rate = 0 if unlimited else options.merge_bytes_per_second
-        return Task(job, self._salt().hex(), format_for(job, options), rate)
+        return CompactionTask(job, self._salt().hex(), format_for(job, options), rate)
 
     def _succeeded(self, kind: str) -> None:
         self._failures[kind] = 0
@@ -307,7 +307,7 @@ class BackgroundJobs:
         self.trouble.pop(kind, None)
 
     def _failed(self, kind: str, outcome: Outcome) -> None:
-        assert isinstance(outcome, Failed), outcome
+        assert isinstance(outcome, JobFailed), outcome
         if self.closing:
             return
         self.counters["job_failures"] += 1

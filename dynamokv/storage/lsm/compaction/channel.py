@@ -113,7 +113,7 @@ def greeting() -> bytes:
     return cbor2.dumps(list(VERSION))
 
 
-def send_task(channel: socket.socket, task: jobs.Task) -> None:
+def send_task(channel: socket.socket, task: jobs.CompactionTask) -> None:
     """Send a task. The blocks of an ingestion follow as messages of their own: encoding megabytes
     at once would hold the GIL for tens of milliseconds. Raises as ``send_message`` does."""
     blocks = task.job.blocks if isinstance(task.job, jobs.Ingest) else ()
@@ -122,30 +122,30 @@ def send_task(channel: socket.socket, task: jobs.Task) -> None:
         send_message(channel, block.data)
 
 
-def receive_task(channel: socket.socket) -> jobs.Task:
+def receive_task(channel: socket.socket) -> jobs.CompactionTask:
     """The task of ``send_task``. Raises as ``receive_message`` and ``decode_task`` do."""
     return _with_data(decode_task(receive_message(channel)), lambda: receive_message(channel))
 
 
-def _with_data(task: jobs.Task, data: Callable[[], bytes]) -> jobs.Task:
+def _with_data(task: jobs.CompactionTask, data: Callable[[], bytes]) -> jobs.CompactionTask:
     if not isinstance(task.job, jobs.Ingest):
         return task
     blocks = tuple(replace(block, data=data()) for block in task.job.blocks)
     return replace(task, job=replace(task.job, blocks=blocks))
 
 
-def encode_task(task: jobs.Task) -> bytes:
+def encode_task(task: jobs.CompactionTask) -> bytes:
     """Encode a task for ``decode_task``."""
-    return cbor2.dumps(_encode(jobs.Task, task))
+    return cbor2.dumps(_encode(jobs.CompactionTask, task))
 
 
-def decode_task(data: bytes) -> jobs.Task:
+def decode_task(data: bytes) -> jobs.CompactionTask:
     """Decode a task.
 
     Raises:
         ValueError: the bytes are not a task.
     """
-    task: jobs.Task = _decode(data, jobs.Task)
+    task: jobs.CompactionTask = _decode(data, jobs.CompactionTask)
     return task
 
 

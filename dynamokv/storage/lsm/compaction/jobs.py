@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from dynamokv.storage.lsm.options import Compression, LSMOptions
-from dynamokv.storage.lsm.tree import Lost, TableMeta
+from dynamokv.storage.lsm.tree import LostRange, TableMeta
 from dynamokv.wire.blocks import Block, BlockSummary
 
 
@@ -136,7 +136,7 @@ def job_bytes(job: Job) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Task:
+class CompactionTask:
     """A job with its output format and its limits."""
 
     job: Job
@@ -155,7 +155,7 @@ class Built:
     tables: tuple[TableMeta, ...]
     read_bytes: int
     written_bytes: int
-    lost: tuple[Lost, ...] = ()
+    lost: tuple[LostRange, ...] = ()
     """Key ranges that a salvage could not read."""
     blocks: tuple[Block, ...] = ()
     """The block of an export."""
@@ -174,7 +174,7 @@ class Damaged:
 
 
 @dataclass(frozen=True, slots=True)
-class Failed:
+class JobFailed:
     """Outcome: the job failed and may be retried. It has removed its own files."""
 
     reason: str
@@ -184,4 +184,4 @@ class Failed:
     """A sync failed: it is unknown what is on this disk, and the store must stop."""
 
 
-Outcome: TypeAlias = Built | Damaged | Failed
+Outcome: TypeAlias = Built | Damaged | JobFailed

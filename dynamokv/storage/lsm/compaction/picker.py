@@ -26,7 +26,7 @@ from typing import Final, TypeAlias
 from dynamokv.classes import NamedTuple
 from dynamokv.storage.lsm.compaction.jobs import INGESTED, Merge
 from dynamokv.storage.lsm.options import Compaction, LSMOptions
-from dynamokv.storage.lsm.tree import LEVELS, Edit, TableMeta, Tree, key_range, overlapping
+from dynamokv.storage.lsm.tree import LEVELS, LevelTree, TableMeta, TreeEdit, key_range, overlapping
 
 LIKE_SIZE: Final = 2
 """Tables are of similar size if the largest is at most this many times the smallest."""
@@ -35,8 +35,8 @@ Tables: TypeAlias = tuple[TableMeta, ...]
 
 
 def pick(
-    tree: Tree, options: LSMOptions, busy: frozenset[int] = frozenset()
-) -> Merge | Edit | None:
+    tree: LevelTree, options: LSMOptions, busy: frozenset[int] = frozenset()
+) -> Merge | TreeEdit | None:
     """The next compaction, or a trivial move that rewrites nothing; ``None`` if none is due.
 
     ``busy``: numbers of the tables that must not be read.
@@ -57,7 +57,7 @@ def pick(
 # Leveled.
 
 
-def _full_levels(tree: Tree, options: LSMOptions, busy: frozenset[int]) -> list[int]:
+def _full_levels(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> list[int]:
     """Levels above their size, highest score first. Busy tables do not count, because they are
     already leaving. The last level has no limit."""
     scores = [len(_oldest(tree, options, busy)) / options.merge_tables]
@@ -69,13 +69,15 @@ def _full_levels(tree: Tree, options: LSMOptions, busy: frozenset[int]) -> list[
     return sorted(full, key=lambda level: -scores[level])
 
 
-def _oldest(tree: Tree, options: LSMOptions, busy: frozenset[int]) -> Tables:
+def _oldest(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> Tables:
     """The tables that may leave level 0: from the oldest up to the first busy one."""
     free = takewhile(lambda table: table.number not in busy, reversed(tree.levels[0]))
     return tuple(free)[: options.stop_tables]
 
 
-def _leave_level_0(tree: Tree, options: LSMOptions, busy: frozenset[int]) -> Merge | Edit | None:
+def _leave_level_0(
+    tree: LevelTree, options: LSMOptions, busy: frozenset[int]
+) -> Merge | TreeEdit | None:
     leaving = _oldest(tree, options, busy)
     alone = [
         table
@@ -95,8 +97,8 @@ def _leave_level_0(tree: Tree, options: LSMOptions, busy: frozenset[int]) -> Mer
 
 
 def _leave_level(
-    tree: Tree, level: int, options: LSMOptions, busy: frozenset[int]
-) -> Merge | Edit | None:
+    tree: LevelTree, level: int, options: LSMOptions, busy: frozenset[int]
+) -> Merge | TreeEdit | None:
     best: tuple[float, TableMeta, Tables] | None = None
     for table in tree.levels[level]:
         below = _overlapping_sorted(tree.levels[level + 1], table.first_key, table.last_key)
@@ -113,7 +115,7 @@ def _leave_level(
     return _merge(tree, [(table,), below], level + 1, options.table_bytes)
 
 
-def _moves_freely(tree: Tree, level: int, table: TableMeta) -> bool:
+def _moves_freely(tree: LevelTree, level: int, table: TableMeta) -> bool:
     """Whether a trivial move is possible and sensible. No table of the next level may overlap. A
     table of mostly deletion markers with nothing left to hide is rewritten instead, which drops
     them."""
@@ -126,8 +128,8 @@ def _moves_freely(tree: Tree, level: int, table: TableMeta) -> bool:
     )
 
 
-def _move(level: int, tables: Sequence[TableMeta]) -> Edit:
-    return Edit(
+def _move(level: int, tables: Sequence[TableMeta]) -> TreeEdit:
+    return TreeEdit(
         removed=tuple(table.number for table in tables),
         added=tuple((level, table) for table in tables),
     )
@@ -146,7 +148,7 @@ class _Run(NamedTuple):
     free: bool
 
 
-def _pick_tiered(tree: Tree, options: LSMOptions, busy: frozenset[int]) -> Merge | None:
+def _pick_tiered(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> Merge | None:
     runs = _runs(tree, busy)
     chosen = list(_similar_size_windows(runs, options))
     if not chosen and len(runs) > options.slow_tables:
@@ -162,7 +164,7 @@ def _pick_tiered(tree: Tree, options: LSMOptions, busy: frozenset[int]) -> Merge
     return _merge(tree, [run.tables for run in cheapest], level, table_bytes)
 
 
-def _runs(tree: Tree, busy: frozenset[int]) -> list[_Run]:
+def _runs(tree: LevelTree, busy: frozenset[int]) -> list[_Run]:
     """All sorted runs, newest first."""
     ages = [(0, (table,)) for table in tree.levels[0]]
     lower = [(level, tables) for level, tables in enumerate(tree.levels) if level and tables]
@@ -189,7 +191,7 @@ def _similar_size_windows(runs: list[_Run], options: LSMOptions) -> Iterator[lis
 # Both styles.
 
 
-def _merge(tree: Tree, runs: Sequence[Tables], level: int, table_bytes: int) -> Merge:
+def _merge(tree: LevelTree, runs: Sequence[Tables], level: int, table_bytes: int) -> Merge:
     runs = tuple(run for run in runs if run)
     inputs = {table.number for run in runs for table in run}
     older = [table for table in _older(tree, inputs) if table.number not in inputs]
@@ -202,7 +204,7 @@ def _merge(tree: Tree, runs: Sequence[Tables], level: int, table_bytes: int) -> 
     )
 
 
-def _older(tree: Tree, inputs: set[int]) -> Iterator[TableMeta]:
+def _older(tree: LevelTree, inputs: set[int]) -> Iterator[TableMeta]:
     """Tables that may hold rows older than the newest input. From level 1 on, the tables of one
     level share no keys, so neighbours do not count."""
     level, index = next(

@@ -30,29 +30,29 @@ from dynamokv.storage.lsm.compaction import stream_jobs
 from dynamokv.storage.lsm.compaction.jobs import (
     INGESTED,
     Built,
+    CompactionTask,
     Damaged,
     Export,
-    Failed,
     Flush,
     Format,
     Ingest,
+    JobFailed,
     LogPart,
     Merge,
     Outcome,
     Purge,
     Salvage,
     Scrub,
-    Task,
 )
 from dynamokv.storage.lsm.compaction.merge import SLICE_BYTES, merge
 from dynamokv.storage.lsm.compaction.metered_files import UNLIMITED, MeteredFiles, Stopped, Throttle
 from dynamokv.storage.lsm.faults import damage_of
-from dynamokv.storage.lsm.file_names import Kind, build_name, build_prefix, file_name
+from dynamokv.storage.lsm.file_names import FileType, build_name, build_prefix, file_name
 from dynamokv.storage.lsm.framing import SALT_BYTES
 from dynamokv.storage.lsm.garbage import is_garbage
 from dynamokv.storage.lsm.sstable.builder import TableBuilder
 from dynamokv.storage.lsm.sstable.table import Table, TableDamaged
-from dynamokv.storage.lsm.tree import Lost, TableMeta
+from dynamokv.storage.lsm.tree import LostRange, TableMeta
 from dynamokv.storage.lsm.wal.replay import replay
 from dynamokv.wire.blocks import Block, BlockSummary
 
@@ -79,7 +79,7 @@ def random_salt() -> bytes:
 
 
 def run(
-    task: Task,
+    task: CompactionTask,
     files: FileSystem,
     directory: Path,
     salt: Callable[[], bytes] = random_salt,
@@ -92,7 +92,7 @@ def run(
 
 
 def write_memtable(
-    task: Task,
+    task: CompactionTask,
     files: FileSystem,
     directory: Path,
     rows: dict[bytes, bytes | None],
@@ -114,7 +114,7 @@ class _LogDamaged(CorruptionError):
 class _JobRun:
     def __init__(
         self,
-        task: Task,
+        task: CompactionTask,
         files: FileSystem,
         directory: Path,
         salt: Callable[[], bytes],
@@ -125,7 +125,7 @@ class _JobRun:
         self._directory = directory
         self._salt = salt
         self._output: OutputTables | None = None
-        self._lost: list[Lost] = []
+        self._lost: list[LostRange] = []
         self._blocks: list[Block] = []
         self._summaries: list[BlockSummary] = []
 
@@ -140,13 +140,13 @@ class _JobRun:
         except TableDamaged as error:
             found: Outcome = Damaged(error.file, error.number, error.reason)
         except _LogDamaged as error:
-            found = Damaged(file_name(Kind.WAL, error.number), error.number, str(error))
+            found = Damaged(file_name(FileType.WAL, error.number), error.number, str(error))
         except OSError as error:
-            found = Failed(str(error), full=error.errno in FULL, sync=files.sync_failed)
+            found = JobFailed(str(error), full=error.errno in FULL, sync=files.sync_failed)
         except (CorruptionError, Stopped) as error:
             # An input of a newer version, a damaged block of a stream, a new table that reads back
             # wrongly, or a closing store.
-            found = Failed(str(error), full=False)
+            found = JobFailed(str(error), full=False)
         except BaseException:
             self._abandon()
             raise
@@ -195,7 +195,7 @@ class _JobRun:
 
     def _replay(self, log: LogPart, rows: dict[bytes, bytes | None]) -> None:
         """Add every batch of a log to ``rows``, or raise."""
-        path = self._directory / file_name(Kind.WAL, log.number)
+        path = self._directory / file_name(FileType.WAL, log.number)
         try:
             with closing(self._files.open_read(path)) as file:
                 if file.size() < log.size_bytes:
@@ -268,7 +268,7 @@ class _JobRun:
                 reasons.append(f"and {len(bad) - REASONS_MAX} more")
             raise TableDamaged(
                 meta.number,
-                file_name(Kind.TABLE, meta.number),
+                file_name(FileType.TABLE, meta.number),
                 (bad[0].start, bad[-1].end),
                 "; ".join(reasons),
             )
@@ -278,26 +278,26 @@ class _JobRun:
         try:
             with closing(self._open(meta, damaged_ok=True)) as table:
                 for found in table.salvage_rows():
-                    if isinstance(found, Lost):
+                    if isinstance(found, LostRange):
                         self._add_lost(meta, found)
                     else:
                         new.add(found)
         except TableDamaged as error:
             # The file cannot even be opened, so all its keys are lost.
-            self._add_lost(meta, Lost(error.file, error.start, error.end, error.reason))
+            self._add_lost(meta, LostRange(error.file, error.start, error.end, error.reason))
 
-    def _add_lost(self, meta: TableMeta, lost: Lost) -> None:
+    def _add_lost(self, meta: TableMeta, lost: LostRange) -> None:
         """Record a lost range, joined with an adjacent one. Dropped ranges are not a loss."""
         if any(start <= lost.start and lost.end <= end for start, end in meta.dropped):
             return
         last = self._lost[-1] if self._lost else None
         if last is not None and last.end >= lost.start:
-            lost = Lost(last.file, last.start, max(last.end, lost.end), last.reason)
+            lost = LostRange(last.file, last.start, max(last.end, lost.end), last.reason)
             self._lost.pop()
         self._lost.append(lost)
 
     def _open(self, meta: TableMeta, *, damaged_ok: bool = False) -> Table:
-        path = self._directory / file_name(Kind.TABLE, meta.number)
+        path = self._directory / file_name(FileType.TABLE, meta.number)
         return Table(self._files, path, meta, damaged_ok=damaged_ok)
 
     def _begin(
@@ -345,7 +345,7 @@ class OutputTables:
         self,
         files: FileSystem,
         directory: Path,
-        task: Task,
+        task: CompactionTask,
         salt: Callable[[], bytes],
         inputs: Sequence[TableMeta],
         sequences: tuple[int, int],

@@ -2,7 +2,7 @@
 
 Rules:
 
-- The store never depends on the child. If the child dies, its task is ``Failed`` and will be
+- The store never depends on the child. If the child dies, its task is ``JobFailed`` and will be
   retried in a new child. If no child can be started, or two children died of the same job, the job
   runs in this process.
 - Only the process that was started here is killed, through its own handle. A forked copy of this
@@ -37,7 +37,7 @@ from dynamokv.storage.lsm.compaction.channel import (
     receive_message,
     send_task,
 )
-from dynamokv.storage.lsm.compaction.jobs import Failed, Job, Outcome, Task
+from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Job, JobFailed, Outcome
 from dynamokv.storage.lsm.compaction.metered_files import Stopped, Throttle
 from dynamokv.storage.lsm.compaction.run_job import random_salt, remove_unfinished, run
 
@@ -59,7 +59,7 @@ of this process, forked while the socket was created, may hold the other end ope
 _logger = get_logger("dynamokv.storage")
 
 
-class Worker:
+class CompactionWorker:
     """Runs tasks in a child process, one at a time. Concurrent callers wait for each other.
 
     ``niceness``: scheduling priority of the child. ``command``: replaces the command that starts
@@ -90,10 +90,10 @@ class Worker:
         child = self._child
         return child.pid if child is not None else None
 
-    def run(self, task: Task) -> Outcome:
+    def run(self, task: CompactionTask) -> Outcome:
         """Run a task and return its outcome. After ``close`` every task fails."""
         if self._origin.is_inherited:
-            return Failed(
+            return JobFailed(
                 "the store was opened before fork(), so this child process cannot run its "
                 "background jobs",
                 full=False,
@@ -101,7 +101,7 @@ class Worker:
         with self._lock:
             child = self._ready_child()
             if self._closing.is_set():
-                return Failed("the store is being closed", full=False)
+                return JobFailed("the store is being closed", full=False)
             if child is None:
                 return self._run_in_process(task)
             try:
@@ -169,9 +169,9 @@ class Worker:
         self._child = None
         child.end()
 
-    def _child_was_lost(self, task: Task, reason: str) -> Outcome:
+    def _child_was_lost(self, task: CompactionTask, reason: str) -> Outcome:
         if self._closing.is_set():
-            return Failed("the store is being closed", full=False)
+            return JobFailed("the store is being closed", full=False)
         if self._suspect_job == task.job:
             _logger.warning(
                 "%s: a second compaction worker process died of the same job, which now runs in "
@@ -181,9 +181,9 @@ class Worker:
             )
             return self._run_in_process(task)
         self._suspect_job = task.job
-        return Failed(f"the compaction worker process was lost: {reason}", full=False)
+        return JobFailed(f"the compaction worker process was lost: {reason}", full=False)
 
-    def _run_in_process(self, task: Task) -> Outcome:
+    def _run_in_process(self, task: CompactionTask) -> Outcome:
         throttle = Throttle(task.bytes_per_second, clock=time.monotonic, pause=self._pause)
         return run(task, self._files, self._directory, random_salt, throttle)
 
@@ -259,7 +259,7 @@ class _Child:
         if self._receive(START_SECONDS) != greeting():
             raise _ChildLost("the worker process runs a different version of dynamokv")
 
-    def perform(self, task: Task) -> Outcome:
+    def perform(self, task: CompactionTask) -> Outcome:
         """Send a task and await its outcome."""
         try:
             send_task(self._channel, task)

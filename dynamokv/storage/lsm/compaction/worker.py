@@ -36,7 +36,7 @@ from dynamokv.storage.lsm.compaction.channel import (
     receive_task,
     send_message,
 )
-from dynamokv.storage.lsm.compaction.jobs import Task
+from dynamokv.storage.lsm.compaction.jobs import CompactionTask
 from dynamokv.storage.lsm.compaction.metered_files import Throttle
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
 from dynamokv.storage.lsm.compaction.stream_jobs import Indexes
@@ -55,7 +55,7 @@ def main(arguments: Sequence[str]) -> NoReturn:
     gc.freeze()
     channel = socket.socket(fileno=0)
     files = RealFiles()
-    tasks: queue.SimpleQueue[Task] = queue.SimpleQueue()
+    tasks: queue.SimpleQueue[CompactionTask] = queue.SimpleQueue()
     indexes: Indexes = {}
     try:
         send_message(channel, greeting())
@@ -77,7 +77,9 @@ def _pause(seconds: float) -> None:
         time.sleep(seconds)
 
 
-def _listen(channel: socket.socket, parent: int, tasks: queue.SimpleQueue[Task]) -> NoReturn:
+def _listen(
+    channel: socket.socket, parent: int, tasks: queue.SimpleQueue[CompactionTask]
+) -> NoReturn:
     """Receive tasks. Exit the process when the parent has closed the channel or has exited."""
     readable = select.poll()
     readable.register(channel, select.POLLIN)

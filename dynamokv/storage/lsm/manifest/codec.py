@@ -13,7 +13,7 @@ from typing import Any, Final
 import cbor2
 
 from dynamokv.errors import CorruptionError
-from dynamokv.storage.lsm.tree import Edit, Lost, Range, TableMeta
+from dynamokv.storage.lsm.tree import LostRange, Range, TableMeta, TreeEdit
 
 DIGEST_BYTES: Final = 16
 
@@ -21,7 +21,7 @@ _REMOVED, _ADDED, _LOG, _SEQUENCE, _NEXT, _LOST, _HEALED, _FORGOT = range(1, 9)
 _U64: Final = 1 << 64
 
 
-def encode_edit(edit: Edit) -> bytes:
+def encode_edit(edit: TreeEdit) -> bytes:
     """Encode an edit as deterministic CBOR (RFC 8949, 4.2.1)."""
     fields: dict[int, Any] = {}
     if edit.removed:
@@ -48,7 +48,7 @@ class UnknownFields(CorruptionError):
     """The edit was written by a newer version of this library."""
 
 
-def decode_edit(payload: bytes) -> Edit:
+def decode_edit(payload: bytes) -> TreeEdit:
     """Decode an edit.
 
     Raises:
@@ -65,7 +65,7 @@ def decode_edit(payload: bytes) -> Edit:
                 f"a manifest edit has fields {sorted(unknown)}, which are newer than this "
                 "library: upgrade dynamokv"
             )
-        edit = Edit(**{_NAMES[n]: _READERS[n](value) for n, value in fields.items()})
+        edit = TreeEdit(**{_NAMES[n]: _READERS[n](value) for n, value in fields.items()})
         # Only the deterministic form is valid, so an edit cannot carry hidden or ambiguous data.
         if encode_edit(edit) != payload:
             raise ValueError("the edit is not in deterministic CBOR encoding")
@@ -112,14 +112,14 @@ def _added(value: Any) -> tuple[int, TableMeta]:
     return _int(level), table
 
 
-def _lost_fields(lost: Lost) -> list[Any]:
+def _lost_fields(lost: LostRange) -> list[Any]:
     fields: list[Any] = [lost.file, lost.start, lost.end, lost.reason]
     return [*fields, True] if lost.mixed else fields
 
 
-def _lost(value: Any) -> Lost:
+def _lost(value: Any) -> LostRange:
     file, start, end, reason, *more = value
-    return Lost(_text(file), _bytes(start), _bytes(end), _text(reason), mixed=bool(more))
+    return LostRange(_text(file), _bytes(start), _bytes(end), _text(reason), mixed=bool(more))
 
 
 def _range(value: Any) -> Range:

@@ -24,7 +24,7 @@ from dynamokv.ports import FileSystem
 from dynamokv.resources import NO_DESCRIPTOR
 from dynamokv.storage.files import FULL
 from dynamokv.storage.lsm.atomic_files import create_file, write_file
-from dynamokv.storage.lsm.file_names import CURRENT, RESERVE, Kind, file_name
+from dynamokv.storage.lsm.file_names import CURRENT, RESERVE, FileType, file_name
 from dynamokv.storage.lsm.framing import (
     FileKind,
     RecordType,
@@ -34,7 +34,7 @@ from dynamokv.storage.lsm.framing import (
 )
 from dynamokv.storage.lsm.manifest.codec import encode_edit
 from dynamokv.storage.lsm.record_writer import RecordWriter
-from dynamokv.storage.lsm.tree import Edit, Tree
+from dynamokv.storage.lsm.tree import LevelTree, TreeEdit
 
 MANIFEST_BYTES_MAX: Final = 4 * MiB
 """A manifest larger than this, and larger than twice the size of its tree, is rewritten."""
@@ -69,7 +69,7 @@ class Manifest:
         Raises:
             OSError: the file cannot be opened, truncated or synced.
         """
-        path = self._directory / file_name(Kind.MANIFEST, number)
+        path = self._directory / file_name(FileType.MANIFEST, number)
         file = self._files.open_append(path)
         self.writer.switch_to(file, number, salt, size_bytes, sequence)
         if file.size() > size_bytes:
@@ -79,7 +79,7 @@ class Manifest:
         self._files.sync_dir(self._directory)
         self._rewrite_above = max(self._bytes_max, 2 * size_bytes)
 
-    def begin(self, number: int, tree: Tree) -> None:
+    def begin(self, number: int, tree: LevelTree) -> None:
         """Write a new manifest that contains this whole tree, and switch to it.
 
         Raises:
@@ -88,7 +88,7 @@ class Manifest:
         """
         salt = self._salt()
         pieces = manifest_pieces(tree, salt)
-        path = self._directory / file_name(Kind.MANIFEST, number)
+        path = self._directory / file_name(FileType.MANIFEST, number)
         file = create_file(self._files, path, pieces)
         try:
             self._files.sync_dir(self._directory)
@@ -110,7 +110,7 @@ class Manifest:
         self._rewrite_above = max(self._bytes_max, 2 * size_bytes)
         if previous:
             with suppress(OSError):  # the next opening deletes it
-                self._files.remove(self._directory / file_name(Kind.MANIFEST, previous))
+                self._files.remove(self._directory / file_name(FileType.MANIFEST, previous))
 
     def _may_name(self, number: int) -> bool:
         """Whether ``CURRENT`` may name this manifest. A rename can take effect although it reported
@@ -128,7 +128,7 @@ class Manifest:
         """Whether the manifest has grown enough for a rewrite (``begin``)."""
         return self.writer.size_bytes > self._rewrite_above
 
-    def append(self, edit: Edit) -> None:
+    def append(self, edit: TreeEdit) -> None:
         """Append an edit and sync it.
 
         Raises:
@@ -180,7 +180,7 @@ class Manifest:
         self.writer.close()
 
 
-def manifest_pieces(tree: Tree, salt: bytes) -> list[bytes]:
+def manifest_pieces(tree: LevelTree, salt: bytes) -> list[bytes]:
     """The content of a new manifest: a header, and the whole tree as record 0."""
     payload = encode_edit(tree.as_edit())
     record = encode_record(salt_seed(salt), RecordType.EDIT, 0, payload)
@@ -194,4 +194,4 @@ def set_current(files: FileSystem, directory: Path, number: int) -> None:
 
 def current_text(number: int) -> bytes:
     """The content of ``CURRENT``."""
-    return file_name(Kind.MANIFEST, number).encode() + b"\n"
+    return file_name(FileType.MANIFEST, number).encode() + b"\n"

@@ -26,8 +26,8 @@ from xxhash import xxh3_128_digest
 
 from dynamokv.errors import CorruptionError
 from dynamokv.ports import FileSystem
-from dynamokv.storage.lsm.faults import Fault, read_or_fault
-from dynamokv.storage.lsm.file_names import CURRENT, Kind, file_name, parse_name
+from dynamokv.storage.lsm.faults import FileFault, read_or_fault
+from dynamokv.storage.lsm.file_names import CURRENT, FileType, file_name, parse_name
 from dynamokv.storage.lsm.framing import (
     HEADER_BYTES,
     Damage,
@@ -38,9 +38,9 @@ from dynamokv.storage.lsm.framing import (
 )
 from dynamokv.storage.lsm.manifest.codec import UnknownFields, decode_edit
 from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
-from dynamokv.storage.lsm.tree import Edit, TableMeta, Tree, overlapping
+from dynamokv.storage.lsm.tree import LevelTree, TableMeta, TreeEdit, overlapping
 
-NO_CURRENT: Final = Fault(CURRENT, 0, "the file is missing")
+NO_CURRENT: Final = FileFault(CURRENT, 0, "the file is missing")
 
 
 @dataclass(slots=True)
@@ -48,7 +48,7 @@ class FoundManifest:
     """The recovered tree, and where it was found. The store then begins a new manifest. Only on a
     full disk it continues this one, cut to ``size_bytes``."""
 
-    tree: Tree = field(default_factory=Tree)
+    tree: LevelTree = field(default_factory=LevelTree)
     number: int = 0
     """Number of the manifest; 0 if there is none."""
     salt: bytes = b""
@@ -57,7 +57,7 @@ class FoundManifest:
     sequence: int = 0
     """Sequence of the next record."""
     cut_bytes: int = 0
-    faults: list[Fault] = field(default_factory=list)
+    faults: list[FileFault] = field(default_factory=list)
     known_below: int = 0
     """Every edit about tables with smaller numbers was read."""
     removed: set[int] = field(default_factory=set)
@@ -78,19 +78,19 @@ def recover_manifest(files: FileSystem, directory: Path, names: list[str]) -> Fo
     """
     parsed_names = map(parse_name, names)
     numbers = sorted(
-        (parsed[1] for parsed in parsed_names if parsed and parsed[0] is Kind.MANIFEST),
+        (parsed[1] for parsed in parsed_names if parsed and parsed[0] is FileType.MANIFEST),
         reverse=True,
     )
-    faults: list[Fault] = []
+    faults: list[FileFault] = []
     if CURRENT in names:
         data, fault = read_or_fault(files, directory, CURRENT)
         parsed = parse_name(data.decode("ascii", "replace").removesuffix("\n"))
-        if fault is None and parsed and parsed[0] is Kind.MANIFEST:
+        if fault is None and parsed and parsed[0] is FileType.MANIFEST:
             # Other manifests are older, or were never in use.
             numbers = [parsed[1], *(number for number in numbers if number != parsed[1])]
         else:
             faults.append(
-                fault or Fault(CURRENT, 0, "the file does not contain the name of a manifest")
+                fault or FileFault(CURRENT, 0, "the file does not contain the name of a manifest")
             )
     elif not numbers:
         return FoundManifest(faults=faults)
@@ -102,8 +102,8 @@ def recover_manifest(files: FileSystem, directory: Path, names: list[str]) -> Fo
             found.faults[:0] = faults
             return found
         faults.append(
-            Fault(
-                file_name(Kind.MANIFEST, number),
+            FileFault(
+                file_name(FileType.MANIFEST, number),
                 0,
                 "the manifest does not begin with the full list of SSTables",
             )
@@ -113,7 +113,7 @@ def recover_manifest(files: FileSystem, directory: Path, names: list[str]) -> Fo
 
 def _read_manifest(files: FileSystem, directory: Path, number: int) -> FoundManifest | None:
     """Read one manifest; ``None`` if its first record, the whole tree, is unreadable."""
-    name = file_name(Kind.MANIFEST, number)
+    name = file_name(FileType.MANIFEST, number)
     data, fault = read_or_fault(files, directory, name)
     if fault is not None:
         return None
@@ -123,7 +123,7 @@ def _read_manifest(files: FileSystem, directory: Path, number: int) -> FoundMani
         raise CorruptionError(f"{directory / name}: {error}") from error
     found = FoundManifest(number=number, salt=header.salt, size_bytes=HEADER_BYTES)
     if header.fault is not None:
-        found.faults.append(Fault(name, 0, header.fault))
+        found.faults.append(FileFault(name, 0, header.fault))
     of_header = len(found.faults)
     for item in scan(data, header.salt, 0):
         if isinstance(item, Damage):
@@ -131,14 +131,14 @@ def _read_manifest(files: FileSystem, directory: Path, number: int) -> FoundMani
                 found.cut_bytes = item.end - item.offset
             else:
                 reason = f"{item.end - item.offset} bytes are not a valid record"
-                found.faults.append(Fault(name, item.offset, reason))
+                found.faults.append(FileFault(name, item.offset, reason))
             continue
         if item.sequence != found.sequence and found.sequence == 0:
             # The first record is lost, and later edits mean nothing without it.
             return None
         if item.sequence != found.sequence:
             reason = f"found manifest edit {item.sequence}, expected edit {found.sequence}"
-            found.faults.append(Fault(name, item.offset, reason))
+            found.faults.append(FileFault(name, item.offset, reason))
             if item.sequence < found.sequence:
                 continue
         found.sequence = item.sequence + 1
@@ -154,7 +154,7 @@ def _read_manifest(files: FileSystem, directory: Path, number: int) -> FoundMani
         except (CorruptionError, ValueError) as error:
             if item.sequence == 0:
                 return None
-            found.faults.append(Fault(name, item.offset, str(error)))
+            found.faults.append(FileFault(name, item.offset, str(error)))
         if len(found.faults) == of_header:
             found.known_below = found.tree.next_number
     return found if found.sequence else None
@@ -175,7 +175,7 @@ def describe(files: FileSystem, directory: Path, number: int) -> Orphan | None:
         CorruptionError: the file is of a newer format version.
         OSError: a temporary error; the file may be readable later.
     """
-    name = file_name(Kind.TABLE, number)
+    name = file_name(FileType.TABLE, number)
     data, fault = read_or_fault(files, directory, name)
     if fault is not None:
         return None
@@ -199,7 +199,9 @@ def describe(files: FileSystem, directory: Path, number: int) -> Orphan | None:
     return Orphan(meta, properties.inputs)
 
 
-def adopt(tree: Tree, orphans: Iterable[Orphan], tables_there: Set[int]) -> tuple[Tree, set[int]]:
+def adopt(
+    tree: LevelTree, orphans: Iterable[Orphan], tables_there: Set[int]
+) -> tuple[LevelTree, set[int]]:
     """Add the orphans that the tree lacks. Also returns which of its tables they replace.
 
     ``tables_there``: numbers of all tables that have a file.
@@ -226,11 +228,11 @@ def adopt(tree: Tree, orphans: Iterable[Orphan], tables_there: Set[int]) -> tupl
             replaced.update(orphan.inputs)
             chosen.append(orphan)
     replaced.intersection_update(meta.number for meta in tree.tables())
-    tree = tree.apply(Edit(removed=tuple(sorted(replaced))))
+    tree = tree.apply(TreeEdit(removed=tuple(sorted(replaced))))
     for orphan in reversed(chosen):
         meta = orphan.meta
         level = levels[meta.number]
         if level and overlapping(tree.levels[level], meta.first_key, meta.last_key):
             level = 0
-        tree = tree.apply(Edit(added=((level, meta),)))
+        tree = tree.apply(TreeEdit(added=((level, meta),)))
     return tree, replaced

@@ -14,10 +14,10 @@ from dynamokv.storage.lsm.framing import HEADER_BYTES
 from dynamokv.storage.lsm.sstable.block import decode_block
 from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
 from dynamokv.storage.lsm.sstable.format import PIECE_BYTES, Index, PieceKind, piece_bytes
-from dynamokv.storage.lsm.tree import Lost
+from dynamokv.storage.lsm.tree import LostRange
 
 
-def salvage(file: TableFile) -> Iterator[list[Row] | Lost]:
+def salvage(file: TableFile) -> Iterator[list[Row] | LostRange]:
     """Rows of valid blocks, and key ranges of damaged ones, in key order."""
     try:
         index = file.read_index()
@@ -27,15 +27,15 @@ def salvage(file: TableFile) -> Iterator[list[Row] | Lost]:
         yield from _by_index(file, index)
 
 
-def _by_index(file: TableFile, index: Index) -> Iterator[list[Row] | Lost]:
+def _by_index(file: TableFile, index: Index) -> Iterator[list[Row] | LostRange]:
     for block in range(len(index.last_keys)):
         try:
             yield decode_block(file.read_block(index, block))
         except TableDamaged as damage:
-            yield Lost(file.name, damage.start, damage.end, damage.reason)
+            yield LostRange(file.name, damage.start, damage.end, damage.reason)
 
 
-def _walk(file: TableFile, reason: str) -> Iterator[list[Row] | Lost]:
+def _walk(file: TableFile, reason: str) -> Iterator[list[Row] | LostRange]:
     # Every key below ``known`` was yielded, is lost, or never existed.
     known, end = file.keys
     offset = HEADER_BYTES
@@ -49,13 +49,13 @@ def _walk(file: TableFile, reason: str) -> Iterator[list[Row] | Lost]:
             bad = True
         else:
             if bad:
-                yield Lost(file.name, known, rows[0][0], reason)
+                yield LostRange(file.name, known, rows[0][0], reason)
                 bad = False
             yield rows
             known = rows[-1][0] + b"\0"
         offset += size
     if known < end:
-        yield Lost(file.name, known, end, reason)
+        yield LostRange(file.name, known, end, reason)
 
 
 def _size_at(file: TableFile, offset: int) -> int:

@@ -28,7 +28,7 @@ from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
 from dynamokv.storage.lsm.sstable.format import Index
 from dynamokv.storage.lsm.sstable.salvage import salvage
 from dynamokv.storage.lsm.sstable.verify import BadPiece, verify
-from dynamokv.storage.lsm.tree import Lost, Range, TableMeta
+from dynamokv.storage.lsm.tree import LostRange, Range, TableMeta
 
 __all__ = ["MISSING", "BadPiece", "Found", "Table", "TableDamaged"]
 
@@ -43,8 +43,8 @@ class Table:
     """One open SSTable.
 
     Attributes:
-        meta: the table's entry in the manifest. If its dropped ranges change, ``Store`` opens the
-            table again.
+        meta: the table's entry in the manifest. If its dropped ranges change, ``TableStore`` opens
+            the table again.
         words: words of the Bloom filter, once loaded. ``View.find`` checks them itself, which saves
             most calls of ``get``.
         memory_bytes: memory of index and filter, once loaded.
@@ -186,12 +186,12 @@ class Table:
         """Check every byte, and the consistency of all pieces. Empty if the table is valid."""
         return verify(self._file, self.meta)
 
-    def salvage_rows(self) -> Iterator[list[Row] | Lost]:
+    def salvage_rows(self) -> Iterator[list[Row] | LostRange]:
         """Rows of all valid blocks, and key ranges of the damaged ones, in key order. Dropped rows
         are left out."""
         dropped = self.meta.dropped
         for found in salvage(self._file):
-            if isinstance(found, Lost):
+            if isinstance(found, LostRange):
                 yield found
             elif rows := [row for row in found if not _is_dropped(row[0], dropped)]:
                 yield rows

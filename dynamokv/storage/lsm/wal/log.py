@@ -17,7 +17,7 @@ from pathlib import Path
 from dynamokv.ports import FileSystem
 from dynamokv.storage.lsm.atomic_files import create_file
 from dynamokv.storage.lsm.compaction.jobs import LogPart
-from dynamokv.storage.lsm.file_names import Kind, file_name
+from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.framing import FileKind, RecordType, encode_header
 from dynamokv.storage.lsm.record_writer import RecordWriter
 from dynamokv.storage.lsm.wal.synced_mark import SyncedMark
@@ -56,7 +56,7 @@ class WriteAheadLog:
         salt = self._salt()
         sequence = writer.sequence if proven is None else proven
         header = encode_header(FileKind.WAL, salt, sequence)
-        path = self._directory / file_name(Kind.WAL, number)
+        path = self._directory / file_name(FileType.WAL, number)
         file = create_file(self._files, path, [header])
         try:
             self._files.sync_dir(self._directory)
@@ -76,7 +76,7 @@ class WriteAheadLog:
         Raises:
             OSError: the file cannot be opened or synced.
         """
-        file = self._files.open_append(self._directory / file_name(Kind.WAL, last.number))
+        file = self._files.open_append(self._directory / file_name(FileType.WAL, last.number))
         self.writer.switch_to(file, last.number, salt, last.size_bytes, last.end_sequence)
         # Rows and names from a killed process may be in the page cache only. From here on they are
         # served, so they must be durable.

@@ -25,13 +25,13 @@ from pathlib import Path
 from dynamokv.errors import CorruptionError
 from dynamokv.ports import FileSystem, Row
 from dynamokv.storage.lsm.compaction.jobs import LogPart
-from dynamokv.storage.lsm.faults import Fault, read_or_fault
-from dynamokv.storage.lsm.file_names import Kind, file_name
+from dynamokv.storage.lsm.faults import FileFault, read_or_fault
+from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.framing import (
     Damage,
     FileKind,
+    FramedRecord,
     Header,
-    Record,
     RecordType,
     decode_header,
     scan,
@@ -51,7 +51,7 @@ class FoundLogs:
     last_salt: bytes = b""
     cut_bytes: int = 0
     """Size of all torn tails."""
-    faults: list[Fault] = field(default_factory=list)
+    faults: list[FileFault] = field(default_factory=list)
 
 
 def recover_logs(
@@ -84,12 +84,12 @@ class _Recovery:
 
     def replay(self, number: int, *, last: bool) -> None:
         found = self.found
-        name = file_name(Kind.WAL, number)
+        name = file_name(FileType.WAL, number)
         data, fault = read_or_fault(self._files, self._directory, name)
         header = self._header(name, data)
         if fault is None and header.fault is not None:
             # Damage even in the last log: a header is synced before the file gets its name.
-            fault = Fault(name, 0, header.fault)
+            fault = FileFault(name, 0, header.fault)
         self._check_previous_tail(missed=fault is not None or header.sequence > found.sequence)
         if fault is not None:
             found.faults.append(fault)
@@ -104,7 +104,7 @@ class _Recovery:
         first = found.sequence
         end = len(data)
         for item in scan(data, header.salt, found.sequence):
-            if isinstance(item, Record):
+            if isinstance(item, FramedRecord):
                 self._replay_record(name, item)
             elif item.end == len(data) and not item.gave_up:
                 end = item.offset
@@ -127,7 +127,7 @@ class _Recovery:
             f"the write-ahead log ends before record {found.sequence}, but the records up to "
             f"{synced - 1} were on the disk"
         )
-        self._fault(file_name(Kind.WAL, last.number), last.size_bytes, reason)
+        self._fault(file_name(FileType.WAL, last.number), last.size_bytes, reason)
         found.sequence = synced
 
     def _check_previous_tail(self, *, missed: bool) -> None:
@@ -138,7 +138,7 @@ class _Recovery:
             self.found.cut_bytes -= size
             self._fault(self._tail_file, tail.offset, f"{size} bytes are not a valid record")
 
-    def _replay_record(self, name: str, record: Record) -> None:
+    def _replay_record(self, name: str, record: FramedRecord) -> None:
         found = self.found
         if record.sequence != found.sequence:
             reason = f"found log record {record.sequence}, expected record {found.sequence}"
@@ -165,4 +165,4 @@ class _Recovery:
             raise CorruptionError(f"{self._directory / name}: {error}") from error
 
     def _fault(self, name: str, offset: int, reason: str) -> None:
-        self.found.faults.append(Fault(name, offset, reason))
+        self.found.faults.append(FileFault(name, offset, reason))

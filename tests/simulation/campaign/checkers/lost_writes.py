@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
-from dynamokv.protocol.worker import Lost
+from dynamokv.protocol.worker import LostRequest
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
@@ -85,7 +85,7 @@ class LostWrites:
         match event:
             case e.Request(ticket, m.PutRequest() as request):
                 puts[ticket] = Put(request, self._world.now_ns, process.clock.wall_ms())
-            case e.Request(ticket, Lost(m.PutRequest() as request, _, began_ms)):
+            case e.Request(ticket, LostRequest(m.PutRequest() as request, _, began_ms)):
                 until_ns = self._world.workload.open[process, ticket].until_ns
                 began_ns = until_ns - self._world.plan.budget_ms * MILLISECOND
                 puts[ticket] = Put(request, began_ns, began_ms, is_lost=True)

@@ -10,16 +10,16 @@ from typing import Final
 from dynamokv.ports import FileSystem, Row
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
+    CompactionTask,
     Flush,
     Format,
     Job,
     LogPart,
     Merge,
     Outcome,
-    Task,
 )
 from dynamokv.storage.lsm.compaction.run_job import run, write_memtable
-from dynamokv.storage.lsm.file_names import Kind, build_name, file_name
+from dynamokv.storage.lsm.file_names import FileType, build_name, file_name
 from dynamokv.storage.lsm.framing import (
     FileKind,
     RecordType,
@@ -39,14 +39,16 @@ TAG: Final = "test"
 SLOW_BYTES_PER_SECOND: Final = 200_000
 
 
-def task(job: Job, tag: str = TAG, bytes_per_second: int = 0) -> Task:
-    return Task(job, tag, FORMAT, bytes_per_second)
+def task(job: Job, tag: str = TAG, bytes_per_second: int = 0) -> CompactionTask:
+    return CompactionTask(job, tag, FORMAT, bytes_per_second)
 
 
-def slow_task(job: Merge, tag: str = TAG) -> Task:
+def slow_task(job: Merge, tag: str = TAG) -> CompactionTask:
     """One that goes on for long, and soon has something to show for it: the larger a block is said
     to be, the smaller are the slices of a merge."""
-    return Task(job, tag, replace(FORMAT, block_bytes=BLOCK_BYTES_MAX), SLOW_BYTES_PER_SECOND)
+    return CompactionTask(
+        job, tag, replace(FORMAT, block_bytes=BLOCK_BYTES_MAX), SLOW_BYTES_PER_SECOND
+    )
 
 
 def large_table(files: FileSystem, directory: Path, number: int) -> TableMeta:
@@ -80,7 +82,7 @@ def write_log(
     for sequence, batch in enumerate(batches, first):
         payload = encode_batch(batch)
         data += encode_record(salt_seed(SALT), RecordType.BATCH, sequence, payload)
-    write_file(files, directory / file_name(Kind.WAL, number), data)
+    write_file(files, directory / file_name(FileType.WAL, number), data)
     return LogPart(number, len(data), first, first + len(batches))
 
 
@@ -96,7 +98,7 @@ def write_table(
     making = task(Flush(()), tag=f"making-{number}")
     outcome = write_memtable(making, files, directory, dict(rows), first, last + 1, salts())
     [meta] = built(outcome).tables
-    path = directory / file_name(Kind.TABLE, number)
+    path = directory / file_name(FileType.TABLE, number)
     files.replace(directory / build_name(making.tag, 0), path)
     return replace(meta, number=number)
 

@@ -20,7 +20,7 @@ from dataclasses import replace
 from threading import Event
 
 from dynamokv.storage.lsm.compaction.background_jobs import RETRY_SECONDS, JobThreads
-from dynamokv.storage.lsm.compaction.jobs import Outcome, Task
+from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Outcome
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing.disk import SimulatedDisk
@@ -94,7 +94,7 @@ def test_a_range_dropped_during_a_compaction_stays_deleted() -> None:
         assert list(engine.scan(START, END))
         engine.store.options = replace(OPTIONS, merge_tables=2)
 
-        def dropping(task: Task, moment: str = moment) -> Outcome:
+        def dropping(task: CompactionTask, moment: str = moment) -> Outcome:
             if moment == "before":
                 engine.store.drop(START, END)
             outcome = perform(task)

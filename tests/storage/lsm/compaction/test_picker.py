@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from dynamokv.storage.lsm.compaction.jobs import Merge
 from dynamokv.storage.lsm.compaction.picker import pick
 from dynamokv.storage.lsm.options import Compaction, LSMOptions
-from dynamokv.storage.lsm.tree import Edit, Range, TableMeta, Tree, overlapping
+from dynamokv.storage.lsm.tree import LevelTree, Range, TableMeta, TreeEdit, overlapping
 
 OPTIONS = LSMOptions(
     memtable_bytes=400,
@@ -41,7 +41,7 @@ def is_dropped(key: bytes, dropped: Sequence[Range]) -> bool:
 class Store:
     """A tree whose tables are dicts: what merges mean, with nothing in between."""
 
-    tree: Tree = field(default_factory=Tree)
+    tree: LevelTree = field(default_factory=LevelTree)
     contents: dict[int, Rows] = field(default_factory=dict)
     written_bytes: int = 0
 
@@ -66,7 +66,7 @@ class Store:
     def flush(self, rows: Rows, dropped: tuple[Range, ...] = ()) -> None:
         first = self.tree.sequence
         meta = self.meta(rows, first, first + 4, dropped)
-        self.tree = self.tree.apply(Edit(added=((0, meta),), sequence=first + 5))
+        self.tree = self.tree.apply(TreeEdit(added=((0, meta),), sequence=first + 5))
 
     def answer(self) -> dict[bytes, bytes]:
         """Every row, as a reader finds them: the first table that has a key."""
@@ -79,7 +79,7 @@ class Store:
         rows = self.contents[table.number]
         return {k: v for k, v in rows.items() if not is_dropped(k, table.dropped)}
 
-    def result(self, merge: Merge) -> Edit:
+    def result(self, merge: Merge) -> TreeEdit:
         """What a merge comes to."""
         inputs = [table for run in merge.runs for table in run]
         merged: Rows = {}
@@ -96,13 +96,13 @@ class Store:
             self.meta({key: merged[key] for key in keys[at : at + size]}, first, last)
             for at in range(0, len(keys), size)
         ]
-        return Edit(
+        return TreeEdit(
             removed=tuple(table.number for table in inputs),
             added=tuple((merge.level, table) for table in made),
         )
 
     def check(self) -> None:
-        """The invariants of ``Tree``."""
+        """The invariants of ``LevelTree``."""
         newest = self.tree.levels[0]
         for new, old in pairwise(newest):
             assert new.first_sequence > old.last_sequence
@@ -130,9 +130,9 @@ def store_of(*levels: Sequence[tuple[int, int]]) -> Store:
     for number, spans in reversed(list(enumerate(levels))):
         for first, last in reversed(spans):
             meta = store.meta({key(at): b"x" for at in range(first, last + 1)}, sequence, sequence)
-            store.tree = store.tree.apply(Edit(added=((number, meta),)))
+            store.tree = store.tree.apply(TreeEdit(added=((number, meta),)))
             sequence += 1
-    store.tree = store.tree.apply(Edit(sequence=sequence))
+    store.tree = store.tree.apply(TreeEdit(sequence=sequence))
     return store
 
 
@@ -150,7 +150,7 @@ def merged(
 
 def moved(store: Store) -> list[tuple[int, tuple[int, int]]]:
     found = pick(store.tree, OPTIONS)
-    assert isinstance(found, Edit)
+    assert isinstance(found, TreeEdit)
     assert found.removed == tuple(table.number for _, table in found.added)
     return [(level, spans([table])[0]) for level, table in found.added]
 
@@ -159,7 +159,7 @@ def moved(store: Store) -> list[tuple[int, tuple[int, int]]]:
 
 
 def test_nothing_is_picked_from_a_tree_that_is_well() -> None:
-    assert pick(Tree(), OPTIONS) is None
+    assert pick(LevelTree(), OPTIONS) is None
     assert pick(store_of([(0, 9), (0, 9)], [(0, 3), (4, 7)]).tree, OPTIONS) is None
 
 
@@ -201,12 +201,12 @@ def test_tables_that_meet_nobody_move() -> None:
 def test_deletions_that_delete_nothing_are_merged_away_instead() -> None:
     store = store_of([], [(20, 29)])
     gone: Rows = {key(at): None for at in range(9)}
-    store.tree = store.tree.apply(Edit(added=((1, store.meta(gone, 9, 9)),)))
+    store.tree = store.tree.apply(TreeEdit(added=((1, store.meta(gone, 9, 9)),)))
     merge = merged(store)
     assert [spans(run) for run in merge.runs] == [[(0, 8)]]
     assert (merge.level, merge.keep_deletions) == (2, False)
     below = store.meta({key(4): b"x"}, 8, 8)
-    store.tree = store.tree.apply(Edit(added=((3, below),)))
+    store.tree = store.tree.apply(TreeEdit(added=((3, below),)))
     assert moved(store) == [(2, (0, 8))]
 
 
@@ -324,7 +324,7 @@ def test_merges_that_run_at_the_same_time_do_not_meet(
             answer = store.answer()
             busy = frozenset(t.number for merge in running for run in merge.runs for t in run)
             found = pick(store.tree, options, busy)
-            if isinstance(found, Edit):
+            if isinstance(found, TreeEdit):
                 assert not busy & set(found.removed)
                 store.tree = store.tree.apply(found)
             elif found is not None:

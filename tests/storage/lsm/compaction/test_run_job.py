@@ -15,8 +15,8 @@ from dynamokv.ports import Row
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
     Damaged,
-    Failed,
     Flush,
+    JobFailed,
     LogPart,
     Merge,
     Salvage,
@@ -24,7 +24,7 @@ from dynamokv.storage.lsm.compaction.jobs import (
 )
 from dynamokv.storage.lsm.compaction.merge import merge
 from dynamokv.storage.lsm.compaction.run_job import write_memtable
-from dynamokv.storage.lsm.file_names import Kind, file_name
+from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.framing import HEADER_BYTES
 from dynamokv.storage.lsm.sstable.block import ROW_BYTES
 from dynamokv.storage.lsm.tree import TableMeta
@@ -75,7 +75,7 @@ def test_a_flush_keeps_the_newest_row_of_each_key(disk: SimulatedDisk) -> None:
 
 def test_a_flush_reads_no_further_than_its_part(disk: SimulatedDisk) -> None:
     part, _ = two_logs(disk)
-    file = disk.open_append(HERE / file_name(Kind.WAL, 1))
+    file = disk.open_append(HERE / file_name(FileType.WAL, 1))
     file.append(b"a torn record")
     file.close()
     assert len(rows_of(disk, HERE, perform(Flush((part,)), disk, HERE))) == 1
@@ -88,7 +88,7 @@ def test_a_flush_of_nothing_makes_nothing(disk: SimulatedDisk) -> None:
 
 def test_a_flush_names_the_log_that_is_damaged_wherever_it_is(disk: SimulatedDisk) -> None:
     job = Flush(two_logs(disk))
-    path = HERE / file_name(Kind.WAL, 2)
+    path = HERE / file_name(FileType.WAL, 2)
     for bit in range(0, 8 * len(disk.contents()[path]), 7):
         disk.flip(path, bit)
         outcome = perform(job, disk, HERE)
@@ -109,9 +109,9 @@ def test_a_flush_wants_the_batches_that_it_was_told_of(disk: SimulatedDisk, chan
 def test_a_flush_takes_no_batch_for_another(disk: SimulatedDisk) -> None:
     write_log(disk, HERE, 1, 5, [[(b"a", b"5")]])
     write_log(disk, HERE, 2, 7, [[(b"a", b"7")]])
-    first, second = (disk.contents()[HERE / file_name(Kind.WAL, number)] for number in (1, 2))
+    first, second = (disk.contents()[HERE / file_name(FileType.WAL, number)] for number in (1, 2))
     both = first + second[HEADER_BYTES:]
-    disk.put(HERE / file_name(Kind.WAL, 1), both)
+    disk.put(HERE / file_name(FileType.WAL, 1), both)
     outcome = perform(Flush((LogPart(1, len(both), 5, 7),)), disk, HERE)
     assert outcome == Damaged(
         "wal-00000001", 1, "batch 6 of the write-ahead log is out of sequence"
@@ -123,7 +123,7 @@ def test_a_flush_names_a_log_that_is_gone_or_unreadable(disk: SimulatedDisk) -> 
     disk.faults = [Fault(operations={Operation.READ_AT}, name="wal-00000001", error=errno.EIO)]
     assert isinstance(perform(job, disk, HERE), Damaged)
     disk.faults = [Fault(operations={Operation.READ_AT}, name="wal-00000001", error=errno.EMFILE)]
-    assert isinstance(perform(job, disk, HERE), Failed)
+    assert isinstance(perform(job, disk, HERE), JobFailed)
     disk.faults = []
     disk.remove(HERE / "wal-00000002")
     outcome = perform(job, disk, HERE)
@@ -151,7 +151,7 @@ def test_large_rows_of_a_memtable_get_larger_blocks(
     row_bytes = 2 + value_bytes
     rows: list[Row] = [(b"%02d" % number, b"v" * value_bytes) for number in range(64)]
     meta = write_table(disk, HERE, 1, rows)
-    blocks = block_rows(HERE / file_name(Kind.TABLE, 1), meta, disk)
+    blocks = block_rows(HERE / file_name(FileType.TABLE, 1), meta, disk)
     sizes = [len(block) * (row_bytes + ROW_BYTES) for block in blocks]
     for size in sizes[:-1]:
         assert max(block_bytes, row_bytes) <= size < block_bytes + 2 * row_bytes + 2 * ROW_BYTES
@@ -256,7 +256,7 @@ def one_table(disk: SimulatedDisk) -> tuple[TableMeta, dict[bytes, bytes | None]
 
 def test_a_scrub_finds_every_flipped_bit(disk: SimulatedDisk) -> None:
     table, _ = one_table(disk)
-    path = HERE / file_name(Kind.TABLE, 7)
+    path = HERE / file_name(FileType.TABLE, 7)
     sound = perform(Scrub(table), disk, HERE)
     assert built(sound).read_bytes >= table.size_bytes
     rng = random.Random(1)
@@ -275,7 +275,7 @@ def test_a_salvage_is_all_rows_but_those_lost(
 ) -> None:
     table, rows = one_table(disk)
     table = replace(table, dropped=dropped)
-    path = HERE / file_name(Kind.TABLE, 7)
+    path = HERE / file_name(FileType.TABLE, 7)
     rng = random.Random(2)
     for _ in range(50):
         bits = [rng.randrange(8 * table.size_bytes) for _ in range(3)]
@@ -301,7 +301,7 @@ def test_a_salvage_is_all_rows_but_those_lost(
 @pytest.mark.parametrize("content", [None, b"", b"nothing like a table" * 100])
 def test_a_salvage_of_nothing_loses_everything(disk: SimulatedDisk, content: bytes | None) -> None:
     table, _ = one_table(disk)
-    path = HERE / file_name(Kind.TABLE, 7)
+    path = HERE / file_name(FileType.TABLE, 7)
     if content is None:
         disk.remove(path)
     else:

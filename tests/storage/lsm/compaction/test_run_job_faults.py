@@ -10,16 +10,16 @@ from xxhash import xxh3_64_intdigest
 
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
-    Failed,
     Flush,
     Job,
+    JobFailed,
     Merge,
     Salvage,
     Scrub,
 )
 from dynamokv.storage.lsm.compaction.metered_files import BURST_SECONDS, Stopped, Throttle
 from dynamokv.storage.lsm.compaction.run_job import run
-from dynamokv.storage.lsm.file_names import Kind, file_name
+from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.framing import HEADER_BYTES
 from dynamokv.testing.disk import SimulatedAppendFile, SimulatedDisk
 from dynamokv.testing.disk_faults import Call, Fault, Operation
@@ -94,7 +94,7 @@ def test_no_failure_of_the_disk_gets_out_or_leaves_anything(name: str, error: in
         if not fault.struck:
             continue
         failed = disk.trace[start + number - 1]
-        if isinstance(outcome, Failed):
+        if isinstance(outcome, JobFailed):
             assert outcome.full == (error == errno.ENOSPC)
             assert outcome.sync == (failed.operation is Operation.SYNC)
         else:
@@ -113,7 +113,7 @@ def test_a_full_disk_says_so_and_is_as_full_as_before(disk: SimulatedDisk) -> No
     for spare in range(0, 700, 100):
         disk.capacity_bytes = before + spare
         outcome = perform(job, disk, HERE)
-        assert isinstance(outcome, Failed)
+        assert isinstance(outcome, JobFailed)
         assert outcome.full
         assert disk.used_bytes() == before
 
@@ -130,19 +130,19 @@ def test_a_new_table_that_reads_back_otherwise_is_a_failure(disk: SimulatedDisk)
 
     disk.on_call = corrupt
     outcome = perform(job, disk, HERE)
-    assert isinstance(outcome, Failed)
+    assert isinstance(outcome, JobFailed)
     assert disk.contents() == before
 
 
 def test_a_file_of_a_newer_version_is_a_failure_that_names_it(disk: SimulatedDisk) -> None:
     job = jobs(disk)["scrub"]
-    path = HERE / file_name(Kind.TABLE, 2)
+    path = HERE / file_name(FileType.TABLE, 2)
     data = disk.contents()[path]
     header = data[:8] + b"\0\x63" + data[10 : HEADER_BYTES - 8]
     newer = header + xxh3_64_intdigest(header).to_bytes(8, "big") + data[HEADER_BYTES:]
     disk.put(path, newer)
     outcome = perform(job, disk, HERE)
-    assert isinstance(outcome, Failed)
+    assert isinstance(outcome, JobFailed)
     assert path.name in outcome.reason
     assert "upgrade" in outcome.reason
 
@@ -190,7 +190,7 @@ def test_work_can_be_stopped_at_any_call(disk: SimulatedDisk, name: str) -> None
         outcome = run(task(job), disk, HERE, salts(), throttle)
         if isinstance(outcome, Built):
             break
-        assert outcome == Failed("enough", full=False)
+        assert outcome == JobFailed("enough", full=False)
         assert disk.contents() == before
     assert 2 < calls < 999
 

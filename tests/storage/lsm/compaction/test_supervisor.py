@@ -14,9 +14,17 @@ import pytest
 
 from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.compaction import supervisor
-from dynamokv.storage.lsm.compaction.jobs import Built, Damaged, Failed, Merge, Outcome, Scrub, Task
+from dynamokv.storage.lsm.compaction.jobs import (
+    Built,
+    CompactionTask,
+    Damaged,
+    JobFailed,
+    Merge,
+    Outcome,
+    Scrub,
+)
 from dynamokv.storage.lsm.compaction.run_job import run
-from dynamokv.storage.lsm.compaction.supervisor import Worker
+from dynamokv.storage.lsm.compaction.supervisor import CompactionWorker
 from tests.shortage import descriptors_left
 from tests.storage.lsm.compaction.job_files import (
     built,
@@ -33,8 +41,8 @@ FILES = RealFiles()
 
 
 @pytest.fixture
-def worker(tmp_path: Path) -> Iterator[Worker]:
-    worker = Worker(tmp_path)
+def worker(tmp_path: Path) -> Iterator[CompactionWorker]:
+    worker = CompactionWorker(tmp_path)
     yield worker
     worker.close()
 
@@ -59,7 +67,7 @@ def is_gone(pid: int) -> bool:
     return False
 
 
-def in_thread(worker: Worker, given: Task) -> Callable[[], Outcome]:
+def in_thread(worker: CompactionWorker, given: CompactionTask) -> Callable[[], Outcome]:
     """Begin a task; the result waits for its outcome."""
     outcomes: list[Outcome] = []
     thread = threading.Thread(target=lambda: outcomes.append(worker.run(given)))
@@ -72,14 +80,14 @@ def in_thread(worker: Worker, given: Task) -> Callable[[], Outcome]:
     return outcome
 
 
-def begin_slowly(worker: Worker, directory: Path) -> Callable[[], Outcome]:
+def begin_slowly(worker: CompactionWorker, directory: Path) -> Callable[[], Outcome]:
     """A merge that is under way, with something to show for it, and would go on for long."""
     outcome = in_thread(worker, slow_task(large_merge(directory)))
     until(lambda: unfinished(FILES, directory), "the merge has begun")
     return outcome
 
 
-def test_a_child_does_the_work(worker: Worker, tmp_path: Path) -> None:
+def test_a_child_does_the_work(worker: CompactionWorker, tmp_path: Path) -> None:
     assert worker.pid is None
     job = merge(tmp_path)
     outcome = worker.run(task(job))
@@ -91,7 +99,7 @@ def test_a_child_does_the_work(worker: Worker, tmp_path: Path) -> None:
     assert worker.pid == pid, "one child does it all"
 
 
-def test_damage_is_told(worker: Worker, tmp_path: Path) -> None:
+def test_damage_is_told(worker: CompactionWorker, tmp_path: Path) -> None:
     job = merge(tmp_path)
     path = tmp_path / "table-00000001"
     path.write_bytes(bytes(path.stat().st_size))
@@ -100,7 +108,9 @@ def test_damage_is_told(worker: Worker, tmp_path: Path) -> None:
     assert (outcome.file, outcome.number) == (path.name, 1)
 
 
-def test_close_ends_the_child_and_every_later_task(worker: Worker, tmp_path: Path) -> None:
+def test_close_ends_the_child_and_every_later_task(
+    worker: CompactionWorker, tmp_path: Path
+) -> None:
     job = merge(tmp_path)
     worker.run(task(job))
     pid = worker.pid
@@ -109,29 +119,31 @@ def test_close_ends_the_child_and_every_later_task(worker: Worker, tmp_path: Pat
     worker.close()
     assert is_gone(pid)
     assert worker.pid is None
-    assert isinstance(worker.run(task(job)), Failed)
+    assert isinstance(worker.run(task(job)), JobFailed)
     assert worker.pid is None
 
 
 @pytest.mark.slow
-def test_close_does_not_wait_for_a_job(worker: Worker, tmp_path: Path) -> None:
+def test_close_does_not_wait_for_a_job(worker: CompactionWorker, tmp_path: Path) -> None:
     outcome = begin_slowly(worker, tmp_path)
     pid = worker.pid
     assert pid is not None
     worker.close()
-    assert isinstance(outcome(), Failed), "it was not done to its end"
+    assert isinstance(outcome(), JobFailed), "it was not done to its end"
     assert is_gone(pid)
     assert unfinished(FILES, tmp_path) == []
 
 
 @pytest.mark.slow
-def test_a_killed_child_is_replaced_and_leaves_nothing(worker: Worker, tmp_path: Path) -> None:
+def test_a_killed_child_is_replaced_and_leaves_nothing(
+    worker: CompactionWorker, tmp_path: Path
+) -> None:
     outcome = begin_slowly(worker, tmp_path)
     first = worker.pid
     assert first is not None
     os.kill(first, signal.SIGKILL)
     failed = outcome()
-    assert isinstance(failed, Failed)
+    assert isinstance(failed, JobFailed)
     assert f"{-signal.SIGKILL}" in failed.reason
     assert not failed.sync
     assert unfinished(FILES, tmp_path) == []
@@ -140,7 +152,9 @@ def test_a_killed_child_is_replaced_and_leaves_nothing(worker: Worker, tmp_path:
     assert worker.pid not in (None, first, os.getpid())
 
 
-def test_a_child_that_died_while_idle_costs_nothing(worker: Worker, tmp_path: Path) -> None:
+def test_a_child_that_died_while_idle_costs_nothing(
+    worker: CompactionWorker, tmp_path: Path
+) -> None:
     job = merge(tmp_path)
     worker.run(task(job))
     first = worker.pid
@@ -153,14 +167,14 @@ def test_a_child_that_died_while_idle_costs_nothing(worker: Worker, tmp_path: Pa
 
 @pytest.mark.slow
 def test_a_job_that_two_children_died_of_is_done_here(
-    worker: Worker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    worker: CompactionWorker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def run_fast(task: Task, *_: object) -> Outcome:
+    def run_fast(task: CompactionTask, *_: object) -> Outcome:
         return run(task, FILES, tmp_path)
 
     monkeypatch.setattr(supervisor, "run", run_fast)
     job = large_merge(tmp_path)
-    for tag, expected in (("one", Failed), ("two", Built)):
+    for tag, expected in (("one", JobFailed), ("two", Built)):
         outcome = in_thread(worker, slow_task(job, tag))
         until(lambda: unfinished(FILES, tmp_path), "the merge has begun")
         child = worker.pid
@@ -171,7 +185,7 @@ def test_a_job_that_two_children_died_of_is_done_here(
     assert worker.pid is None
 
 
-def test_ctrl_c_is_not_for_the_child(worker: Worker, tmp_path: Path) -> None:
+def test_ctrl_c_is_not_for_the_child(worker: CompactionWorker, tmp_path: Path) -> None:
     job = merge(tmp_path)
     worker.run(task(job))
     child = worker.pid
@@ -200,7 +214,7 @@ def test_where_no_child_can_be_started_the_work_is_done_here(
 ) -> None:
     monkeypatch.setattr(supervisor, "START_SECONDS", 0.5)
     monkeypatch.setattr("dynamokv.storage.lsm.compaction.channel.MESSAGE_SECONDS", 0.2)
-    worker = Worker(tmp_path, command=[sys.executable, "-c", program])
+    worker = CompactionWorker(tmp_path, command=[sys.executable, "-c", program])
     for _ in range(supervisor.STARTS_MAX + 1):
         assert isinstance(worker.run(task(merge(tmp_path))), Built)
         assert worker.pid is None
@@ -211,7 +225,7 @@ def test_where_no_child_can_be_started_the_work_is_done_here(
 @pytest.mark.parametrize("executable", ["/usr/bin/uwsgi", ""])
 def test_a_server_that_embeds_python_is_not_taken_for_it(executable, tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "executable", executable)
-    worker = Worker(tmp_path)
+    worker = CompactionWorker(tmp_path)
     assert isinstance(worker.run(task(merge(tmp_path))), Built)
     assert worker.pid is not None
     worker.close()
@@ -221,7 +235,7 @@ def test_a_server_that_embeds_python_is_not_taken_for_it(executable, tmp_path, m
 
 
 def test_after_a_shortage_of_descriptors_there_is_a_child_again(
-    worker: Worker, tmp_path: Path
+    worker: CompactionWorker, tmp_path: Path
 ) -> None:
     job = merge(tmp_path)
     with descriptors_left(4):
@@ -234,7 +248,7 @@ def test_after_a_shortage_of_descriptors_there_is_a_child_again(
 
 def test_an_interpreter_that_is_not_there_is_done_without(tmp_path: Path) -> None:
     for command in (["/nowhere/python"], []):
-        worker = Worker(tmp_path, command=command)
+        worker = CompactionWorker(tmp_path, command=command)
         assert isinstance(worker.run(task(merge(tmp_path))), Built)
         worker.close()
 
@@ -272,9 +286,11 @@ def test_a_child_that_speaks_in_riddles_is_ended(
 ) -> None:
     monkeypatch.setattr("dynamokv.storage.lsm.compaction.channel.MESSAGE_SECONDS", 0.2)
     monkeypatch.setattr(supervisor, "CHECK_SECONDS", 0.2)
-    worker = Worker(tmp_path, command=[sys.executable, "-c", GREETS_AND_THEN.format(then)])
+    worker = CompactionWorker(
+        tmp_path, command=[sys.executable, "-c", GREETS_AND_THEN.format(then)]
+    )
     job = merge(tmp_path)
-    assert isinstance(worker.run(task(job)), Failed)
+    assert isinstance(worker.run(task(job)), JobFailed)
     assert worker.pid is None
     assert isinstance(worker.run(task(job)), Built)
     worker.close()
@@ -282,14 +298,14 @@ def test_a_child_that_speaks_in_riddles_is_ended(
 
 @pytest.mark.slow
 def test_work_that_is_done_here_ends_with_close(tmp_path: Path) -> None:
-    worker = Worker(tmp_path, command=[])
+    worker = CompactionWorker(tmp_path, command=[])
     outcome = begin_slowly(worker, tmp_path)
     worker.close()
-    assert isinstance(outcome(), Failed)
+    assert isinstance(outcome(), JobFailed)
     assert unfinished(FILES, tmp_path) == []
 
 
-def test_tasks_wait_for_each_other(worker: Worker, tmp_path: Path) -> None:
+def test_tasks_wait_for_each_other(worker: CompactionWorker, tmp_path: Path) -> None:
     job = merge(tmp_path)
     outcomes = [in_thread(worker, task(job, f"turn-{at}")) for at in range(4)]
     assert len({built(outcome()).written_bytes for outcome in outcomes}) == 1
@@ -307,12 +323,12 @@ fork_with_a_child(Path(sys.argv[1]))
 def fork_with_a_child(directory: Path) -> None:
     """In a process without threads: others must not be forked."""
     job = merge(directory)
-    worker = Worker(directory)
+    worker = CompactionWorker(directory)
     worker.run(task(job))
     child = worker.pid
     copy = os.fork()
     if copy == 0:
-        refused = isinstance(worker.run(task(job)), Failed)
+        refused = isinstance(worker.run(task(job)), JobFailed)
         worker.close()
         let_go = worker.pid is None
         del worker
@@ -336,7 +352,7 @@ def test_a_forked_copy_leaves_the_child_alone(tmp_path: Path) -> None:
 
 
 def test_an_interrupted_wait_does_not_mix_up_outcomes(
-    worker: Worker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    worker: CompactionWorker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupt(*_: object) -> bytes:
         raise KeyboardInterrupt

@@ -29,18 +29,22 @@ from dynamokv.storage.lsm.compaction.channel import (
 )
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
+    CompactionTask,
     Damaged,
-    Failed,
     Flush,
+    JobFailed,
     LogPart,
     Merge,
     Outcome,
     Salvage,
     Scrub,
-    Task,
 )
-from dynamokv.storage.lsm.compaction.supervisor import Worker, worker_command, worker_environment
-from dynamokv.storage.lsm.tree import Lost, TableMeta
+from dynamokv.storage.lsm.compaction.supervisor import (
+    CompactionWorker,
+    worker_command,
+    worker_environment,
+)
+from dynamokv.storage.lsm.tree import LostRange, TableMeta
 from tests.storage.lsm.compaction.job_files import FORMAT, large_table, slow_task, task, write_table
 from tests.waiting import until
 
@@ -52,22 +56,22 @@ ROOT = Path(__file__).resolve().parents[4]
 
 META = TableMeta(1, 2, b"d" * 16, 3, 4, b"", b"\xff", 5, 6, ((b"a", b"b"), (b"c", b"d")))
 TASKS = [
-    Task(Flush((LogPart(1, 2, 3, 4), LogPart(5, 6, 7, 8))), "tag", FORMAT, 9),
-    Task(Merge(((META,), (META, META)), 2, True, 0), "", FORMAT, 0),
-    Task(Merge((), 0, False, 1 << 40), "tag", FORMAT, 0),
-    Task(Scrub(META), "tag", FORMAT, 0),
-    Task(Salvage(META), "tag", FORMAT, 0),
+    CompactionTask(Flush((LogPart(1, 2, 3, 4), LogPart(5, 6, 7, 8))), "tag", FORMAT, 9),
+    CompactionTask(Merge(((META,), (META, META)), 2, True, 0), "", FORMAT, 0),
+    CompactionTask(Merge((), 0, False, 1 << 40), "tag", FORMAT, 0),
+    CompactionTask(Scrub(META), "tag", FORMAT, 0),
+    CompactionTask(Salvage(META), "tag", FORMAT, 0),
 ]
 OUTCOMES: list[Outcome] = [
     Built((), 0, 0),
-    Built((META, META), 1, 2, (Lost("file", b"a", b"b", "reason"),)),
+    Built((META, META), 1, 2, (LostRange("file", b"a", b"b", "reason"),)),
     Damaged("file", 1, "reason"),
-    Failed("reason", full=True, sync=False),
+    JobFailed("reason", full=True, sync=False),
 ]
 
 
 @pytest.mark.parametrize("example", TASKS)
-def test_a_task_arrives_as_it_was_sent(example: Task) -> None:
+def test_a_task_arrives_as_it_was_sent(example: CompactionTask) -> None:
     assert decode_task(encode_task(example)) == example
 
 
@@ -95,7 +99,7 @@ def test_bytes_that_are_no_outcome_are_an_error(data: bytes) -> None:
         outcome = decode_outcome(data)
     except ValueError:
         return
-    assert isinstance(outcome, Built | Damaged | Failed)
+    assert isinstance(outcome, Built | Damaged | JobFailed)
 
 
 @pytest.mark.parametrize(
@@ -178,7 +182,6 @@ def test_it_ends_on_garbage(tmp_path: Path) -> None:
 PARENT = """
 import sys
 from pathlib import Path
-from dynamokv.storage.lsm.compaction.supervisor import Worker
 from tests.storage.lsm.compaction.test_worker import start_slow_job
 
 start_slow_job(Path(sys.argv[1]))
@@ -188,7 +191,7 @@ start_slow_job(Path(sys.argv[1]))
 def start_slow_job(directory: Path) -> None:
     """The life of a parent that is killed in the middle of it."""
     table = large_table(FILES, directory, 1)
-    worker = Worker(directory)
+    worker = CompactionWorker(directory)
     worker.run(task(Scrub(table)))
     sys.stdout.write(f"{worker.pid}\n")
     sys.stdout.flush()
@@ -245,7 +248,7 @@ def test_it_finds_this_library_wherever_it_is_started(
     store.mkdir()
     table = write_table(FILES, store, 1, [(b"a", b"1")])
     monkeypatch.chdir(elsewhere)
-    worker = Worker(Path("../store") if relative else store)
+    worker = CompactionWorker(Path("../store") if relative else store)
     monkeypatch.chdir(tmp_path)
     assert isinstance(worker.run(task(Scrub(table))), Built)
     assert worker.pid is not None

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from dynamokv.errors import CorruptionError
 from dynamokv.storage.lsm.manifest.codec import UnknownFields, decode_edit, encode_edit
-from dynamokv.storage.lsm.tree import LEVELS, Edit, Lost, TableMeta
+from dynamokv.storage.lsm.tree import LEVELS, LostRange, TableMeta, TreeEdit
 
 NUMBERS = st.integers(0, (1 << 64) - 1)
 KEYS = st.binary(max_size=20)
@@ -37,32 +37,32 @@ def metas(draw: st.DrawFn) -> TableMeta:
 
 
 EDITS = st.builds(
-    Edit,
+    TreeEdit,
     removed=st.lists(NUMBERS, max_size=4).map(tuple),
     added=st.lists(st.tuples(st.integers(0, LEVELS - 1), metas()), max_size=3).map(tuple),
     log_number=st.none() | NUMBERS,
     sequence=st.none() | NUMBERS,
     next_number=st.none() | NUMBERS,
-    lost=st.lists(st.builds(Lost, st.text(), KEYS, KEYS, st.text()), max_size=2).map(tuple),
+    lost=st.lists(st.builds(LostRange, st.text(), KEYS, KEYS, st.text()), max_size=2).map(tuple),
     healed=st.lists(RANGES, max_size=3).map(tuple),
     forgot=st.none() | st.booleans(),
 )
 
 META = TableMeta(3, 100, bytes(16), 5, 1, b"a", b"z", 7, 9, ((b"b", b"c"),))
-LOST = Lost("table-1", b"a", b"b", "gone")
-EDIT = Edit((1, 2), ((0, META),), 4, 5, 6, (LOST,), ((b"a", b"b"),), forgot=True)
+LOST = LostRange("table-1", b"a", b"b", "gone")
+EDIT = TreeEdit((1, 2), ((0, META),), 4, 5, 6, (LOST,), ((b"a", b"b"),), forgot=True)
 FIELDS = cbor2.loads(encode_edit(EDIT))
 
 
 @pytest.mark.slow
 @given(EDITS)
-def test_an_edit_is_read_as_it_was_written(edit: Edit) -> None:
+def test_an_edit_is_read_as_it_was_written(edit: TreeEdit) -> None:
     assert decode_edit(encode_edit(edit)) == edit
 
 
 def test_what_changes_nothing_takes_no_space() -> None:
-    assert encode_edit(Edit()) == b"\xa0"
-    assert decode_edit(b"\xa0") == Edit()
+    assert encode_edit(TreeEdit()) == b"\xa0"
+    assert decode_edit(b"\xa0") == TreeEdit()
     assert sorted(FIELDS) == list(range(1, 9))
 
 
@@ -72,7 +72,9 @@ def test_any_bytes_are_an_edit_or_an_error(payload: bytes) -> None:
 
 
 @given(EDITS, st.data())
-def test_bytes_in_the_wrong_place_are_an_edit_or_an_error(edit: Edit, data: st.DataObject) -> None:
+def test_bytes_in_the_wrong_place_are_an_edit_or_an_error(
+    edit: TreeEdit, data: st.DataObject
+) -> None:
     payload = bytearray(encode_edit(edit))
     for _ in range(data.draw(st.integers(1, 3))):
         payload[data.draw(st.integers(0, len(payload) - 1))] = data.draw(st.integers(0, 255))
@@ -148,7 +150,7 @@ def test_what_is_nearly_an_edit_is_none(payload: bytes) -> None:
     ids=["a digest too short", "keys the wrong way round"],
 )
 def test_a_table_that_makes_no_sense_is_refused(change: dict[str, Any]) -> None:
-    payload = encode_edit(Edit(added=((0, replace(META, **change)),)))
+    payload = encode_edit(TreeEdit(added=((0, replace(META, **change)),)))
     with pytest.raises(CorruptionError, match="SSTable 3 has inconsistent fields"):
         decode_edit(payload)
 

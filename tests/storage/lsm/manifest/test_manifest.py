@@ -10,7 +10,7 @@ from dynamokv.errors import DiskFull, StorageError
 from dynamokv.storage.lsm.file_names import CURRENT, RESERVE
 from dynamokv.storage.lsm.manifest.manifest import RESERVE_BYTES, Manifest, current_text
 from dynamokv.storage.lsm.manifest.recovery import FoundManifest, recover_manifest
-from dynamokv.storage.lsm.tree import Edit, TableMeta, Tree
+from dynamokv.storage.lsm.tree import LevelTree, TableMeta, TreeEdit
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import Crash, Fault, Operation
 from dynamokv.testing.disk_loss import Kill, PowerCut
@@ -26,12 +26,12 @@ def meta(number: int) -> TableMeta:
     return TableMeta(number, 100, bytes(16), 5, 0, key, key, number, number)
 
 
-def adding(number: int) -> Edit:
-    return Edit(added=((1, meta(number)),), next_number=number + 1)
+def adding(number: int) -> TreeEdit:
+    return TreeEdit(added=((1, meta(number)),), next_number=number + 1)
 
 
-def tree_of(*numbers: int) -> Tree:
-    tree = Tree()
+def tree_of(*numbers: int) -> LevelTree:
+    tree = LevelTree()
     for number in numbers:
         tree = tree.apply(adding(number))
     return tree
@@ -42,9 +42,9 @@ def new_manifest(disk: SimulatedDisk, bytes_max: int = 1 << 20) -> Manifest:
     return Manifest(disk, STORE, salts(), bytes_max)
 
 
-def begun(disk: SimulatedDisk, tree: Tree | None = None, bytes_max: int = 1 << 20) -> Manifest:
+def begun(disk: SimulatedDisk, tree: LevelTree | None = None, bytes_max: int = 1 << 20) -> Manifest:
     manifest = new_manifest(disk, bytes_max)
-    manifest.begin(1, tree or Tree())
+    manifest.begin(1, tree or LevelTree())
     return manifest
 
 

@@ -12,7 +12,7 @@ from dynamokv.storage.lsm.compaction.jobs import Merge
 from dynamokv.storage.lsm.file_names import build_name
 from dynamokv.storage.lsm.framing import FileKind
 from dynamokv.storage.lsm.manifest.recovery import Orphan, adopt, describe
-from dynamokv.storage.lsm.tree import Edit, TableMeta, Tree
+from dynamokv.storage.lsm.tree import LevelTree, TableMeta, TreeEdit
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import Fault, Operation
 from tests.storage.lsm.compaction.job_files import TAG, built, perform, write_table
@@ -86,13 +86,13 @@ def orphan(number: int, *inputs: int, keys: str = "az", newest: int = 0) -> Orph
     return Orphan(meta(number, keys, newest), inputs)
 
 
-def tree_of(*levels: list[TableMeta]) -> Tree:
-    return Tree().apply(
-        Edit(added=tuple((n, table) for n, level in enumerate(levels) for table in level))
+def tree_of(*levels: list[TableMeta]) -> LevelTree:
+    return LevelTree().apply(
+        TreeEdit(added=tuple((n, table) for n, level in enumerate(levels) for table in level))
     )
 
 
-def numbers(tree: Tree) -> list[list[int]]:
+def numbers(tree: LevelTree) -> list[list[int]]:
     """Of the upper levels; the others are empty."""
     assert not any(tree.levels[4:])
     return [[table.number for table in level] for level in tree.levels[:4]]
@@ -150,7 +150,9 @@ def test_a_merge_of_a_merge() -> None:
 
 def test_without_any_tree_inputs_tell_what_is_old() -> None:
     tree, replaced = adopt(
-        Tree(), [orphan(4), orphan(5), orphan(7, 1, 2), orphan(9, 4, 6, newest=6)], {4, 5, 7, 9}
+        LevelTree(),
+        [orphan(4), orphan(5), orphan(7, 1, 2), orphan(9, 4, 6, newest=6)],
+        {4, 5, 7, 9},
     )
     assert numbers(tree) == [[7, 9, 5], [], [], []]
     assert replaced == set()

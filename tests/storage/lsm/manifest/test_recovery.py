@@ -12,7 +12,7 @@ from dynamokv.storage.lsm.framing import HEADER_BYTES, FileKind, RecordType, enc
 from dynamokv.storage.lsm.manifest.codec import encode_edit
 from dynamokv.storage.lsm.manifest.manifest import current_text, manifest_pieces
 from dynamokv.storage.lsm.manifest.recovery import FoundManifest, recover_manifest
-from dynamokv.storage.lsm.tree import Edit, Tree
+from dynamokv.storage.lsm.tree import LevelTree, TreeEdit
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import Fault, Operation
 from tests.storage.lsm.manifest.test_manifest import adding, meta, tree_of
@@ -20,11 +20,11 @@ from tests.storage.lsm.stores import flipped, newer, record, records
 from tests.storage.lsm.workload import STORE
 
 FIRST: Final = tree_of(1, 2)
-EDITS: Final = [adding(3), Edit(removed=(1,), added=((1, meta(4)),), next_number=5), adding(5)]
+EDITS: Final = [adding(3), TreeEdit(removed=(1,), added=((1, meta(4)),), next_number=5), adding(5)]
 NAME: Final = "manifest-00000009"
 
 
-def manifest_of(tree: Tree, edits: list[Edit], salt: bytes = b"12345678") -> bytes:
+def manifest_of(tree: LevelTree, edits: list[TreeEdit], salt: bytes = b"12345678") -> bytes:
     data = b"".join(manifest_pieces(tree, salt))
     for sequence, edit in enumerate(edits, 1):
         data += record(data, sequence, encode_edit(edit), RecordType.EDIT)
@@ -34,7 +34,7 @@ def manifest_of(tree: Tree, edits: list[Edit], salt: bytes = b"12345678") -> byt
 DATA: Final = manifest_of(FIRST, EDITS)
 
 
-def trees(edits: list[Edit]) -> Tree:
+def trees(edits: list[TreeEdit]) -> LevelTree:
     tree = FIRST
     for edit in edits:
         tree = tree.apply(edit)
@@ -91,7 +91,7 @@ def test_a_cut_at_every_byte_is_an_edit_that_was_not_made() -> None:
             assert found.faults == []
             assert found.known_below == found.tree.next_number
         else:
-            assert (found.tree, found.number) == (Tree(), 0)
+            assert (found.tree, found.number) == (LevelTree(), 0)
             assert reasons(found) == ["the manifest does not begin with the full list of SSTables"]
 
 
@@ -106,7 +106,7 @@ def test_every_flipped_bit() -> None:
             assert (found.tree, found.faults) == (trees(EDITS[:2]), [])
             assert found.cut_bytes == places[3].end - places[3].offset
         elif hit == [0] or 12 <= bit // 8 < 20:
-            assert (found.tree, found.number) == (Tree(), 0)
+            assert (found.tree, found.number) == (LevelTree(), 0)
             assert reasons(found) == ["the manifest does not begin with the full list of SSTables"]
         elif hit:
             lost = EDITS[hit[0] - 1]
@@ -122,7 +122,7 @@ def test_every_flipped_bit() -> None:
 
 def test_a_lost_edit_makes_others_not_fit() -> None:
     """Each counts that fits."""
-    second = Edit(removed=(3,), added=((1, meta(6)),), next_number=7)
+    second = TreeEdit(removed=(3,), added=((1, meta(6)),), next_number=7)
     data = manifest_of(FIRST, [adding(3), second, adding(7)])
     place = records(data)[1]
     found = recover(disk_with(flipped(data, place.offset * 8)))
@@ -208,7 +208,7 @@ def test_current_names_what_is_not_there(others: dict[str, bytes]) -> None:
     disk.lose(STORE / NAME)
     found = recover(disk)
     assert found.number == (8 if others else 0)
-    assert found.tree == (tree_of(7) if others else Tree())
+    assert found.tree == (tree_of(7) if others else LevelTree())
     assert [(fault.file, fault.reason) for fault in found.faults] == [
         (NAME, "the manifest does not begin with the full list of SSTables")
     ]

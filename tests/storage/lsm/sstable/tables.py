@@ -21,7 +21,7 @@ from dynamokv.storage.lsm.sstable.builder import TableBuilder
 from dynamokv.storage.lsm.sstable.file import TableFile
 from dynamokv.storage.lsm.sstable.format import FOOTER_BYTES, Footer, decode_footer
 from dynamokv.storage.lsm.sstable.table import Table
-from dynamokv.storage.lsm.tree import Lost, TableMeta
+from dynamokv.storage.lsm.tree import LostRange, TableMeta
 
 SALT: Final = bytes(range(1, 9))
 FORMAT: Final = Format(block_bytes=64, compression=Compression.NONE, bloom_bits=12)
@@ -82,11 +82,11 @@ def all_rows(table: Table, start: bytes = b"", end: bytes | None = None) -> list
     return [row for rows in table.rows(start, end) for row in rows]
 
 
-def salvaged(table: Table) -> tuple[list[Row], list[Lost]]:
+def salvaged(table: Table) -> tuple[list[Row], list[LostRange]]:
     rows: list[Row] = []
-    lost: list[Lost] = []
+    lost: list[LostRange] = []
     for found in table.salvage_rows():
-        if isinstance(found, Lost):
+        if isinstance(found, LostRange):
             lost.append(found)
         else:
             assert found, "no list is empty"

@@ -10,7 +10,7 @@ import pytest
 
 from dynamokv.ports import Row
 from dynamokv.storage.lsm.framing import HEADER_BYTES
-from dynamokv.storage.lsm.tree import Lost, TableMeta
+from dynamokv.storage.lsm.tree import LostRange, TableMeta
 from tests.storage.lsm.sstable.tables import (
     ROWS,
     ReadChanges,
@@ -178,7 +178,7 @@ def test_what_the_disk_cannot_read_is_lost(path: Path, meta: TableMeta) -> None:
     lost = (first[-1] + b"\0", keys[-1] + b"\0")
     rows, [said] = salvaged(table)
     assert rows == rows_but(lost)
-    assert said == Lost("table-00000004", *lost, said.reason)
+    assert said == LostRange("table-00000004", *lost, said.reason)
     assert "the disk cannot read the SSTable" in said.reason
     # Header, footer and index too. The salt is gone, or the length of the piece.
     bad = {0}
