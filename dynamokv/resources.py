@@ -1,8 +1,8 @@
 """Acquire file descriptors and threads, or raise a ``ResourceExhausted`` that says what to do.
 
 Otherwise callers get an ``OSError`` or a ``RuntimeError`` that names neither the limit nor the
-required number, and asyncio leaves half an event loop behind. ``transport.context`` describes how
-libzmq behaves when these resources run out.
+required number, and asyncio leaves half an event loop behind. ``transport.zmq_context`` describes
+how libzmq behaves when these resources run out.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from dynamokv.transport import context
+from dynamokv.transport import zmq_context
 from tests.waiting import until
 
 LIMIT = 400
@@ -77,7 +77,7 @@ def threads_left(patch: pytest.MonkeyPatch, count: int) -> None:
         return start_new_thread(function, arguments)
 
     patch.setattr(threading.Thread, "start", start_or_refuse)
-    patch.setattr(context, "start_new_thread", start_new_or_refuse)
+    patch.setattr(zmq_context, "start_new_thread", start_new_or_refuse)
 
 
 def open_descriptors() -> int:

@@ -23,7 +23,7 @@ from dynamokv.runtime.startup.readiness import Starting, Startup
 from dynamokv.runtime.startup.seeds import SeedLookUps
 from dynamokv.runtime.thread import in_thread
 from dynamokv.runtime.timers import Background, DeadlineTimer
-from dynamokv.transport.probes import why_refused
+from dynamokv.transport.tcp_probes import why_refused
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import JoinReason

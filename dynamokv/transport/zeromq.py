@@ -29,7 +29,6 @@ from dynamokv.config import split_address
 from dynamokv.errors import AddressInUse, ConfigError
 from dynamokv.logs import get_logger
 from dynamokv.transport import nonblocking, parts
-from dynamokv.transport.context import bind, start_context
 from dynamokv.transport.host_names import HostNames, LookUp, literal, look_up
 from dynamokv.transport.links import (
     Link,
@@ -40,9 +39,10 @@ from dynamokv.transport.links import (
     open_monitored,
 )
 from dynamokv.transport.monitor import CONNECTION_EVENTS, ConnectionMonitor
-from dynamokv.transport.probes import VacancyWatch
 from dynamokv.transport.reserve import Reserve
 from dynamokv.transport.sockets import SILENT_MS, Watched, configured
+from dynamokv.transport.tcp_probes import VacancyWatch
+from dynamokv.transport.zmq_context import bind, start_context
 from dynamokv.wire.messages import VACANT
 
 if TYPE_CHECKING:

@@ -17,9 +17,9 @@ import cbor2
 import pytest
 
 from dynamokv import BackupError, UsageError
-from dynamokv.backup.exchange import cbor_reader, csv_reader, imports, streams
+from dynamokv.backup.exchange import cbor_reader, csv_reader, file_input, imports
 from dynamokv.backup.exchange.entries import Foreign
-from dynamokv.backup.exchange.streams import InvalidEntry, content_of
+from dynamokv.backup.exchange.file_input import InvalidEntry, content_of
 
 SEEDS: Final = 150
 CHARACTERS: Final = 'ab ,;\t"\\\r\n{}[]:é😀\u2028'
@@ -98,7 +98,7 @@ def test_json_is_read_as_it_was_written() -> None:
 
 
 def test_an_object_is_streamed_beyond_the_bound_of_an_entry(monkeypatch) -> None:
-    monkeypatch.setattr(streams, "ENTRY_CHARACTERS_MAX", 600)
+    monkeypatch.setattr(file_input, "ENTRY_CHARACTERS_MAX", 600)
     for random in map(Random, range(SEEDS // 5)):
         pairs = {f"k{n}": any_value(random, 1) for n in range(random.choice([0, 3, 120]))}
         assert read("json", saved(random, dumped(random, pairs))) == [
@@ -228,7 +228,7 @@ def compressed(pieces: Iterator[bytes]) -> Iterator[bytes]:
 def test_an_endless_entry_is_refused(
     monkeypatch, format: str, start: bytes, repeated: bytes, where: str, is_compressed: bool
 ) -> None:
-    monkeypatch.setattr(streams, "ENTRY_CHARACTERS_MAX", 20_000)
+    monkeypatch.setattr(file_input, "ENTRY_CHARACTERS_MAX", 20_000)
     monkeypatch.setattr(cbor_reader, "ENTRY_BYTES_MAX", 20_000)
     pieces = chain([start], repeat(repeated * 1000))
     file = Pipe(compressed(pieces) if is_compressed else pieces)

@@ -16,7 +16,7 @@ from dynamokv.runtime.commit_queue import CommitQueue
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.shared.direct_server import DirectServer
 from dynamokv.runtime.shared.server import Answer
-from dynamokv.runtime.shared.stream import UnixStream
+from dynamokv.runtime.shared.unix_stream import UnixStream
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.testing.simulation.table import DictTable
 from dynamokv.types import Durability

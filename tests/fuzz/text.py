@@ -14,7 +14,7 @@ from dynamokv import config
 from dynamokv.api.calls import Scope
 from dynamokv.backup.exchange import imports
 from dynamokv.backup.exchange.entries import row_of
-from dynamokv.backup.exchange.streams import FAULTS, InvalidEntry, content_of
+from dynamokv.backup.exchange.file_input import FAULTS, InvalidEntry, content_of
 from dynamokv.config.sources import decoded
 from dynamokv.errors import ConfigError, UsageError
 from dynamokv.security.keyring import read_authorized

@@ -1,6 +1,6 @@
 """Export and import: one entry for each key, for people and for other systems.
 
-``entries`` converts between rows and entries. The readers turn the bytes of ``streams`` into
+``entries`` converts between rows and entries. The readers turn the bytes of ``file_input`` into
 entries, and ``imports`` and ``redis_import`` write them to a ring. ``redis_moves`` copies the keys
 of an adapter from Redis and back, by their ``layouts``.
 """

@@ -14,7 +14,7 @@ from typing import Any, Final, NoReturn
 import cbor2
 
 from dynamokv import limits
-from dynamokv.backup.exchange.streams import Entries, PeekableFile, TooLarge, located
+from dynamokv.backup.exchange.file_input import Entries, PeekableFile, TooLarge, located
 from dynamokv.errors import BackupError
 
 ENTRY_BYTES_MAX: Final = 4 * limits.VALUE_BYTES_MAX

@@ -23,7 +23,7 @@ from itertools import pairwise
 from typing import Any, Final
 
 from dynamokv.backup.exchange.entries import FIELDS, Foreign
-from dynamokv.backup.exchange.streams import Entries, PeekableFile, Text, located
+from dynamokv.backup.exchange.file_input import Entries, PeekableFile, Text, located
 from dynamokv.classes import NamedTuple
 from dynamokv.logs import get_logger
 

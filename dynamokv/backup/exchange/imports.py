@@ -17,9 +17,9 @@ from dynamokv.api.calls import Key
 from dynamokv.backup.creation import Progress, Report
 from dynamokv.backup.exchange import cbor_reader, csv_reader, json_reader
 from dynamokv.backup.exchange.entries import bucket_scope, row_of
+from dynamokv.backup.exchange.file_input import FAULTS, InvalidEntry, content_of
 from dynamokv.backup.exchange.redis_import import import_redis
 from dynamokv.backup.exchange.redis_server import is_redis_url
-from dynamokv.backup.exchange.streams import FAULTS, InvalidEntry, content_of
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.restoration import KEYS_A_REPORT, Restored
 from dynamokv.backup.ring_writes import RingWrites

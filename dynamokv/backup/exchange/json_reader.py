@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from dynamokv.backup.exchange.entries import FIELDS, Foreign
-from dynamokv.backup.exchange.streams import Entries, PeekableFile, Text, TooLarge, located
+from dynamokv.backup.exchange.file_input import Entries, PeekableFile, Text, TooLarge, located
 
 _DECODER: Final = json.JSONDecoder()
 

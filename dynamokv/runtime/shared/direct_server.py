@@ -1,5 +1,5 @@
-"""The member's side of direct calls: it accepts the connections of workers (``stream``), and serves
-them on its event loop.
+"""The member's side of direct calls: it accepts the connections of workers (``unix_stream``), and
+serves them on its event loop.
 
 Rules:
     - A worker uses a connection only after the member's greeting. So no request waits in a
@@ -21,7 +21,7 @@ from typing import Any, Final
 from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
 from dynamokv.runtime.read_table.files import MemberCopyTable
-from dynamokv.runtime.shared.stream import REQUESTS, UnixStream, can_spare
+from dynamokv.runtime.shared.unix_stream import REQUESTS, UnixStream, can_spare
 from dynamokv.storage.files import PRIVATE, owner_of, pass_on
 from dynamokv.transport.links import local_sockets
 from dynamokv.wire import messages as m

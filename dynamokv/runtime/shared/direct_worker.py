@@ -31,8 +31,8 @@ from dynamokv.runtime.direct import DirectRuntime, Unfinished
 from dynamokv.runtime.greenlets import is_patched
 from dynamokv.runtime.shared.pool import NO_REPLY, NOT_SENT, UnixPool
 from dynamokv.runtime.shared.server import Workers
-from dynamokv.runtime.shared.stream import REQUESTS
 from dynamokv.runtime.shared.table_link import TableLink
+from dynamokv.runtime.shared.unix_stream import REQUESTS
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.wire import messages as m

@@ -1,4 +1,4 @@
-"""A worker's connections for direct calls (``stream``).
+"""A worker's connections for direct calls (``unix_stream``).
 
 Rules:
     - The event loop opens connections, and a calling thread only takes one and puts it back. Each
@@ -19,7 +19,7 @@ from weakref import WeakSet
 
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.logs import get_logger
-from dynamokv.runtime.shared.stream import UnixStream, can_spare
+from dynamokv.runtime.shared.unix_stream import UnixStream, can_spare
 from dynamokv.transport.links import local_sockets
 
 log = get_logger("dynamokv.runtime")

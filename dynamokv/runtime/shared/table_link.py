@@ -24,7 +24,7 @@ from typing import Final
 
 from dynamokv.logs import get_logger
 from dynamokv.runtime.read_table.table import STAMP_BYTES, TableReader, shown_clock
-from dynamokv.runtime.shared.stream import FIRST_READ_BYTES
+from dynamokv.runtime.shared.unix_stream import FIRST_READ_BYTES
 
 log = get_logger("dynamokv.runtime")
 

@@ -24,7 +24,7 @@ from dynamokv.protocol.client import Attempt, ClientNode
 from dynamokv.protocol.worker import MEMBER, LostRequest, WorkerNode
 from dynamokv.runtime.client import SUCCESSES
 from dynamokv.runtime.shared.direct_worker import is_refusal
-from dynamokv.runtime.shared.stream import REQUESTS
+from dynamokv.runtime.shared.unix_stream import REQUESTS
 from dynamokv.testing.simulation.process import LINE, Process, SimulatedTimer
 from dynamokv.testing.simulation.schedule import MILLISECOND, nanoseconds
 from dynamokv.transport.lines import LINES_PER_MEMBER

@@ -19,7 +19,7 @@ from dynamokv.api.sessions.session import HITS_IN_A_ROW
 from dynamokv.runtime.read_table import files
 from dynamokv.runtime.read_table.table import shown_clock
 from dynamokv.runtime.shared import table_link
-from dynamokv.runtime.shared.stream import UnixStream
+from dynamokv.runtime.shared.unix_stream import UnixStream
 from dynamokv.runtime.status import read_counters
 from tests.api.shared_workers import sharing
 from tests.support.lines import held, runtime_of

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 import pytest
 
 import dynamokv
-from dynamokv.runtime.shared import direct_server, pool, stream
+from dynamokv.runtime.shared import direct_server, pool, unix_stream
 from dynamokv.wire import messages as m
 from tests.api.shared_workers import sharing
 from tests.waiting import until
@@ -328,10 +328,10 @@ def test_connections_leave_most_descriptors_to_the_application(monkeypatch):
     with socket.socket(socket.AF_UNIX) as connection:
         number = connection.fileno()
         monkeypatch.setattr(resource, "getrlimit", lambda _: (8 * number, 0))
-        assert stream.can_spare(connection, number - 1)
-        assert not stream.can_spare(connection, number)
+        assert unix_stream.can_spare(connection, number - 1)
+        assert not unix_stream.can_spare(connection, number)
         monkeypatch.setattr(resource, "getrlimit", lambda _: (2 * number, 0))
-        assert not stream.can_spare(connection, 0)
+        assert not unix_stream.can_spare(connection, 0)
 
 
 @pytest.mark.parametrize("sent", [b"\xff" * 40, b"\0\0\0\1\0", m.Identify(0)])
@@ -339,7 +339,7 @@ def test_the_member_closes_a_connection_that_sends_nonsense(host, folder, sent, 
     with socket.socket(socket.AF_UNIX) as connection:
         connection.connect(str(folder / "CALLS.sock"))
         assert connection.recv(1000)
-        end = stream.UnixStream(connection)
+        end = unix_stream.UnixStream(connection)
         connection.send(sent) if type(sent) is bytes else end.send(sent)
         assert end.wait(20)
         assert connection.recv(1000) == b""
@@ -349,7 +349,7 @@ def test_the_member_closes_a_connection_that_sends_nonsense(host, folder, sent, 
 def test_a_message_is_received_however_it_is_cut():
     message = m.GetDone(0, 1, 1, [], [b"record"], [])
     one, other = socket.socketpair()
-    sender, receiver = stream.UnixStream(one), stream.UnixStream(other)
+    sender, receiver = unix_stream.UnixStream(one), unix_stream.UnixStream(other)
     sender.send(message)
     data = other.recv(1000)
     for cut in range(1, len(data)):

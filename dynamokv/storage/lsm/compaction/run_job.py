@@ -26,7 +26,7 @@ from dynamokv.errors import CorruptionError
 from dynamokv.limits import KiB
 from dynamokv.ports import FileSystem, Row
 from dynamokv.storage.files import FULL
-from dynamokv.storage.lsm.compaction import stream_jobs
+from dynamokv.storage.lsm.compaction import block_jobs
 from dynamokv.storage.lsm.compaction.jobs import (
     INGESTED,
     Built,
@@ -84,7 +84,7 @@ def run(
     directory: Path,
     salt: Callable[[], bytes] = random_salt,
     throttle: Throttle = UNLIMITED,
-    indexes: stream_jobs.Indexes | None = None,
+    indexes: block_jobs.Indexes | None = None,
 ) -> Outcome:
     """Run a job. File errors and damage become an ``Outcome``, not an exception."""
     job_run = _JobRun(task, files, directory, salt, throttle)
@@ -153,7 +153,7 @@ class _JobRun:
         self._abandon()
         return found
 
-    def run(self, indexes: stream_jobs.Indexes) -> None:
+    def run(self, indexes: block_jobs.Indexes) -> None:
         match self._task.job:
             case Flush(logs):
                 self._flush(logs)
@@ -166,7 +166,7 @@ class _JobRun:
             case Salvage(table):
                 self._salvage(table)
             case Export() as job:
-                self._blocks.append(stream_jobs.export(job, self._open, indexes))
+                self._blocks.append(block_jobs.export(job, self._open, indexes))
             case Ingest() as job:
                 self._ingest(job)
 
@@ -249,7 +249,7 @@ class _JobRun:
     def _ingest(self, job: Ingest) -> None:
         for block in job.blocks:
             try:
-                rows, summary = stream_jobs.check(job, block)
+                rows, summary = block_jobs.check(job, block)
             except ValueError as error:
                 raise CorruptionError(str(error)) from error
             if rows and self._output is None:

@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from dynamokv.storage.files import RealFiles
+from dynamokv.storage.lsm.compaction.block_jobs import Indexes
 from dynamokv.storage.lsm.compaction.channel import (
     Garbage,
     encode_outcome,
@@ -39,7 +40,6 @@ from dynamokv.storage.lsm.compaction.channel import (
 from dynamokv.storage.lsm.compaction.jobs import CompactionTask
 from dynamokv.storage.lsm.compaction.metered_files import Throttle
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
-from dynamokv.storage.lsm.compaction.stream_jobs import Indexes
 
 PARENT_CHECK_MS: Final = 1000
 """Interval for checking that the parent still runs, in case the channel stays open."""

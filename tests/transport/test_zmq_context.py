@@ -10,7 +10,7 @@ import pytest
 import zmq
 
 from dynamokv.errors import ResourceExhausted
-from dynamokv.transport.context import bind, start_context
+from dynamokv.transport.zmq_context import bind, start_context
 from tests.shortage import descriptors_left, nothing_left, threads_left
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parents[2]
 GREEDY = """
 import os, resource, threading, zmq
 from dynamokv.errors import ResourceExhausted
-from dynamokv.transport import context
+from dynamokv.transport import zmq_context
 
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 resource.setrlimit(resource.RLIMIT_NOFILE, (100, 100))
@@ -36,18 +36,18 @@ def be_greedy():
 
 for _ in range(2):
     threading.Thread(target=be_greedy, daemon=True).start()
-context._try_threads_and_memory = lambda: None  # thousands of attempts, rather than dozens
+zmq_context._try_threads_and_memory = lambda: None  # thousands of attempts, rather than dozens
 outcomes = {"started": 0, "refused": 0}
 while min(outcomes.values()) < 20:
     try:
-        started = context.start_context(10)
+        started = zmq_context.start_context(10)
     except (ResourceExhausted, zmq.ZMQError):
         outcomes["refused"] += 1
         continue
     outcomes["started"] += 1
     try:
         with started.socket(zmq.ROUTER) as socket:
-            context.bind(socket, "tcp://127.0.0.1:0")
+            zmq_context.bind(socket, "tcp://127.0.0.1:0")
     except (ResourceExhausted, zmq.ZMQError):
         pass
     started.term()
