@@ -14,7 +14,6 @@ from dynamokv.protocol.effects import Received
 from dynamokv.ring.record import JointOwners
 from dynamokv.runtime.read_table.table import STAMP_BYTES, ReadTable, TableReader
 from dynamokv.testing.simulation.chance import Delay
-from dynamokv.testing.simulation.local_socket import LocalSocket
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency
@@ -33,6 +32,7 @@ from dynamokv.wire.read_leases import (
 from tests.simulation.campaign.earlier_releases import make_earlier
 from tests.simulation.campaign.faults_leases import RATE_PPM
 from tests.simulation.leased_ring import MOMENT, TERM, LeasedRing, WrongAnswer
+from tests.simulation.local_socket import LocalSocket
 
 LONG_TERM: Final = 10.0
 """Longer than a change of the ring takes."""

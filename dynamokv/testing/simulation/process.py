@@ -71,7 +71,7 @@ class Surroundings(Protocol):
 
 
 class Lines(EndpointListener, Protocol):
-    """The connections of a process's direct calls (``direct.py``)."""
+    """The connections of a process's direct calls, if a simulation gives it any."""
 
     def call(self, ticket: int, request: Message) -> bool:
         """Send a request past the core. False if it has to go through the core."""

@@ -15,8 +15,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from dynamokv.protocol.effects import Effect, Event, Ready
-from dynamokv.testing.simulation.direct import WorkerCalls
-from dynamokv.testing.simulation.local_socket import LocalSocket
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
@@ -25,6 +23,8 @@ from tests.simulation.campaign.applications import Application
 from tests.simulation.campaign.checkers.lost_writes import LostWrites
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.set_users import SetUsers
+from tests.simulation.direct_calls import WorkerCalls
+from tests.simulation.local_socket import LocalSocket
 
 if TYPE_CHECKING:
     from tests.simulation.campaign.world import World

@@ -8,7 +8,6 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.protocol.effects import SeedResolved
-from dynamokv.testing.simulation.direct import ClientCalls
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
@@ -32,6 +31,7 @@ from tests.simulation.campaign.set_users import SetUsers
 from tests.simulation.campaign.subscribers import Subscribers
 from tests.simulation.campaign.watchers import Watchers
 from tests.simulation.campaign.workers import Workers
+from tests.simulation.direct_calls import ClientCalls
 
 APPLICATIONS: Final[tuple[type[Application], ...]] = (
     Subscribers,
