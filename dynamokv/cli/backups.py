@@ -75,10 +75,7 @@ def verify(arguments: argparse.Namespace) -> int:
 
 def restore_arguments(parser: argparse.ArgumentParser) -> None:
     connection.add_ring(parser)
-    parser.add_argument("target", metavar="TARGET", help=TARGET)
-    parser.add_argument(
-        "--name", metavar="BACKUP", help="name of the backup to read (default: the latest backup)"
-    )
+    verify_arguments(parser)
     add_overwrite(parser)
     add_share(parser, 1.0)
 

@@ -151,9 +151,7 @@ class RocksDBEngine:
                 if self._held is held:
                     return value
         except Exception as error:
-            raise our_error(
-                f"cannot read from the data directory {self._directory}", error
-            ) from error
+            raise _read_error(self._directory, error) from error
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over a snapshot of the rows with start <= key < end, in key order. Raises as
@@ -173,9 +171,7 @@ class RocksDBEngine:
                     pieces.close()
                 self._scans.add(pieces)
         except Exception as error:
-            raise our_error(
-                f"cannot read from the data directory {self._directory}", error
-            ) from error
+            raise _read_error(self._directory, error) from error
         return merged(pieces, before) if before else present(pieces)
 
     def stats(self) -> Mapping[str, int | float]:
@@ -188,9 +184,7 @@ class RocksDBEngine:
                 for name, theirs in PROPERTIES.items()
             }
         except Exception as error:
-            raise our_error(
-                f"cannot read from the data directory {self._directory}", error
-            ) from error
+            raise _read_error(self._directory, error) from error
         return {
             **found,
             "storage_bytes": found["table_bytes"] + found["memtable_bytes"],
@@ -456,6 +450,10 @@ def checkpoint(store: rocksdict.Rdict, directory: Path) -> None:
     files.sync_dir(directory.parent)
 
 
+def _read_error(directory: Path, error: Exception) -> StorageError:
+    return our_error(f"cannot read from the data directory {directory}", error)
+
+
 def our_error(doing: str, error: Exception) -> StorageError:
     """The matching error of this project, with ``doing`` in front of its text."""
     raise_interrupt(error)
@@ -544,9 +542,7 @@ class Pieces:
             try:
                 rows.status()
             except Exception as error:
-                raise our_error(
-                    f"cannot read from the data directory {self._directory}", error
-                ) from error
+                raise _read_error(self._directory, error) from error
             self.close()
         return taken
 
