@@ -55,7 +55,7 @@ def members(state: NodeState) -> dict[str, dict[str, Any]]:
 
 def _with_feature_levels(core: MemberNode) -> dict[str, dict[str, Any]]:
     """``members``, with the levels of their releases; None for one that has not named it."""
-    levels = {**core.feeds.features.levels, core.state.node_id: FEATURE_LEVEL}
+    levels = {**core.state.features.levels, core.state.node_id: FEATURE_LEVEL}
     return {
         key: {**member, "feature_level": levels.get(bytes.fromhex(key))}
         for key, member in members(core.state).items()

@@ -18,7 +18,7 @@ class Feature(IntEnum):
     POLLS = CHANNELS = STREAMS = PAGES = 1
     MARKS = 2
     READ_LEASES = 3
-    BUSY_ROUNDS = 4
+    BUSY_ROUNDS = LARGE_ENTRIES = 4
     USE_TIMES = 5
 
 

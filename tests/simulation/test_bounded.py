@@ -6,7 +6,7 @@ import pytest
 
 from dynamokv.protocol.eviction.backpressure import WaitingWrites
 from dynamokv.protocol.eviction.evictor import Evictor
-from dynamokv.protocol.node import Node
+from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.bound import SimulatedBound
 from tests.simulation.campaign.__main__ import main
 from tests.simulation.campaign.plan import Plan, draw_bounded
@@ -54,7 +54,7 @@ def test_a_store_that_passes_its_bound_is_found(monkeypatch):
 
 
 def test_a_watcher_that_misses_an_eviction_is_found(monkeypatch):
-    monkeypatch.setattr(Node, "_on_changed", lambda *_: [])
+    monkeypatch.setattr(MemberNode, "_on_changed", lambda *_: [])
     assert "a watcher of an evicted key shows [True]" in found_in(CALM)
 
 

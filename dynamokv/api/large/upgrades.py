@@ -17,9 +17,7 @@ from dynamokv.api.calls import Call
 from dynamokv.api.feeds.watch import Store
 from dynamokv.api.large.heads import PARTS_BUCKET
 from dynamokv.errors import Overloaded, QuorumError, UpgradeRequired
-
-LEVEL: Final = 4
-"""The ``FEATURE_LEVEL`` from which a member's release reads large entries."""
+from dynamokv.wire.features import Feature
 
 KEPT_SECONDS: Final = {True: 60.0, False: 5.0}
 """How long each answer holds. A yes ends too, because a member may be downgraded."""
@@ -58,7 +56,7 @@ def _ask(store: Any) -> bool | None:
             # The status of an earlier release lacks the field.
             if (level := member.get("feature_level", 0)) is not None:
                 levels[node_id] = level
-        if min(levels.values(), default=LEVEL) < LEVEL:
+        if any(level < Feature.LARGE_ENTRIES for level in levels.values()):
             return False
         unknown = [member for node_id, member in members.items() if node_id not in levels]
         if not unknown:

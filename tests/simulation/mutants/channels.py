@@ -169,7 +169,11 @@ CHANNELS: Final = (
     Mutant(
         "a message is sent to a member of an earlier release",
         "a member is sent only what it understands",
-        (Edit(ChannelPublisher._send, "if not level:", "if False:"),),
+        (
+            Edit(
+                ChannelPublisher._send, "if features.lacks(member, Feature.CHANNELS):", "if False:"
+            ),
+        ),
         trial=shown_by(test_publisher.test_a_member_of_an_earlier_release_is_sent_no_message),
     ),
 )

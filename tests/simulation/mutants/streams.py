@@ -117,8 +117,13 @@ STREAMS: Final = (
         "an owner of an earlier release is asked for streams",
         "new messages go only to members that know them",
         (
-            Edit(Offers.ask, "features.lacks(owner, Feature.STREAMS)", "False"),
-            Edit(Offers.ask, "features.supports(owner, Feature.STREAMS)", "True"),
+            Edit(
+                Offers.ask,
+                "if features.lacks(owner, Feature.STREAMS):\n"
+                "            self._offered[owner] = ()\n"
+                "        elif is_due and features.supports(owner, Feature.STREAMS):",
+                "if is_due:",
+            ),
         ),
         trial=shown_by(tests.test_owners_of_an_earlier_release_get_no_message_of_streams),
     ),
