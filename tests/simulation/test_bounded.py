@@ -10,7 +10,7 @@ from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.bound import SimulatedBound
 from tests.simulation.campaign.__main__ import main
 from tests.simulation.campaign.plan import Plan, draw_bounded
-from tests.simulation.campaign.run import play
+from tests.simulation.campaign.run import play, replay
 
 pytestmark = [pytest.mark.slow, pytest.mark.unmeasured]
 
@@ -79,3 +79,67 @@ def test_the_expiry_sweep_is_no_finding_without_bounds():
     outcome = play(plan)
     assert outcome.findings == []
     assert outcome.happened["expired_freed"]
+
+
+def test_a_removal_that_starts_again_and_ends_at_once_is_no_put():
+    replay(
+        Plan(
+            seed=104,
+            newcomers=1,
+            partitions=4,
+            latency_us=(100, 20000),
+            notice_us=500,
+            disk_us=3000,
+            tombstone_grace=1.0,
+            hot_keys=2,
+            cold_keys=4,
+            atomic_users=1,
+            lock_users=2,
+            copy_readers=1,
+            direct_calls=True,
+            bounds=(120000, 200000),
+            cache_users=3,
+            early_evictions=True,
+            values_bytes=600,
+            operations_per_second=12.0,
+            seconds=2.0,
+            families=(
+                ("held messages", 3.0),
+                ("reordering", 1.0),
+                ("older copy", 1.0),
+                ("abandoned requests", 3.0),
+            ),
+            heals=False,
+            aftermath=False,
+        )
+    )
+
+
+def test_a_worker_may_take_an_eviction_for_its_lost_delete():
+    replay(
+        Plan(
+            seed=156,
+            members=4,
+            newcomers=1,
+            partitions=4,
+            notice_us=500,
+            hot_keys=2,
+            cold_keys=4,
+            workers=1,
+            bounds=(120000, 200000),
+            cache_users=3,
+            early_evictions=True,
+            values_bytes=600,
+            operations_per_second=12.0,
+            seconds=2.0,
+            families=(
+                ("one-way cut", 3.0),
+                ("broken links", 1.0),
+                ("join", 1.0),
+                ("wiped disk", 1.0),
+                ("abandoned requests", 3.0),
+            ),
+            heals=False,
+            aftermath=False,
+        )
+    )

@@ -55,6 +55,7 @@ class Writes:
         self.history = history
         self._ahead_ms = 2 * WRONG_MS_MAX * wrong_clocks
         self._puts: dict[Process, list[Put]] = {}
+        self._removals: defaultdict[Process, list[FreeOp]] = defaultdict(list)
         # By member and ticket: the writes of each row that a request evicts.
         self._evicting: dict[tuple[Process, int], dict[bytes, int]] = {}
         # By coordinator, row and first version: a put that starts again sends the same version.
@@ -77,8 +78,8 @@ class Writes:
             # Atomic keys are looked at by themselves (``atomic_keys``).
             rows = [row for row in effect.rows if not is_atomic_row(row[0])]
             if type(after) is e.Written:
-                if type(operation := process.core.pending.operations.get(after.id)) is FreeOp:
-                    self._removed(process, rows, replaced, operation)
+                if removal := self._removal(process, after.id):
+                    self._removed(process, rows, replaced, removal)
                 elif rows and not self._is_touch(process, rows, after.id):
                     self._made(process, event, rows, replaced, after.id)
             elif type(after) is e.Send and type(after.message) is m.Siblings:
@@ -93,12 +94,20 @@ class Writes:
             if type(effect) is e.Reply:
                 self._on_reply(process, effect)
 
+    def _removal(self, process: Process, id: int) -> FreeOp | None:
+        """The removal with this id. One that starts again may end within that step."""
+        operation = process.core.pending.operations.get(id)
+        if operation is None:
+            return next((it for it in self._removals[process] if it.id == id), None)
+        return operation if type(operation) is FreeOp else None
+
     def _removed(
         self, process: Process, rows: Iterable[Row], replaced: Records, operation: FreeOp
     ) -> None:
         """A member writes of its own accord, to make room."""
         if operation.starts > 1:
             return
+        self._removals[process].append(operation)
         wall_ms, evicted = process.clock.wall_ms(), {}
         for key, record in rows:
             if record and is_data_row(key):

@@ -8,7 +8,8 @@ again, and still has it. Excused is what no worker can see: a copy that had reac
 then, and one that a slow clock has dated before the call.
 
 A put that is acknowledged without a repetition was shown by a read. If all owners took part in that
-read, and neither frames nor writes get lost, a majority has it.
+read, and neither frames nor writes get lost, a majority has it. An eviction may stand in for a
+delete, as the delete of another user may.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ class Put:
     Attributes:
         is_sent, is_lost: a member has it; one was lost while it had it.
         arrived: by name and owner, the writes that it had when the worker turned to a member again.
-        shown: by name, the writes that reads have shown since.
+        shown: by name, the writes that reads have shown since; ``evicted``: as tombstones.
         asked: the names of the last message.
         repeated: the names that were sent again since.
         all_answered: all owners took part in the last of these reads.
@@ -60,6 +61,7 @@ class Put:
     is_lost: bool = False
     arrived: dict[bytes, dict[Process, int]] = field(default_factory=dict)
     shown: dict[bytes, int] = field(default_factory=dict)
+    evicted: dict[bytes, int] = field(default_factory=dict)
     asked: list[bytes] = field(default_factory=list)
     repeated: set[bytes] = field(default_factory=set)
     all_answered: bool = False
@@ -144,6 +146,7 @@ class LostWrites:
             history.give(token_of(record, seal), seen.known)
             history.shown |= seen.known
             put.shown[name] = put.shown.get(name, 0) | seen.present
+            put.evicted[name] = put.evicted.get(name, 0) | (seen.removed & history.marked)
 
     def _on_reply(self, worker: Process, put: Put, reply: m.Message) -> None:
         if type(reply) is not m.PutDone:
@@ -153,6 +156,7 @@ class LostWrites:
         for at, (name, token) in enumerate(zip(request.names, reply.contexts, strict=True)):
             row = worker.state.locate(name)[0]
             found = sum(it.bit for it in self._alike(row, request, at)) & put.shown.get(name, 0)
+            found |= put.evicted.get(name, 0) if request.delete else 0
             if name in put.repeated or not found:
                 continue  # its receipt is judged like any other
             self._world.happened["lost writes found"] += 1
