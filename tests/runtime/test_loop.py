@@ -30,7 +30,7 @@ from dynamokv.storage.memory import MemoryEngine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from tests.waiting import threads_from_now, until_async
+from tests.waiting import pass_time, threads_from_now, until_async
 
 UNUSED = "127.0.0.1:1"
 
@@ -166,6 +166,7 @@ async def test_who_waits_says_so_once_and_never_after_it_gave_up(
 
     (line,) = await said(patience=0.1, timeout=0.5)
     assert f"{UNUSED} (no answer)" in line
+    asyncio.get_running_loop().call_later(0.1, pass_time, 0.4)  # a stall beyond both
     assert await said(patience=0.4, timeout=0.2) == []
     assert await said(patience=60.0, timeout=0.5) == [], "the one before has given up"
 

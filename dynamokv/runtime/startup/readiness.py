@@ -126,7 +126,7 @@ class Startup:
             now = self.loop.time()
             if progress != (progress := self.progress()):
                 progress_at = now
-            if now >= remind_at:
+            if min(now, progress_at + timeout) >= remind_at:  # also if the loop wakes late
                 remind_at = now + REMIND_SECONDS
                 seconds, reason = round(now - began, 1), self.core.why_not_ready()
                 if progress_at > began and now - progress_at < WARN_AFTER_SECONDS:
