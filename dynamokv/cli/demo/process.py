@@ -22,8 +22,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Any
 
-ANSWER_SECONDS = 20.0
-"""A member's call ends within its own 5 s, but a start on a busy machine takes longer."""
+ANSWER_SECONDS = 60.0
+"""A member's call ends within its own 5 s. A start on a busy machine takes longer, and one that
+replaces a lost member first waits for 10 s."""
 
 STOP_SECONDS = 10.0
 """A member stops within 2 s, and its interpreter needs some time as well."""
