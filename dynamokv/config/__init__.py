@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal, Self
 
 from dynamokv import limits
 from dynamokv.addresses import (
@@ -66,15 +66,97 @@ SWITCH_SECONDS: Final = 0.001
 """Default switch interval. Four computing threads lose about 5 % of their work to it, no less at
 2 ms, and more below it (``python -m benchmarks switching``)."""
 
-_Config = TypeVar("_Config", "NodeConfig", "ClientConfig")
-
 
 class _NotGiven(str):
     """The default address, which can be told from the same text as a setting."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True, eq=False, repr=False)
-class NodeConfig(ByFields):
+class CommonConfig(ByFields):
+    """The settings that members and clients both have."""
+
+    cluster: str = "dynamokv"
+    """Name of the ring, checked at join and connect. Give each ring of a network its own."""
+
+    zone: str | None = None
+    """Failure domain (host, rack, availability zone). The owners of a key are in distinct zones if
+    there are enough. A client's reads prefer the members of its zone."""
+
+    secret: tuple[Secret, ...] = field(default=(), repr=False)
+    """The ring's shared secret, from ``python -m dynamokv keygen``. It encrypts traffic, and only
+    processes that have it can connect. During a rotation, give two; this process serves with the
+    first."""
+
+    secret_file: Path | None = None
+    """A file that contains the secret, instead of ``secret``. Changes to the file apply without a
+    restart."""
+
+    authorized_keys: Path | None = None
+    """A file with the public keys of all members and clients, if each process has its own secret.
+    Changes to the file apply without a restart."""
+
+    consistency: int = Consistency.QUORUM
+    """Default consistency level of all calls. ONE may be stale, and a member reads it locally; ALL
+    fails while one owner is down."""
+
+    request_timeout: float = 5.0
+    """Default timeout of a call, in seconds. A longer one rides out a pause of a member."""
+
+    in_flight_max: int = limits.IN_FLIGHT_MAX
+    """Maximum number of requests in flight. Above the limit, this process's own calls queue, and a
+    member refuses the requests of others with ``Overloaded``."""
+
+    in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
+    """Maximum total bytes of the keys, values and replies in flight. Above the limit, calls raise
+    ``Overloaded``. Increase the limit for many concurrent large values, if memory allows."""
+
+    local_copies_max: int = limits.LOCAL_COPIES_MAX
+    """Maximum number of keys that have a local copy, in all buckets with ``max_stale`` together; at
+    most 50,000. Above the limit, the least recently used copy is evicted. 0 turns copies off."""
+
+    local_copies_bytes_max: int = limits.LOCAL_COPIES_BYTES_MAX
+    """Maximum total bytes of the local copies, as they are stored. The decoded values take extra
+    memory: as much again for text and bytes, several times as much for lists and dicts."""
+
+    switch_interval: float | None = SWITCH_SECONDS
+    """While the handle is open, Python's switch interval (``sys.setswitchinterval``) is lowered to
+    this many seconds, so that calls wait less for threads that compute. It is never raised, and is
+    restored when the last handle closes. ``off`` or ``None`` leaves it alone."""
+
+    serializer: Serializer | None = None
+    """Custom serializer for values: an object with ``dumps`` and ``loads``. Default: CBOR. Every
+    member and client of a ring must use the same serializer."""
+
+    @property
+    def has_keys(self) -> bool:
+        """True if ``secret`` or ``secret_file`` is set, so that connections are encrypted and
+        authenticated."""
+        return bool(self.secret) or self.secret_file is not None
+
+    @classmethod
+    def load(cls, source: Self | str | Path | None = None, **explicit: Any) -> Self:
+        """Build the settings from keyword arguments, ``DYNAMOKV_*`` environment variables and a
+        TOML file, in that order of precedence.
+
+        ``source`` is the path of the TOML file, or an existing object of this class. That is
+        copied with the keyword arguments applied, and the environment is ignored. Raises
+        ``ConfigError`` for an unknown or invalid setting.
+        """
+        known = {f.name for f in fields(cls)}
+        refuse_unknown(explicit, known, "option ")
+        if isinstance(source, cls):
+            return replace(source, **explicit)
+        if not isinstance(source, (str, Path, type(None))):
+            kind = type(source).__name__
+            raise ConfigError(f"config must be a {cls.__name__} or a TOML file's path, not {kind}")
+        values = {
+            name: given for name, given in _external_settings(source).items() if name in known
+        }
+        return cls(**_overridden(values, explicit))
+
+
+@dataclass(frozen=True, kw_only=True, slots=True, eq=False, repr=False)
+class NodeConfig(CommonConfig):
     """The settings of a member.
 
     ``join`` builds a ``NodeConfig`` from its keyword arguments, the environment and a TOML file.
@@ -107,29 +189,8 @@ class NodeConfig(ByFields):
     calls to it. With ``attach``, this process uses the shared member but never runs it; choose that
     for shells and cron jobs."""
 
-    cluster: str = "dynamokv"
-    """Name of the ring, checked at join. Use a different name for each ring on the same network."""
-
-    zone: str | None = None
-    """Failure domain (host, rack, availability zone). Replicas of a key go to distinct zones if
-    there are enough zones."""
-
     weight: int = 1
-    """Relative share of the data, 1 to 100. A member with weight 2 stores twice as much as a member
-    with weight 1."""
-
-    secret: tuple[Secret, ...] = field(default=(), repr=False)
-    """The ring's shared secret, from ``python -m dynamokv keygen``. The secret encrypts traffic,
-    and only processes that have it can connect. During a key rotation, give two secrets; this
-    process serves with the first."""
-
-    secret_file: Path | None = None
-    """A file that contains the secret, instead of ``secret``. Changes to the file apply without a
-    restart."""
-
-    authorized_keys: Path | None = None
-    """A file with the public keys of all members and clients, if each process has its own secret.
-    Changes to the file apply without a restart."""
+    """Relative share of the data, 1 to 100: weight 2 stores twice as much as weight 1."""
 
     insecure: bool = False
     """Allow binding a non-loopback address without a secret: every process that can reach the port
@@ -144,18 +205,10 @@ class NodeConfig(ByFields):
     """Seconds between two fsyncs at durability ``interval``. A power cut can lose this many seconds
     of writes on this member."""
 
-    consistency: int = Consistency.QUORUM
-    """Default consistency level of all calls. ONE reads locally and may be stale; ALL fails while
-    one owner is down."""
-
-    request_timeout: float = 5.0
-    """Default timeout of a call, in seconds. A shorter timeout fails sooner; a longer timeout rides
-    out a pause of another member."""
-
     hedge_after: float = 0.03
-    """Maximum seconds before an unanswered read is also sent to another owner (a hedged read).
-    Reads are hedged sooner if the owners usually answer sooner. A higher value causes fewer extra
-    reads. At most a tenth of the reads are hedged."""
+    """Maximum seconds before an unanswered read is also sent to another owner (hedged); less if
+    the owners usually answer sooner. At most a tenth of the reads are hedged, fewer with a higher
+    value."""
 
     read_lease: float = limits.READ_LEASE_SECONDS
     """Term of the read leases, in seconds, under which a member answers reads from its own memory.
@@ -170,8 +223,8 @@ class NodeConfig(ByFields):
     more for rings that may exceed 100 members."""
 
     n: int = 3
-    """Number of replicas of each key, fixed when the ring is founded. At ``QUORUM``, 3 replicas
-    tolerate one failed member, and 5 tolerate two."""
+    """Number of owners of each key, fixed when the ring is founded. At ``QUORUM``, 3 tolerate
+    one failed member, and 5 tolerate two."""
 
     expect_members: int | None = None
     """Number of members to wait for before a new ring is founded. Default: the first seed (in
@@ -204,14 +257,6 @@ class NodeConfig(ByFields):
     max_clock_drift: float = limits.CLOCK_DRIFT_MAX_MS / 1000
     """Seconds that a peer's timestamp may be ahead of this member's clock. Writes with later
     timestamps are refused."""
-
-    in_flight_max: int = limits.IN_FLIGHT_MAX
-    """Maximum number of requests in flight. Above the limit, this process's own calls queue, and
-    requests from clients and other members fail with ``Overloaded``."""
-
-    in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
-    """Maximum total bytes of the keys, values and replies in flight. Above the limit, calls raise
-    ``Overloaded``. Increase the limit for many concurrent large values, if memory allows."""
 
     rate_limit: RateLimit | None = None
     """Maximum calls and bytes per second for this member's process and its clients together, such
@@ -247,8 +292,7 @@ class NodeConfig(ByFields):
 
     memtable_bytes: int = 32 * limits.MiB
     """Bytes of new rows in memory before they are written to an SSTable; up to three memtables of
-    this size are held. A smaller memtable restarts faster, and a larger memtable writes less to
-    disk."""
+    this size are held. A smaller one restarts faster, and a larger one writes less to disk."""
 
     cache_bytes: int = 64 * limits.MiB
     """Bytes of memory for rows and blocks read from disk, and for table indexes. Raise it when
@@ -267,23 +311,6 @@ class NodeConfig(ByFields):
     """Factory of a custom storage engine, called with the data directory. Default: the built-in LSM
     engine, or an in-memory engine without ``data_dir``."""
 
-    local_copies_max: int = limits.LOCAL_COPIES_MAX
-    """Maximum number of keys that have a local copy, in all buckets with ``max_stale`` together; at
-    most 50,000. Above the limit, the least recently used copy is evicted. 0 turns copies off."""
-
-    local_copies_bytes_max: int = limits.LOCAL_COPIES_BYTES_MAX
-    """Maximum total bytes of the local copies, as they are stored. The decoded values take extra
-    memory: as much again for text and bytes, several times as much for lists and dicts."""
-
-    switch_interval: float | None = SWITCH_SECONDS
-    """While the handle is open, Python's switch interval (``sys.setswitchinterval``) is lowered to
-    this many seconds, so that calls wait less for threads that compute. It is never raised, and is
-    restored when the last handle closes. ``off`` or ``None`` leaves it alone."""
-
-    serializer: Serializer | None = None
-    """Custom serializer for values: an object with ``dumps`` and ``loads``. Default: CBOR. Every
-    member and client of a ring must use the same serializer."""
-
     def __post_init__(self) -> None:
         address, seeds = self.address, _listed(self, "seeds")
         sources = _parse_fields(self, _NODE_PARSERS)
@@ -292,81 +319,15 @@ class NodeConfig(ByFields):
         for names, text in (*_secret_conflicts(self), *_member_conflicts(self)):
             raise ConfigError(_prefix(sources, names) + text)
 
-    @property
-    def has_keys(self) -> bool:
-        """True if ``secret`` or ``secret_file`` is set, so that connections are encrypted and
-        authenticated."""
-        return bool(self.secret) or self.secret_file is not None
-
-    @classmethod
-    def load(cls, source: NodeConfig | str | Path | None = None, **explicit: Any) -> NodeConfig:
-        """Build a ``NodeConfig`` from keyword arguments, ``DYNAMOKV_*`` environment variables and a
-        TOML file, in that order of precedence.
-
-        ``source`` is the path of the TOML file, or an existing ``NodeConfig``. An existing config
-        is copied with the keyword arguments applied, and the environment is ignored. Raises
-        ``ConfigError`` for an unknown or invalid setting.
-        """
-        return _load(cls, source, explicit)
-
 
 @dataclass(frozen=True, kw_only=True, slots=True, eq=False, repr=False)
-class ClientConfig(ByFields):
+class ClientConfig(CommonConfig):
     """The settings of a client: a process that connects to a ring but stores no data. Raises
     ``ConfigError`` if a setting is invalid, or ``nodes`` is empty."""
 
     nodes: tuple[str, ...] = ()
     """Addresses of members to connect to. The client discovers the other members, and keeps these
     addresses as a fallback. List two or more, in case a member is down."""
-
-    cluster: str = "dynamokv"
-    """Name of the ring, checked at connect."""
-
-    secret: tuple[Secret, ...] = field(default=(), repr=False)
-    """The ring's shared secret, from ``python -m dynamokv keygen``. The secret encrypts traffic,
-    and only processes that have it can connect. During a key rotation, give two secrets; this
-    process serves with the first."""
-
-    secret_file: Path | None = None
-    """A file that contains the secret, instead of ``secret``. Changes to the file apply without a
-    restart."""
-
-    authorized_keys: Path | None = None
-    """A file with the public keys of all members and clients, if each process has its own secret.
-    Changes to the file apply without a restart."""
-
-    consistency: int = Consistency.QUORUM
-    """Default consistency level of all calls."""
-
-    request_timeout: float = 5.0
-    """Default timeout of a call, in seconds."""
-
-    in_flight_max: int = limits.IN_FLIGHT_MAX
-    """Maximum number of requests in flight. Further calls queue in this process."""
-
-    in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
-    """Maximum total bytes of the keys, values and replies in flight. Above the limit, calls raise
-    ``Overloaded``. Increase the limit for many concurrent large values, if memory allows."""
-
-    local_copies_max: int = limits.LOCAL_COPIES_MAX
-    """Maximum number of keys that have a local copy, in all buckets with ``max_stale`` together; at
-    most 50,000. Above the limit, the least recently used copy is evicted. 0 turns copies off."""
-
-    local_copies_bytes_max: int = limits.LOCAL_COPIES_BYTES_MAX
-    """Maximum total bytes of the local copies, as they are stored. The decoded values take extra
-    memory: as much again for text and bytes, several times as much for lists and dicts."""
-
-    switch_interval: float | None = SWITCH_SECONDS
-    """While the handle is open, Python's switch interval (``sys.setswitchinterval``) is lowered to
-    this many seconds, so that calls wait less for threads that compute. It is never raised, and is
-    restored when the last handle closes. ``off`` or ``None`` leaves it alone."""
-
-    serializer: Serializer | None = None
-    """Custom serializer for values: an object with ``dumps`` and ``loads``. Default: CBOR. Every
-    member and client of a ring must use the same serializer."""
-
-    zone: str | None = None
-    """The zone in which the client runs. Its reads prefer the members of that zone."""
 
     def __post_init__(self) -> None:
         sources = _parse_fields(self, _CLIENT_PARSERS)
@@ -377,37 +338,6 @@ class ClientConfig(ByFields):
             )
         for names, text in _secret_conflicts(self):
             raise ConfigError(_prefix(sources, names) + text)
-
-    @property
-    def has_keys(self) -> bool:
-        """True if ``secret`` or ``secret_file`` is set, so that connections are encrypted and
-        authenticated."""
-        return bool(self.secret) or self.secret_file is not None
-
-    @classmethod
-    def load(cls, source: ClientConfig | str | Path | None = None, **explicit: Any) -> ClientConfig:
-        """Build a ``ClientConfig`` from keyword arguments, ``DYNAMOKV_*`` environment variables and
-        a TOML file, in that order of precedence.
-
-        ``source`` is the path of the TOML file, or an existing ``ClientConfig``. An existing config
-        is copied with the keyword arguments applied, and the environment is ignored. Raises
-        ``ConfigError`` for an unknown or invalid setting.
-        """
-        return _load(cls, source, explicit)
-
-
-def _load(
-    cls: type[_Config], source: _Config | str | Path | None, explicit: Mapping[str, Any]
-) -> _Config:
-    known = {f.name for f in fields(cls)}
-    refuse_unknown(explicit, known, "option ")
-    if isinstance(source, cls):
-        return replace(source, **explicit)
-    if not isinstance(source, (str, Path, type(None))):
-        kind = type(source).__name__
-        raise ConfigError(f"config must be a {cls.__name__} or a TOML file's path, not {kind}")
-    values = {name: given for name, given in _external_settings(source).items() if name in known}
-    return cls(**_overridden(values, explicit))
 
 
 def _external_settings(source: str | Path | None) -> dict[str, Given]:
@@ -457,9 +387,7 @@ def _overridden(values: dict[str, Any], later: Mapping[str, Any]) -> dict[str, A
     return {**values, **later}
 
 
-def _parse_fields(
-    config: NodeConfig | ClientConfig, parsers: Mapping[str, Parser]
-) -> dict[str, str]:
+def _parse_fields(config: CommonConfig, parsers: Mapping[str, Parser]) -> dict[str, str]:
     """Convert and check every field. Returns the source of each field that was set by a file or an
     environment variable."""
     sources: dict[str, str] = {}
@@ -572,7 +500,7 @@ _ALL_FIELDS: Final = {f.name for cls in (NodeConfig, ClientConfig) for f in fiel
 all but the fields that it knows."""
 
 
-def _secret_conflicts(config: NodeConfig | ClientConfig) -> Iterator[tuple[list[str], str]]:
+def _secret_conflicts(config: CommonConfig) -> Iterator[tuple[list[str], str]]:
     """Contradictions among the secret settings: the settings involved, and the error text."""
     if config.secret and config.secret_file is not None:
         yield ["secret", "secret_file"], "secret and secret_file are both given: remove one of them"
