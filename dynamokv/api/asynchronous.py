@@ -611,10 +611,6 @@ class AsyncStore(BaseStore, Generic[V]):
             await self._open()
         return await waiting.run_async(self._session, call)
 
-    async def _open(self) -> None:
-        """Called by the first call of a store that is not open."""
-        await self._session.connect()
-
 
 class AsyncView(AsyncStore[V]):
     """The asyncio view of a blocking store, which ``kv.asyncio`` returns."""

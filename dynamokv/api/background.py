@@ -16,7 +16,7 @@ from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.node import AsyncNode, Node, RealMember
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.opener import Life, Opener, StillJoining
-from dynamokv.api.sessions.session import Session
+from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.config import NodeConfig
 from dynamokv.durations import Duration
 from dynamokv.runtime import metrics, owners
@@ -81,10 +81,10 @@ class BackgroundNode(_Joining, Node):
 
     def __init__(self, address: str | None, startup_wait: Duration | None, **settings: Any) -> None:
         self._startup_wait = _checked(startup_wait)
-        self._first: Session | None = None
+        self._first: ProcessSession | None = None
         super().__init__(address, **settings)
 
-    def _new_session(self, seconds: float) -> Session:
+    def _new_session(self, seconds: float) -> ProcessSession:
         session = super()._new_session(seconds)
         if self._first is None:
             self._first = session
@@ -124,5 +124,5 @@ def _metrics(join: Opener, node: RealMember) -> dict[str, Any]:
 def join_error(store: object) -> Exception | None:
     """What has ended the background join of this store without success, or None."""
     session = getattr(store, "_session", None)
-    join = session.joining if isinstance(session, (Session, LazySession)) else None
+    join = session.joining if isinstance(session, (ProcessSession, LazySession)) else None
     return join.error if join is not None and join.life is Life.FAILED else None

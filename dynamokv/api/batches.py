@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 
 from dynamokv import errors, limits
 from dynamokv.api import calls
-from dynamokv.api.calls import Call, Items, Key, Level, Scope, Session, Writing
+from dynamokv.api.calls import Call, CallingProcess, Items, Key, Level, Scope, Writing
 from dynamokv.api.receipts import BatchResult, Receipt
 from dynamokv.api.replies import error_of, put_error, receipt_of
 from dynamokv.api.resolvers import keep_all
@@ -30,7 +30,7 @@ T = TypeVar("T")
 
 
 def batch_get(
-    session: Session,
+    session: CallingProcess,
     scope: Scope,
     keys: Iterable[Key],
     default: Any,
@@ -73,7 +73,7 @@ def batch_get(
 
 
 def _collect_copies(
-    session: Session,
+    session: CallingProcess,
     scope: Scope,
     names: dict[Key, bytes],
     default: Any,
@@ -128,7 +128,7 @@ def _collect(
 
 
 def batch_put(
-    session: Session, options: Writing, items: Items, timeout: Duration | None
+    session: CallingProcess, options: Writing, items: Items, timeout: Duration | None
 ) -> Call[BatchResult[Receipt]]:
     """Write many keys. If a key is given twice, its last value is written."""
     result: BatchResult[Receipt] = BatchResult()
@@ -139,7 +139,7 @@ def batch_put(
 
 
 def batch_delete(
-    session: Session, options: Writing, keys: Iterable[Key], timeout: Duration | None
+    session: CallingProcess, options: Writing, keys: Iterable[Key], timeout: Duration | None
 ) -> Call[BatchResult[Receipt]]:
     """Write many tombstones."""
     result: BatchResult[Receipt] = BatchResult()
@@ -171,7 +171,7 @@ def _encoded(
 
 
 def _batch_write(
-    session: Session,
+    session: CallingProcess,
     options: Writing,
     names: dict[Key, bytes],
     parts: Iterable[dict[Key, bytes]],
@@ -229,7 +229,7 @@ def _has_split(reply: m.Message) -> bool:
 
 
 def _regrouped(
-    session: Session, names: list[bytes], group: list[int], *, writes: bool
+    session: CallingProcess, names: list[bytes], group: list[int], *, writes: bool
 ) -> list[list[int]]:
     """The positions of a group, in groups that share their owners now."""
     parts = session.group([names[at] for at in group], [0] * len(group), writes=writes)

@@ -63,7 +63,7 @@ NO_ATOMIC_COPIES: Final = (
 )
 
 
-class Session(Protocol):
+class CallingProcess(Protocol):
     """What a call needs from its process. Any thread may use it."""
 
     def read_here(self, name: bytes) -> bytes | None:
@@ -266,7 +266,11 @@ def get_request(
 
 
 def read_here(
-    session: Session, scope: Scope, key: Key, consistency: Level | None, timeout: Duration | None
+    session: CallingProcess,
+    scope: Scope,
+    key: Key,
+    consistency: Level | None,
+    timeout: Duration | None,
 ) -> bytes | None:
     """The record in this process's own replica or in the table of copies, ``b""`` for none, if that
     is enough for this ``get``. ``None`` otherwise. It comes without a context."""

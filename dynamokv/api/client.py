@@ -12,7 +12,7 @@ from dynamokv.api.defaults import DEFAULT_CLUSTER, NO_ADDRESSES, given
 from dynamokv.api.handles import AsyncClosing, ThreadHandle
 from dynamokv.api.management import AsyncClientRole, BlockingClientRole
 from dynamokv.api.sessions.lazy import LazySession
-from dynamokv.api.sessions.session import Session
+from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.api.views import ClientView
 from dynamokv.config import ClientConfig
 from dynamokv.config.url import BOTH_TIMEOUTS
@@ -45,16 +45,16 @@ def load_config(
     return found, calls.milliseconds("connect_timeout", connect_timeout) / 1000
 
 
-def _session(config: ClientConfig, seconds: float) -> Session:
+def _session(config: ClientConfig, seconds: float) -> ProcessSession:
     opener, hint = partial(open_client, config, seconds), "this client is not connected"
-    return Session(opener, hint, switch_interval=config.switch_interval)
+    return ProcessSession(opener, hint, switch_interval=config.switch_interval)
 
 
 class RealClient:
     """What ``Client`` and ``AsyncClient`` share."""
 
     config: ClientConfig
-    _session: Session | LazySession
+    _session: ProcessSession | LazySession
 
     def _describe(self) -> str:
         config, (life, _) = self.config, self._session.peek()
@@ -66,7 +66,7 @@ class AsyncClient(RealClient, AsyncClientRole, AsyncClosing):
     key, and fails over to other members. It connects at its first call, or in ``async with``. The
     arguments are those of ``connect``."""
 
-    _session: Session
+    _session: ProcessSession
 
     def __init__(
         self,
@@ -114,7 +114,7 @@ class Client(RealClient, BlockingClientRole, ThreadHandle):
     """The blocking, thread-safe client of a ring. It stores no data, and sends each call to a
     member that stores the key. ``Client(...)`` is the same as ``connect(...)``."""
 
-    _session: Session | LazySession
+    _session: ProcessSession | LazySession
 
     def __init__(
         self,

@@ -9,7 +9,7 @@ from typing import Any, NoReturn, Self, SupportsIndex
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.lazy import LazySession
-from dynamokv.api.sessions.session import Session
+from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.errors import UsageError
 from dynamokv.runtime.thread import LoopThread
 
@@ -45,6 +45,10 @@ class BaseStore(Handle):
     def _describe(self) -> str:
         return repr(self._scope.prefix[1:].decode(errors="backslashreplace"))
 
+    async def _open(self) -> None:
+        """Called by the first awaited call of a store that is not open."""
+        await self._session.connect()
+
 
 class Closing(Handle, ABC):
     """A handle that ``with`` closes at the end of its block."""
@@ -63,7 +67,7 @@ class Closing(Handle, ABC):
 class ThreadHandle(Closing):
     """A blocking handle, whose session runs on a thread of its own."""
 
-    _session: Session | LazySession
+    _session: ProcessSession | LazySession
 
     @property
     def _thread(self) -> LoopThread:

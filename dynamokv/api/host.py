@@ -25,7 +25,7 @@ from dynamokv.api.client import Client
 from dynamokv.api.node import THREAD_NAME, Node
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.opener import Life, Opener
-from dynamokv.api.sessions.session import Session
+from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.api.url import key_of
 from dynamokv.config import NodeConfig, client_of
 from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
@@ -91,9 +91,9 @@ class HostNode(Node):
         self._session.need_member()
         return super()._running()
 
-    def _told(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
+    def _report(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
         self._session.need_member()
-        return super()._told(part)
+        return super()._report(part)
 
     def _limit(
         self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
@@ -128,8 +128,10 @@ class HostSession(LazySession):
 
     def _way(
         self, name: str, open_runtime: Callable[[], Coroutine[Any, Any, Runtime]]
-    ) -> tuple[Callable[[], Session], str, Hashable]:
-        make = partial(Session, open_runtime, "", switch_interval=self._config.switch_interval)
+    ) -> tuple[Callable[[], ProcessSession], str, Hashable]:
+        make = partial(
+            ProcessSession, open_runtime, "", switch_interval=self._config.switch_interval
+        )
         return make, THREAD_NAME, (name, key_of(self._config, self._timeout))
 
     def serve_after(self, timer: Timer) -> None:
@@ -238,7 +240,7 @@ class HostSession(LazySession):
             f"the member of this host is not ready yet: {start.waits_for if start else 'it starts'}"
         )
 
-    def _session(self) -> Session:
+    def _session(self) -> ProcessSession:
         while not super().opened:
             if guest := self._of_guest():
                 return guest._session()

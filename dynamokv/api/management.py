@@ -17,7 +17,7 @@ from dynamokv.api.asynchronous import AsyncStore, AsyncView
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.sessions.access import BlockingAccess
-from dynamokv.api.sessions.session import Session
+from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.config.parsing import member
 from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
@@ -34,7 +34,7 @@ PLAN_SECONDS = 10.0
 class AsyncManagement(AsyncStore):
     """An asyncio store that can change the ring's membership."""
 
-    _session: Session
+    _session: ProcessSession
 
     async def remove(self, member: str, *, timeout: Duration | None = None) -> None:
         """Remove a member that is permanently down, and wait until the other members have restored

@@ -13,7 +13,7 @@ from dynamokv.api.defaults import DEFAULT_CLUSTER, DEFAULT_WEIGHT, NO_ADDRESSES,
 from dynamokv.api.handles import AsyncClosing, ThreadHandle
 from dynamokv.api.management import AsyncMemberRole, BlockingMemberRole, MemberRole
 from dynamokv.api.sessions.lazy import LazySession
-from dynamokv.api.sessions.session import Session
+from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.api.views import NodeView
 from dynamokv.config import NodeConfig
 from dynamokv.config.parsing import rate_limit
@@ -63,27 +63,31 @@ def load_config(
     return found, calls.milliseconds("timeout", timeout) / 1000
 
 
-def _session(node: AsyncNode | Node, seconds: float, hint: str) -> Session:
+def _session(node: AsyncNode | Node, seconds: float, hint: str) -> ProcessSession:
     """The session of a member. By default, only one in memory can rejoin as a new one."""
     interval = node.config.switch_interval
     if node.config.shared:
         from dynamokv.runtime.shared.host import open_shared  # most members are not shared
 
-        return Session(lambda: open_shared(node.config, seconds), hint, switch_interval=interval)
+        return ProcessSession(
+            lambda: open_shared(node.config, seconds), hint, switch_interval=interval
+        )
     rejoins = node.config.data_dir is None or node.config.remove_after or node.config.leave_on_exit
     again = (lambda lost: rejoin(lost, node.config, seconds)) if rejoins else None
-    return Session(lambda: open_node(node.config, seconds), hint, again, switch_interval=interval)
+    return ProcessSession(
+        lambda: open_node(node.config, seconds), hint, again, switch_interval=interval
+    )
 
 
 class RealMember(MemberRole):
     """What ``Node`` and ``AsyncNode`` share."""
 
     config: NodeConfig
-    _session: Session | LazySession
+    _session: ProcessSession | LazySession
     _scope: calls.Scope
 
     @abstractmethod
-    def _told(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
+    def _report(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
         """What the shared member reports; None if this member is not shared."""
 
     def _running(self) -> Runtime:
@@ -107,12 +111,12 @@ class RealMember(MemberRole):
     def status(self) -> dict[str, Any]:
         """Return a dict with this member's health, its storage, and which members are up or
         down."""
-        return self._told("status") or self._session.view(status.node_status, self.config)
+        return self._report("status") or self._session.view(status.node_status, self.config)
 
     def metrics(self) -> dict[str, Any]:
         """Return a dict of this member's latencies, disk use, replication lag and event
         counters."""
-        found = self._told("metrics") or self._session.view(metrics.node_metrics, self.config)
+        found = self._report("metrics") or self._session.view(metrics.node_metrics, self.config)
         return with_own_metrics(found, self._session, self._scope)
 
     def _limit(
@@ -130,7 +134,7 @@ class AsyncNode(RealMember, AsyncMemberRole, AsyncClosing):
     """A member of the ring, which stores its share of the data and runs on the current asyncio
     event loop. It takes the arguments of ``join``, and joins in ``async with`` or ``start()``."""
 
-    _session: Session
+    _session: ProcessSession
 
     def __init__(
         self,
@@ -173,7 +177,7 @@ class AsyncNode(RealMember, AsyncMemberRole, AsyncClosing):
         ``leave``, or set ``leave_on_exit``, with which this call takes longer."""
         await self._session.close()
 
-    def _told(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
+    def _report(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
         return self._running().last_report(part)
 
     async def _refresh(self) -> None:
@@ -190,7 +194,7 @@ class Node(RealMember, BlockingMemberRole, ThreadHandle):
     """A member of the ring, which stores its share of the data and runs on a background thread. Its
     methods block and are thread-safe. ``Node(...)`` is the same as ``join(...)``."""
 
-    _session: Session | LazySession
+    _session: ProcessSession | LazySession
 
     def __init__(
         self,
@@ -229,10 +233,10 @@ class Node(RealMember, BlockingMemberRole, ThreadHandle):
         node._session = LazySession(lambda: node._new_session(seconds), THREAD_NAME, key)
         return node
 
-    def _new_session(self, seconds: float) -> Session:
+    def _new_session(self, seconds: float) -> ProcessSession:
         return _session(self, seconds, "this member was not started")
 
-    def _told(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
+    def _report(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
         ask = calls.ask_status if part == "status" else calls.ask_metrics
         return self._run(ask(self._scope)) if self.config.shared else None
 

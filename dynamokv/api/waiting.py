@@ -18,6 +18,7 @@ Rules:
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol, TypeVar
@@ -25,6 +26,8 @@ from typing import Any, Protocol, TypeVar
 from dynamokv.api.calls import Call
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.durations import Duration, in_seconds
+from dynamokv.errors import UsageError
 from dynamokv.interrupts import ignoring
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.threads import check_may_wait
@@ -137,6 +140,18 @@ class Until(Wait):
         self._begin(future := self._scheduler.new_future())
         with self._timing_out:
             return await self._scheduler.wait_async(future, self._seconds)
+
+
+def seconds_to_wait(timeout: Duration | None) -> float | None:
+    """A checked timeout; None for no limit. Raises ``UsageError``."""
+    if timeout is None:
+        return None
+    timeout = in_seconds(timeout)
+    if isinstance(timeout, bool) or not isinstance(timeout, (int, float)) or not timeout >= 0:
+        raise UsageError(
+            f"timeout must be a number of seconds, 0 or more, or None for no limit, not {timeout!r}"
+        )
+    return None if timeout > sys.float_info.max else timeout
 
 
 def _sleep(scheduler: Scheduler, seconds: float) -> None:

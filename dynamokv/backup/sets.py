@@ -27,7 +27,7 @@ _ITEM_HEAD_BYTES: Final = 5
 """At most this much precedes an item in CBOR."""
 
 
-def set_of(record: bytes, wall_ms: int) -> stored.Found | None:
+def set_of(record: bytes, wall_ms: int) -> stored.StoredSet | None:
     """The set in a record. None if no live sibling is one; a malformed one is kept as it is."""
     if not record or not any(map(stored.is_set, records.live_values(record, wall_ms))):
         return None

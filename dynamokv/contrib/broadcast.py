@@ -25,6 +25,7 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.waiting import settle
 from dynamokv.errors import ClosedError, HandleError, Overloaded, SerializationError
 from dynamokv.logs import get_logger
 
@@ -121,7 +122,7 @@ class Publisher:
             return batch
 
 
-class Listener:
+class Receiver:
     """Subscribes on a background thread, and again after each fault, until the store is closed.
 
     Args:
@@ -134,7 +135,7 @@ class Listener:
         store: StoreGetter,
         channel: str,
         deliver: Callable[[Any], None],
-        on_idle: Callable[[], None] = lambda: None,
+        on_idle: Callable[[], None] | None,
     ) -> None:
         self._store = store
         self._channel = channel
@@ -194,18 +195,18 @@ class Listener:
                 if is_final:
                     with self._lock:
                         self._first_attempt = None  # the next use may find an open store
-                _settle(first_attempt)
+                settle(first_attempt, None)
                 if is_final:
                     return
                 pause = BACKOFF_SECONDS[0] if last is None else min(2 * pause, BACKOFF_SECONDS[1])
                 self._stopped.wait(pause)
-        _settle(first_attempt)
+        settle(first_attempt, None)
 
     def _listen(self, first_attempt: Future[None]) -> None:
         with self._store().subscribe(self._channel) as messages:
             was_interrupted = self._error is not None
             self._has_subscribed, self._error = True, None
-            _settle(first_attempt)
+            settle(first_attempt, None)
             if was_interrupted:
                 self._report_gap()
             while not self._stopped.is_set():
@@ -215,7 +216,8 @@ class Listener:
                     log.error("ignoring a message on %r: %s", self._channel, error)
                     continue
                 if message is None:
-                    self._on_idle()
+                    if self._on_idle is not None:
+                        self._on_idle()
                 elif not self._stopped.is_set():
                     if message.missed:
                         self._report_gap()
@@ -231,11 +233,6 @@ class Listener:
             return
         for payload in payloads:
             self._deliver(payload)
-
-
-def _settle(future: Future[None]) -> None:
-    if not future.done():
-        future.set_result(None)
 
 
 class Mailbox:
@@ -272,7 +269,7 @@ class Mailbox:
             waiters = list(self._waiters) if len(self._items) == 1 else []
         for waiter in waiters:
             with suppress(RuntimeError):  # its loop is closed
-                waiter.get_loop().call_soon_threadsafe(_wake, waiter)
+                waiter.get_loop().call_soon_threadsafe(settle, waiter, None)
         return overflows
 
     def payloads(self) -> list[Payload]:
@@ -310,8 +307,3 @@ class Mailbox:
 
 def _length(item: Payload | Gap) -> int:
     return 0 if item is MISSED else len(item)
-
-
-def _wake(waiter: asyncio.Future[None]) -> None:
-    if not waiter.done():
-        waiter.set_result(None)

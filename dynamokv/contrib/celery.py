@@ -48,7 +48,7 @@ from dynamokv.contrib.celery_chords import Chord, Part, tasks_of
 from dynamokv.contrib.celery_waits import (
     TRANSIENT,
     NestedGroup,
-    Wait,
+    ResultWait,
     current_wait,
     timeout_of_caller,
 )
@@ -132,7 +132,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
     def _sleep(self, amount: float) -> None:
         """The pause between retries, also between those of Celery."""
-        (current_wait.get() or Wait(None)).sleep(amount)
+        (current_wait.get() or ResultWait(None)).sleep(amount)
 
     def _read(self, call: Callable[[], T]) -> T:
         wait = current_wait.get()
@@ -209,7 +209,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
     def get_task_meta(self, task_id: str, cache: bool = True) -> Any:
         """Return the state and result of a task. Within ``get``, its timeout applies."""
-        with (current_wait.get() or Wait(timeout_of_caller())).applied():
+        with (current_wait.get() or ResultWait(timeout_of_caller())).applied():
             return super().get_task_meta(task_id, cache)
 
     # --- waiting ----------------------------------------------------------------------------------
@@ -245,13 +245,13 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         Raises:
             celery.exceptions.TimeoutError: the task is not ready after ``timeout`` seconds.
         """
-        wait, key = Wait(timeout), self.get_key_for_task(task_id)
-        seen = told = None
+        wait, key = ResultWait(timeout), self.get_key_for_task(task_id)
+        seen = reported = None
         while True:
             with wait.applied():
                 meta = self.get_task_meta(task_id)
-                if on_message and meta["status"] != states.PENDING and repr(meta) != told:
-                    told = repr(meta)  # Two copies of an exception are not equal.
+                if on_message and meta["status"] != states.PENDING and repr(meta) != reported:
+                    reported = repr(meta)  # Two copies of an exception are not equal.
                     on_message(meta)
                 if on_interval:
                     on_interval()  # Also when ready, as with Redis: it raises a parent's error.
@@ -279,7 +279,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         Raises:
             celery.exceptions.TimeoutError: a task is not ready after ``timeout`` seconds.
         """
-        wait, rounds = Wait(timeout), 0
+        wait, rounds = ResultWait(timeout), 0
         pending: dict[str, Any] = dict.fromkeys(task_ids)
         for task_id in [it for it in pending if it in self._cache]:
             if (meta := self._cache[task_id])["status"] in READY_STATES:

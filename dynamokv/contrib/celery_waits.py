@@ -41,10 +41,10 @@ OUTAGE_SECONDS: Final = 20.0
 RETRY_SECONDS: Final = 0.5
 """The pause between the reads of a wait in such an outage."""
 
-current_wait: Final[ContextVar[Wait | None]] = ContextVar("current_wait", default=None)
+current_wait: Final[ContextVar[ResultWait | None]] = ContextVar("current_wait", default=None)
 
 
-class Wait:
+class ResultWait:
     """One wait for results. Its methods raise Celery's ``TimeoutError`` once its time is up."""
 
     def __init__(self, timeout: float | None) -> None:

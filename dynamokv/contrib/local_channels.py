@@ -24,7 +24,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.contrib.broadcast import IDLE_SECONDS, MISSED, Listener, Mailbox, StoreGetter, log
+from dynamokv.contrib.broadcast import IDLE_SECONDS, MISSED, Mailbox, Receiver, StoreGetter, log
 from dynamokv.errors import DynamoKVError
 
 SEND: Final = b"send"
@@ -106,7 +106,7 @@ class LocalChannels:
         stored_groups: Callable[[str], set[str]],
     ) -> None:
         self.channels: dict[str, Channel] = {}
-        self.listener = Listener(store, ring_channel, self._deliver, self._tend)
+        self.listener = Receiver(store, ring_channel, self._deliver, self._tend)
         self._capacity = capacity
         self._expiry, self._group_expiry = expiries
         self._stored_groups = stored_groups

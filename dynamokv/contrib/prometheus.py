@@ -156,10 +156,10 @@ def families(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> Iterator[
 def exposition(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> tuple[str, bytes]:
     """The type and the text of an answer to Prometheus."""
 
-    class Found:
+    class Reading:
         def collect(self) -> Iterator[Metric]:
             return families(status, metrics)
 
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(Found())
+    registry.register(Reading())
     return CONTENT_TYPE_LATEST, generate_latest(registry)

@@ -27,7 +27,7 @@ from dynamokv import limits
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.contrib import boot
-from dynamokv.contrib.broadcast import MISSED, Listener, Mailbox, Publisher, StoreGetter, log
+from dynamokv.contrib.broadcast import MISSED, Mailbox, Publisher, Receiver, StoreGetter, log
 from dynamokv.contrib.extras import extra
 from dynamokv.errors import ConfigError, DynamoKVError, HandleError, UsageError
 from dynamokv.forks import PerProcess
@@ -60,7 +60,7 @@ class _Host:
         self.id = uuid.uuid4().hex
         self.inbox = inbox
         self.publisher = Publisher(store, channel)
-        self.listener = Listener(store, channel, self._deliver)
+        self.listener = Receiver(store, channel, self._deliver, on_idle=None)
         self.is_initialized = False
 
     def _deliver(self, item: object) -> None:

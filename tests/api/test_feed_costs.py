@@ -14,7 +14,7 @@ def watches_of_one_key(kv, count, stack):
     """Each of them then waits for a change."""
     for _ in range(count):
         next(watch := stack.enter_context(kv.watch("k")))
-        watch._watcher.look(watch._seen, None, ThreadFuture())
+        watch._follower.wait(watch._seen, None, ThreadFuture())
 
 
 def watches_of_one_atomic_key(kv, count, stack):

@@ -17,7 +17,7 @@ from dynamokv import ClosedError, ConfigError, from_url
 from dynamokv.api import client as clients
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.sessions.opener import Opener
-from dynamokv.api.sessions.session import Session
+from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.config.url import parse
 from dynamokv.contrib.wsgi import join_in_background
 from tests import waiting
@@ -202,7 +202,7 @@ def test_concurrent_callers_share_an_error_and_the_next_call_tries_again(
 def test_an_interrupted_opening_is_left_to_the_next_caller(url, monkeypatch):
     with from_url(url) as kv:
         with monkeypatch.context() as patch:
-            patch.setattr(Session, "begin", lambda *_: sys.exit())
+            patch.setattr(ProcessSession, "begin", lambda *_: sys.exit())
             with pytest.raises(SystemExit):
                 kv.start()
         assert kv.get("k") is None

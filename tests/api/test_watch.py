@@ -140,7 +140,7 @@ def test_a_watch_with_a_short_timeout_is_not_failed_by_a_check_that_was_due(ring
 def test_a_listener_can_listen_again_while_it_is_told_of_an_error(ring):
     watch = ring[0].watch("k")
     next(watch)
-    keys, name = watch._watcher._keys, watch._watcher._name
+    keys, name = watch._follower._keys, watch._follower._name
     again = Mock()
     listener = Mock(on_error=lambda _: (keys.unlisten(name, listener), keys.listen(name, again)))
     keys.listen(name, listener)

@@ -90,7 +90,7 @@ def test_a_wait_that_has_begun_outlasts_an_outage(shop_of, url, monkeypatch, kin
     def on_interval():
         if not outages:
             with pytest.MonkeyPatch.context() as patch:
-                patch.setattr(celery_waits.Wait, "read", lambda _, call: call())
+                patch.setattr(celery_waits.ResultWait, "read", lambda _, call: call())
                 shop.finish()
             outages.append(fail_first(monkeypatch, method, 3, dynamokv.Unavailable(2, 1)))
 

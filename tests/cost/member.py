@@ -10,7 +10,7 @@ import cbor2
 from benchmarks.micro import samples
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.calls import Scope
-from dynamokv.api.sessions.session import Session
+from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.runtime.clocks import SystemClock
 from dynamokv.runtime.commit_queue import CommitQueue
 from dynamokv.runtime.loop import Runtime
@@ -97,6 +97,6 @@ class Member(AsyncStore):
         async def opened() -> Runtime:
             return Runtime(loop, core, transport, committer, lambda _: b"")
 
-        self._session = Session(opened, "")
+        self._session = ProcessSession(opened, "")
         self._scope = Scope(clock=clock)
         loop.run_until_complete(self._session.open())

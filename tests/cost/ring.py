@@ -10,7 +10,7 @@ from typing import Any
 from benchmarks.micro import samples
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.calls import Scope
-from dynamokv.api.sessions.session import Session
+from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.runtime.commit_queue import CommitQueue
 from dynamokv.runtime.loop import Runtime
@@ -67,7 +67,7 @@ class Ring:
         self._server._accept()
         assert self._worker.receive() == greeting
         scope = Scope(clock=self.clock).atomic("bucket", None, None)
-        self.bucket = AtomicBucket(self._run, scope, Session(None, ""))
+        self.bucket = AtomicBucket(self._run, scope, ProcessSession(None, ""))
         for _ in range(3 * leases):
             self._ask_for_leases()
         assert all(len(it.state.grants.leases) == 2 * leases for it in self.members)

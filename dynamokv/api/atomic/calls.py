@@ -8,7 +8,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 from xxhash import xxh3_128_digest
 
 from dynamokv import errors, gil
-from dynamokv.api.calls import Call, Key, Scope, Session, milliseconds
+from dynamokv.api.calls import Call, CallingProcess, Key, Scope, milliseconds
 from dynamokv.api.generics import V
 from dynamokv.api.replies import error_of
 from dynamokv.api.values import TypedSerializer, decode_value, encode_value
@@ -87,7 +87,7 @@ def get(scope: Scope, key: Key, default: Any, timeout: Duration | None) -> Call[
     return decode(scope, done.content) if done.applied else default
 
 
-def content_here(session: Session, scope: Scope, name: bytes) -> bytes | None:
+def content_here(session: CallingProcess, scope: Scope, name: bytes) -> bytes | None:
     """What a key holds by the table of copies, ``b""`` for no value. ``None`` if the ring has to be
     asked, which also decides an expiry."""
     copy = session.copy_of(name)

@@ -7,7 +7,13 @@ from typing import Any
 
 from dynamokv.api.atomic import calls
 from dynamokv.api.calls import Call
-from dynamokv.api.feeds.watcher import SECOND_LOOK_SECONDS, Mark, State, Watcher, not_an_entry
+from dynamokv.api.feeds.watcher import (
+    RECHECK_SECONDS,
+    StateMark,
+    WatchedState,
+    Watcher,
+    not_an_entry,
+)
 from dynamokv.errors import Overloaded, QuorumError, UsageError
 from dynamokv.wire.atomic import Action
 
@@ -15,17 +21,17 @@ from dynamokv.wire.atomic import Action
 class AtomicWatcher(Watcher):
     """The watcher of an atomic key."""
 
-    _read: tuple[object, State] | None = None
+    _read: tuple[object, WatchedState] | None = None
     """The last state, and the report after which it was read."""
 
     @staticmethod
-    def mark_of(entry: Any, name: bytes) -> Mark:
+    def mark_of(entry: Any, name: bytes) -> StateMark:
         """``Watcher.mark_of``."""
         if not isinstance(entry, calls.AtomicEntry):
             raise UsageError(not_an_entry(entry, calls.AtomicEntry))
-        return Mark(int(entry.exists), entry.version)
+        return StateMark(int(entry.exists), entry.version)
 
-    def _state(self, record: bytes, seal: bytes) -> Call[State]:
+    def _state(self, record: bytes, seal: bytes) -> Call[WatchedState]:
         scope, report = self._scope, self._latest
         if self._read is not None and self._read[0] is report:
             state = self._read[1]
@@ -39,9 +45,9 @@ class AtomicWatcher(Watcher):
             except (QuorumError, Overloaded):
                 if self._now() >= until or self._keys is None:
                     raise
-            yield SECOND_LOOK_SECONDS
-        mark = Mark(1, done.version) if done.applied else Mark(0)
+            yield RECHECK_SECONDS
+        mark = StateMark(1, done.version) if done.applied else StateMark(0)
         expires_ms = done.expires_ms if done.applied else 0
-        state = State(mark, lambda default: calls.entry_of(scope, done, default), expires_ms)
+        state = WatchedState(mark, lambda default: calls.entry_of(scope, done, default), expires_ms)
         self._read = report, state
         return state

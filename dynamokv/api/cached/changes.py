@@ -13,7 +13,7 @@ from typing import Final
 
 from dynamokv.api.atomic.watcher import AtomicWatcher
 from dynamokv.api.calls import Scope
-from dynamokv.api.feeds.watcher import Mark
+from dynamokv.api.feeds.watcher import StateMark
 from dynamokv.api.sessions.scheduler import Scheduler, Timer
 from dynamokv.api.waiting import Future, settle
 from dynamokv.errors import DynamoKVError
@@ -45,12 +45,12 @@ class _Wait:
         self._name = key, seen
         scope = scope._replace(budget_ms=min(scope.budget_ms, SILENCE_MS_MAX))
         self._watcher = AtomicWatcher(scheduler, scope, key)
-        self._watcher.look(Mark(1, seen), None, self)
+        self._watcher.wait(StateMark(1, seen), None, self)
 
     def add(self, future: Future, seconds: float) -> None:
         self._waiting[future] = None
         if seconds < math.inf:
-            wake = partial(self._wake, future, should_look=True)
+            wake = partial(self._wake, future, should_read=True)
             self._waiting[future] = self._watcher.scheduler.call_later(seconds, wake)
 
     def done(self) -> bool:
@@ -58,12 +58,12 @@ class _Wait:
 
     def set_result(self, result: object, /) -> None:
         del self._watcher.scheduler.parts[_Wait][self._name]
-        self._watcher.stop()
+        self._watcher.close()
         for future in list(self._waiting):
-            self._wake(future, should_look=not isinstance(result, DynamoKVError))
+            self._wake(future, should_read=not isinstance(result, DynamoKVError))
 
-    def _wake(self, future: Future, *, should_look: bool) -> None:
+    def _wake(self, future: Future, *, should_read: bool) -> None:
         """Only once: the future of a thread does not look done while that thread wakes up."""
         if (timer := self._waiting.pop(future)) is not None:
             timer.cancel()
-        settle(future, should_look)
+        settle(future, should_read)

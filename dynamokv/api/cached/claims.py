@@ -44,7 +44,7 @@ def is_claim(content: bytes) -> bool:
     return content[:1] == atomic.INTEGER
 
 
-class Claim:
+class ResultClaim:
     """One caller's claim on a key, from ``take`` to ``end``.
 
     Args:

@@ -23,7 +23,7 @@ from dynamokv.api.cached.breaker import Breaker
 from dynamokv.api.cached.keys import DIGEST_BYTES, Keys, NoKey
 from dynamokv.api.cached.lookup import Lookup
 from dynamokv.api.calls import Call, milliseconds
-from dynamokv.api.feeds.watch import Store
+from dynamokv.api.handles import BaseStore
 from dynamokv.api.large.calls import LargeEntries
 from dynamokv.api.listing import Pages
 from dynamokv.api.values import decode_value, encode_value
@@ -87,7 +87,7 @@ class CacheDecorator:
 
     def __init__(
         self,
-        store: Store,
+        store: BaseStore,
         ttl: Duration | None,
         key: Callable[..., object] | None,
         name: str | None,
@@ -173,7 +173,7 @@ class CacheDecorator:
         serializer = self._scope.serializer
         return decode_value(encode_value(result, serializer, math.inf), serializer)
 
-    def _delete(self, store: Store, stem: str, longer: list[str] | None) -> Call[None]:
+    def _delete(self, store: BaseStore, stem: str, longer: list[str] | None) -> Call[None]:
         yield from atomic_calls.delete(self._scope, stem)
         if longer is None:
             yield from self._delete_all(stem)
@@ -193,11 +193,11 @@ class CacheDecorator:
             (yield from batches.batch_delete(self._scope, ours, None)).raise_for_errors()
         yield from LargeEntries(self._store._session, self._scope).sweep()
 
-    def _view(self, api: str) -> Store:
+    def _view(self, api: str) -> BaseStore:
         """The store in this API. It has a view only for the one that is not its own."""
         return getattr(self._store, api, self._store)
 
-    def _lookup(self, store: Store, key: str) -> Lookup:
+    def _lookup(self, store: BaseStore, key: str) -> Lookup:
         breaker = Breaker.of(self._store._session)
         return Lookup(store, breaker, self._scope, key, self._claim_ttl_ms, self._wait_seconds_max)
 

@@ -30,9 +30,9 @@ from dynamokv import limits
 from dynamokv.api.atomic.calls import ask, content_here
 from dynamokv.api.cached.breaker import BACKOFF_SECONDS, Breaker
 from dynamokv.api.cached.changes import await_change
-from dynamokv.api.cached.claims import Claim, is_claim, log
+from dynamokv.api.cached.claims import ResultClaim, is_claim, log
 from dynamokv.api.calls import Call, Scope
-from dynamokv.api.feeds.watch import Store
+from dynamokv.api.handles import BaseStore
 from dynamokv.api.large import heads
 from dynamokv.api.large.calls import LargeEntries
 from dynamokv.api.replies import lacks_room
@@ -68,7 +68,7 @@ class Lookup:
 
     def __init__(
         self,
-        store: Store,
+        store: BaseStore,
         breaker: Breaker,
         scope: Scope,
         key: str,
@@ -79,7 +79,7 @@ class Lookup:
         self._breaker = breaker
         self._key = key
         self._claim_ttl_ms = claim_ttl_ms
-        self._claim: Claim | None = None
+        self._claim: ResultClaim | None = None
         self._pause = 0.0
         self._was_answered = False
         self._value: Any = _MISSING
@@ -126,7 +126,7 @@ class Lookup:
             self._claim.end()
 
     def _is_in_table(self) -> bool:
-        """Take the result from the table of copies, if it is there. ``_look`` does all the rest."""
+        """Take the result from the table of copies, if it is there. ``_attempt`` does the rest."""
         scope = self._scope
         content = content_here(self._session, scope, scope.name(self._key))
         if content and content[:1] in _RESULTS:
@@ -139,11 +139,11 @@ class Lookup:
 
     def _find(self) -> Call[None]:
         """Look for the result, and again after each wait for another caller's claim."""
-        while seen := (yield from self._look_patiently()):
+        while seen := (yield from self._attempt_patiently()):
             yield from self._wait(seen)
 
     def _wait(self, seen: int) -> Call[None]:
-        """If the watch fails, the next look comes after a pause, and finds out why."""
+        """If the watch fails, the next attempt comes after a pause, and finds out why."""
         scheduler, seconds = self._session.scheduler(), self._seconds_left()
         begin = partial(await_change, scheduler, self._scope, self._key, seen, seconds)
         if (yield Until(scheduler, begin)):
@@ -154,15 +154,15 @@ class Lookup:
     def _seconds_left(self) -> float:
         return self._deadline - self._scope.clock.monotonic()
 
-    def _look_patiently(self) -> Call[int | None]:
-        """``_look``, repeated for a while if it fails although the ring is there."""
+    def _attempt_patiently(self) -> Call[int | None]:
+        """``_attempt``, repeated for a while if it fails although the ring is there."""
         now = self._scope.clock.monotonic
         began = now()
         while True:
             if self._pause:
                 yield self._pause * (0.5 + self._session.scheduler().rng.random())
             try:
-                return (yield from self._look())
+                return (yield from self._attempt())
             except (QuorumError, Overloaded) as error:
                 failure = error
             self.close()
@@ -178,7 +178,7 @@ class Lookup:
         first, longest = BACKOFF_SECONDS
         self._pause = min(2 * self._pause or first, longest)
 
-    def _look(self) -> Call[int | None]:
+    def _attempt(self) -> Call[int | None]:
         """Take the result or the claim, or return the version of another caller's claim."""
         found = yield from ask(self._scope, self._key, None, Action.READ)
         self._was_answered = True
@@ -190,7 +190,7 @@ class Lookup:
                 return None
             self.close()
             scheduler = self._session.scheduler()
-            self._claim = Claim(scheduler, self._scope, self._key, self._claim_ttl_ms)
+            self._claim = ResultClaim(scheduler, self._scope, self._key, self._claim_ttl_ms)
             found = yield from self._claim.take(found.version if found.content else 0)
             if found.applied:
                 return None
@@ -222,7 +222,7 @@ class Lookup:
             storing = self._claim.fulfil((evictable.VALUE if self._scope.evict else VALUE) + data)
         return storing if self._breaker.admits(self._session) else None
 
-    def _store_large(self, claim: Claim, data: bytes) -> Call[None]:
+    def _store_large(self, claim: ResultClaim, data: bytes) -> Call[None]:
         large, ttl = LargeEntries(self._session, self._scope), self._scope.ttl_ms / 1000
         try:
             yield from large.write(self._key, data, ttl, claim.fulfil, heads.UNDECODABLE)

@@ -22,9 +22,9 @@ from weakref import ref
 
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, Key, Scope
-from dynamokv.api.copies.copy import Copy, State
+from dynamokv.api.copies.copy import Copy, CopyState
 from dynamokv.api.feeds.keys import WatchedKeys
-from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, Subscription
+from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, FeedSubscription
 from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.durations import Duration
@@ -102,7 +102,7 @@ class LocalCopies:
 
     # --- in the caller's thread -------------------------------------------------------------------
 
-    def find(self, name: bytes, max_stale: float) -> State | None:
+    def find(self, name: bytes, max_stale: float) -> CopyState | None:
         """The state of a key, if it has a copy that may be used."""
         copy = self._copies.get(name)
         if copy is None:
@@ -124,7 +124,7 @@ class LocalCopies:
 
     def read(
         self, scope: Scope, key: Key, max_stale: float, timeout: Duration | None
-    ) -> Call[State]:
+    ) -> Call[CopyState]:
         """Ask the ring for the state of a key, and keep a copy from now on. A lower level than
         ``QUORUM`` could miss a write of any age, so it is not used."""
         level = Consistency.ALL if scope.level == Consistency.ALL else Consistency.QUORUM
@@ -145,7 +145,7 @@ class LocalCopies:
                     self.note_read(copy.name, record)
             if len(record) <= self._bytes_max:
                 hold = min(max_stale / 3, HOLD_SECONDS)
-            return State(record, reply.seals[0] if reply.seals else calls.NO_SEAL)
+            return CopyState(record, reply.seals[0] if reply.seals else calls.NO_SEAL)
         finally:
             if copy is not None and (hold < copy.hold or copy.hold == inf):
                 with contextlib.suppress(ClosedError):
@@ -212,7 +212,7 @@ class LocalCopies:
         elif copy.hold == inf:
             self._remove(copy)
 
-    def _on_state(self, copy: Copy, subscription: Subscription, state: State) -> None:
+    def _on_state(self, copy: Copy, subscription: FeedSubscription, state: CopyState) -> None:
         if len(state.record) > self._bytes_max:
             self._remove(copy)
             return
@@ -279,8 +279,8 @@ class _Listener:
         self._copies = copies
         self._copy = copy
 
-    def on_state(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
-        self._copies._on_state(self._copy, subscription, State(record, seal))
+    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
+        self._copies._on_state(self._copy, subscription, CopyState(record, seal))
 
     def on_silence(self, seconds: float, why: str) -> None:
         """The copy is too old by now, and is used again when the ring has recovered."""

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from dynamokv.api import calls
 from dynamokv.api.calls import Scope
-from dynamokv.api.feeds.subscriptions import Subscription
+from dynamokv.api.feeds.subscriptions import FeedSubscription
 from dynamokv.api.resolvers import latest
 from dynamokv.api.values import CBOR, decode_value
 from dynamokv.protocol.watch.agreement import includes
@@ -28,7 +28,7 @@ _UNKNOWN: Final = object()
 _ABSENT: Final = object()
 
 
-class State:
+class CopyState:
     """A record with the checksum of its context. It keeps the newest value ready to return, because
     decoding costs more than all the rest of a hit."""
 
@@ -83,8 +83,8 @@ class Copy:
 
     def __init__(self, name: bytes, now: float) -> None:
         self.name = name
-        self.state: State | None = None
-        self.subscription: Subscription | None = None
+        self.state: CopyState | None = None
+        self.subscription: FeedSubscription | None = None
         self.doubts: dict[object, bytes | None] = {object(): None}
         self.hold = inf
         self.used = now

@@ -16,48 +16,14 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from dynamokv.api.feeds.keys import Listener, SharedName
-from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, Subscription, Subscriptions
-from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.api.feeds.keys import SharedName, SharedNames
+from dynamokv.api.feeds.subscriptions import FeedSubscription, Subscriptions
 from dynamokv.wire.channels import GAP, SUBSCRIBED, decode_message, is_message
 from dynamokv.wire.polls import Feed
 
 PUBLISHERS_MAX: Final = 10_000
 """Publishers of a channel whose last numbers are remembered. A message is repeated only within the
 timeout of its call, so only those that have published lately matter."""
-
-
-class Channels:
-    """The subscribed channels of one process. A listener's ``on_state`` gets each record of
-    ``wire.channels``."""
-
-    def __init__(self, scheduler: Scheduler, now: Callable[[], float]) -> None:
-        self._subscriptions = Subscriptions(scheduler, Feed.CHANNELS, now)
-        self._channels: dict[bytes, _Channel] = {}
-
-    @classmethod
-    def of(cls, scheduler: Scheduler, now: Callable[[], float]) -> Channels:
-        """Those of the process that this scheduler runs."""
-        if cls not in scheduler.parts:
-            scheduler.parts[cls] = cls(scheduler, now)
-        channels: Channels = scheduler.parts[cls]
-        return channels
-
-    def listen(self, name: bytes, listener: Listener) -> None:
-        """Report ``SUBSCRIBED`` when the subscription stands, and then each message."""
-        if name not in self._channels:
-            self._channels[name] = _Channel(name, self._subscriptions, self._forget)
-        self._channels[name].add(listener, HOLD_SECONDS)
-
-    def unlisten(self, name: bytes, listener: Listener) -> None:
-        """Report no more to a listener, unless it has been removed."""
-        if name in self._channels:
-            self._channels[name].remove(listener)
-
-    def _forget(self, channel: SharedName) -> None:
-        # A listener that was told of an error may have begun to listen again.
-        if self._channels.get(channel.name) is channel:
-            del self._channels[channel.name]
 
 
 class _Channel(SharedName):
@@ -69,11 +35,11 @@ class _Channel(SharedName):
         super().__init__(name, subscriptions, on_unused)
         self._last: OrderedDict[int, int] = OrderedDict()
 
-    def on_record(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
-        for told in self._in_order(record) if is_message(record) else [record]:
-            super().on_record(subscription, told, seal)
+    def on_record(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
+        for item in self._in_order(record) if is_message(record) else [record]:
+            super().on_record(subscription, item, seal)
 
-    def on_restart(self, subscription: Subscription) -> None:
+    def on_restart(self, subscription: FeedSubscription) -> None:
         if subscription is self._present:
             self.on_record(subscription, GAP, b"")
 
@@ -91,3 +57,11 @@ class _Channel(SharedName):
             yield GAP
         if last is None or number > last:
             yield record
+
+
+class Channels(SharedNames):
+    """The subscribed channels of one process. A listener's ``on_state`` gets each record of
+    ``wire.channels``: ``SUBSCRIBED`` when the subscription stands, and then each message."""
+
+    _FEED = Feed.CHANNELS
+    _KIND = _Channel

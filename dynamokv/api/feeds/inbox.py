@@ -20,7 +20,7 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.api.calls import Key, Scope
 from dynamokv.api.feeds.channels import Channels
-from dynamokv.api.feeds.subscriptions import Subscription
+from dynamokv.api.feeds.subscriptions import FeedSubscription
 from dynamokv.api.sessions.scheduler import Action, Scheduler, Timer
 from dynamokv.api.waiting import Future, settle
 from dynamokv.errors import ClosedError, DynamoKVError, Unavailable
@@ -37,7 +37,7 @@ CLOSED: Final = "this subscription was closed"
 SILENT: Final = "the owners of the channel {!r} have not confirmed the subscription for {:.1f} s"
 
 
-class Source:
+class InboxChannel:
     """One channel of an inbox, as its ``keys.Listener``.
 
     Attributes:
@@ -59,9 +59,9 @@ class Source:
         self.error: DynamoKVError | None = None
         self.adders: dict[Future, None] = {}
         self._inbox = inbox
-        self._subscription: Subscription | None = None
+        self._subscription: FeedSubscription | None = None
 
-    def on_state(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """``keys.Listener``."""
         self._subscription = subscription
         if record == GAP:
@@ -111,14 +111,16 @@ class Inbox:
         self._now = scope.clock.monotonic
         # The mutex guards these, and the marks of the sources. A signal handler may call again.
         self._mutex = threading.RLock()
-        self._sources = {name: Source(self, name, channel) for name, channel in inherited.items()}
-        self._queue: deque[tuple[Source, bytes, bool]] = deque()
+        self._sources = {
+            name: InboxChannel(self, name, channel) for name, channel in inherited.items()
+        }
+        self._queue: deque[tuple[InboxChannel, bytes, bool]] = deque()
         self._bytes = 0
         self._has_gap = self._has_dropped = self._is_closed = False
         # Only the scheduler uses these.
         self._getters: dict[Future, Timer | None] = {}
-        self._adders: dict[Future, set[Source]] = {}
-        self._troubled: dict[Source, None] = {}
+        self._adders: dict[Future, set[InboxChannel]] = {}
+        self._troubled: dict[InboxChannel, None] = {}
         self._lapsed = list(self._sources.values())
         for source in self._lapsed:
             source.claims = 1
@@ -136,7 +138,7 @@ class Inbox:
         and removes those that no other call has asked for."""
         with self._mutex:
             for name, channel in channels.items():
-                self._sources.setdefault(name, Source(self, name, channel)).claims += 1
+                self._sources.setdefault(name, InboxChannel(self, name, channel)).claims += 1
             sources = [self._sources[name] for name in channels]
         self.scheduler.post(partial(self._add, sources, future))
         return partial(self._give_up_adding, sources)
@@ -186,7 +188,7 @@ class Inbox:
         """End all subscriptions. Callers that wait get a ``ClosedError``."""
         self._post(self._close)
 
-    def _give_up_adding(self, sources: list[Source]) -> None:
+    def _give_up_adding(self, sources: list[InboxChannel]) -> None:
         with self._mutex:
             for source in sources:
                 source.claims -= 1
@@ -198,7 +200,7 @@ class Inbox:
 
     # --- on the scheduler -------------------------------------------------------------------------
 
-    def put(self, source: Source, record: bytes) -> None:
+    def put(self, source: InboxChannel, record: bytes) -> None:
         """A message has arrived."""
         with self._mutex:
             self._queue.append((source, record, self._has_gap or source.has_gap))
@@ -210,11 +212,11 @@ class Inbox:
                 self._has_dropped = loser.has_dropped = True
         self._wake_getters()
 
-    def note_gap(self, source: Source) -> None:
+    def note_gap(self, source: InboxChannel) -> None:
         """Messages of a channel may have been lost."""
         self._has_gap = source.has_gap = True
 
-    def on_standing(self, source: Source) -> None:
+    def on_standing(self, source: InboxChannel) -> None:
         """A subscription stands, or is no longer wanted."""
         for future in list(source.adders):
             del source.adders[future]
@@ -222,7 +224,7 @@ class Inbox:
             if not self._adders[future]:
                 self._end_adding(future, True)
 
-    def fail(self, source: Source, error: DynamoKVError) -> None:
+    def fail(self, source: InboxChannel, error: DynamoKVError) -> None:
         """Give an error to the callers that depend on this channel."""
         for future in list(source.adders):
             self._end_adding(future, error)
@@ -233,7 +235,7 @@ class Inbox:
             for future in list(self._getters):
                 self._wake(future, error)
 
-    def _add(self, sources: list[Source], future: Future) -> None:
+    def _add(self, sources: list[InboxChannel], future: Future) -> None:
         if not self._admits(future):
             return
         awaited = {it for it in sources if it.is_wanted and (it.error or not it.stands)}
@@ -285,14 +287,14 @@ class Inbox:
             timer.cancel()
         settle(future, result)
 
-    def _listen(self, sources: list[Source]) -> None:
+    def _listen(self, sources: list[InboxChannel]) -> None:
         channels = Channels.of(self.scheduler, self._now)
         for source in sources:
             if source.is_wanted and not source.is_listening:
                 source.is_listening = True
                 channels.listen(source.name, source)
 
-    def _unlisten(self, sources: list[Source]) -> None:
+    def _unlisten(self, sources: list[InboxChannel]) -> None:
         for source in sources:
             if source.is_listening:
                 Channels.of(self.scheduler, self._now).unlisten(source.name, source)

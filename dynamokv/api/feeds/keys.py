@@ -13,9 +13,9 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Protocol, Self
 
-from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, Subscription, Subscriptions
+from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, FeedSubscription, Subscriptions
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.errors import DynamoKVError
 from dynamokv.wire.polls import Feed
@@ -24,7 +24,7 @@ from dynamokv.wire.polls import Feed
 class Listener(Protocol):
     """What follows a key. The methods run on the scheduler, and must not block."""
 
-    def on_state(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """The record of the key, ``b""`` for none; it may equal the last one. From now on,
         ``subscription.confirmed`` says how recent it is."""
         ...
@@ -38,42 +38,6 @@ class Listener(Protocol):
         ...
 
 
-class WatchedKeys:
-    """The watched keys of one process."""
-
-    def __init__(self, scheduler: Scheduler, now: Callable[[], float]) -> None:
-        self.subscriptions = Subscriptions(scheduler, Feed.KEYS, now)
-        self._keys: dict[bytes, SharedName] = {}
-
-    @classmethod
-    def of(cls, scheduler: Scheduler, now: Callable[[], float]) -> WatchedKeys:
-        """Those of the process that this scheduler runs."""
-        if cls not in scheduler.parts:
-            scheduler.parts[cls] = cls(scheduler, now)
-        keys: WatchedKeys = scheduler.parts[cls]
-        return keys
-
-    def __len__(self) -> int:
-        return len(self._keys)
-
-    def listen(self, name: bytes, listener: Listener, hold: float = HOLD_SECONDS) -> None:
-        """Report the present state of a key, and each later one. ``hold`` is as for
-        ``Subscriptions.add``."""
-        if name not in self._keys:
-            self._keys[name] = SharedName(name, self.subscriptions, self._forget)
-        self._keys[name].add(listener, hold)
-
-    def unlisten(self, name: bytes, listener: Listener) -> None:
-        """Report no more to a listener, unless it has been removed."""
-        if name in self._keys:
-            self._keys[name].remove(listener)
-
-    def _forget(self, key: SharedName) -> None:
-        # A listener that was told of an error may have begun to listen again.
-        if self._keys.get(key.name) is key:
-            del self._keys[key.name]
-
-
 class SharedName:
     """One key or channel with its listeners, as the ``Subscriber`` of its subscriptions."""
 
@@ -83,8 +47,8 @@ class SharedName:
         self.name = name
         self._subscriptions = subscriptions
         self._on_unused = on_unused
-        self._present: Subscription | None = None
-        self._next: Subscription | None = None
+        self._present: FeedSubscription | None = None
+        self._next: FeedSubscription | None = None
         # The listeners of the present subscription, the next, and the one after.
         self._served: dict[Listener, None] = {}
         self._starting: dict[Listener, None] = {}
@@ -98,46 +62,46 @@ class SharedName:
         self._queued[listener] = None
         if hold < HOLD_SECONDS:
             self._holds[listener] = hold
-        self._go_on()
+        self._resubscribe()
 
     def remove(self, listener: Listener) -> None:
         """Report no more to a listener."""
         for listeners in (self._served, self._starting, self._queued, self._holds):
             listeners.pop(listener, None)
-        self._go_on()
+        self._resubscribe()
 
-    def on_record(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+    def on_record(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """Pass a record on. The first one of a new subscription replaces the old one."""
-        is_news, told = self._note(record, seal), self._served
+        is_news, recipients = self._note(record, seal), self._served
         if subscription is self._next:
             if self._present is not None:
                 self._subscriptions.renew(self._present, subscription)
             self._present = subscription = self._present or subscription
             newcomers, self._starting, self._next = self._starting, {}, None
             self._served.update(newcomers)
-            told = self._served if is_news else newcomers
-        for listener in list(told):
+            recipients = self._served if is_news else newcomers
+        for listener in list(recipients):
             if listener in self._served:
                 listener.on_state(subscription, record, seal)
-        self._go_on()
+        self._resubscribe()
 
-    def on_restart(self, subscription: Subscription) -> None:
+    def on_restart(self, subscription: FeedSubscription) -> None:
         """Nothing is lost: the new session reports the present state."""
 
-    def on_silence(self, subscription: Subscription) -> None:
+    def on_silence(self, subscription: FeedSubscription) -> None:
         """Tell the listeners that depend on this subscription."""
         listeners = self._served if subscription is self._present else self._starting | self._queued
         for listener in list(listeners):
             listener.on_silence(subscription.silence, self._subscriptions.why_silent)
 
-    def on_error(self, subscription: Subscription, error: DynamoKVError) -> None:
+    def on_error(self, subscription: FeedSubscription, error: DynamoKVError) -> None:
         """Remove the listeners of this subscription, and tell them why."""
         if subscription is self._present:
             self._present, failed, self._served = None, self._served, {}
         else:
             self._next, failed, self._starting = None, self._starting, {}
         self._fail(failed, error)
-        self._go_on()
+        self._resubscribe()
 
     def _note(self, record: bytes, seal: bytes) -> bool:
         """Take note of a record. Returns whether it tells the earlier listeners anything."""
@@ -149,7 +113,7 @@ class SharedName:
             self._holds.pop(listener, None)
             listener.on_error(error)
 
-    def _go_on(self) -> None:
+    def _resubscribe(self) -> None:
         """End the subscriptions without listeners, and begin one for those that are queued."""
         if self._present is not None and not self._served:
             self._present.cancel()
@@ -166,3 +130,47 @@ class SharedName:
                 self._fail(queued, error)
         if self._present is None and self._next is None:
             self._on_unused(self)
+
+
+class SharedNames:
+    """The names of one feed that the listeners of a process follow."""
+
+    _FEED: Feed
+    _KIND = SharedName
+
+    def __init__(self, scheduler: Scheduler, now: Callable[[], float]) -> None:
+        self.subscriptions = Subscriptions(scheduler, self._FEED, now)
+        self._names: dict[bytes, SharedName] = {}
+
+    @classmethod
+    def of(cls, scheduler: Scheduler, now: Callable[[], float]) -> Self:
+        """Those of the process that this scheduler runs."""
+        if cls not in scheduler.parts:
+            scheduler.parts[cls] = cls(scheduler, now)
+        names: Self = scheduler.parts[cls]
+        return names
+
+    def __len__(self) -> int:
+        return len(self._names)
+
+    def listen(self, name: bytes, listener: Listener, hold: float = HOLD_SECONDS) -> None:
+        """Begin to report to a listener. ``hold`` is as for ``Subscriptions.add``."""
+        if name not in self._names:
+            self._names[name] = self._KIND(name, self.subscriptions, self._forget)
+        self._names[name].add(listener, hold)
+
+    def unlisten(self, name: bytes, listener: Listener) -> None:
+        """Report no more to a listener, unless it has been removed."""
+        if name in self._names:
+            self._names[name].remove(listener)
+
+    def _forget(self, unused: SharedName) -> None:
+        # A listener that was told of an error may have begun to listen again.
+        if self._names.get(unused.name) is unused:
+            del self._names[unused.name]
+
+
+class WatchedKeys(SharedNames):
+    """The watched keys of one process. A listener gets the present state, and each later one."""
+
+    _FEED = Feed.KEYS

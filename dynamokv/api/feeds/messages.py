@@ -8,13 +8,14 @@ from functools import partial
 from typing import Generic, Self, overload
 
 from dynamokv.api.calls import Call, Key, nothing
-from dynamokv.api.feeds.inbox import CLOSED, Inbox
-from dynamokv.api.feeds.watch import BaseFeed, Store, seconds_to_wait
+from dynamokv.api.feeds.base import AsyncFeed, BaseFeed, BlockingFeed
+from dynamokv.api.feeds.inbox import Inbox
 from dynamokv.api.generics import V
+from dynamokv.api.handles import BaseStore
 from dynamokv.api.values import decode_value
-from dynamokv.api.waiting import run, run_async
+from dynamokv.api.waiting import run, run_async, seconds_to_wait
 from dynamokv.durations import Duration
-from dynamokv.errors import ClosedError, DynamoKVError
+from dynamokv.errors import DynamoKVError
 from dynamokv.wire.channels import decode_message
 
 
@@ -36,37 +37,27 @@ class Message(Generic[V]):
 class BaseSubscription(BaseFeed, Generic[V]):
     """What both kinds of subscription share."""
 
-    _inbox: Inbox | None = None
+    _NOUN = "subscription"
+    _follower: Inbox | None
 
-    def __init__(self, store: Store, channels: Iterable[Key]) -> None:
+    def __init__(self, store: BaseStore, channels: Iterable[Key]) -> None:
         self._store = store
         self._unstarted = self._named(channels)
-        self._closed = False
 
     @property
     def channels(self) -> list[Key]:
         """The channels that this object is subscribed to."""
-        return list((self._unstarted | (self._inbox.channels if self._inbox else {})).values())
+        inbox = self._follower
+        return list((self._unstarted | (inbox.channels if inbox else {})).values())
 
     def remove(self, *channels: Key) -> None:
         """Unsubscribe from these channels, and discard their messages that were not taken yet. It
         does not wait, so it needs no ``await``. Unknown channels are ignored."""
         names = self._named(channels)
         self._unstarted = {it: key for it, key in self._unstarted.items() if it not in names}
-        if self._inbox is not None and not self._closed:
-            inbox = self._running() if self._inbox.scheduler.is_inherited else self._inbox
+        if self._follower is not None and not self._closed:
+            inbox = self._running() if self._follower.scheduler.is_inherited else self._follower
             inbox.remove(names)
-
-    def close(self) -> None:
-        """End the subscription, and with it any loop over it. Any thread may call this. It also
-        ends when it is garbage collected, or when its store is closed."""
-        self._closed = True
-        self._stop()
-
-    def _stop(self) -> None:
-        if self._inbox is not None and not self._inbox.scheduler.is_inherited:
-            self._inbox.close()
-        self._detach()
 
     def _describe(self) -> str:
         return f"{self.channels!r} of {self._store!r}{', closed' * self._closed}"
@@ -77,18 +68,11 @@ class BaseSubscription(BaseFeed, Generic[V]):
     def _running(self) -> Inbox:
         """The inbox in the present process."""
         self._check_open()
-        scheduler, inbox = self._store._session.scheduler(), self._inbox
+        scheduler, inbox = self._store._session.scheduler(), self._follower
         if inbox is None or inbox.scheduler is not scheduler:
             inherited = inbox.channels if inbox else {}
-            inbox = self._inbox = Inbox(scheduler, self._store._scope, inherited)
-            self._ends_with(scheduler, inbox.close)
+            self._follow(inbox := Inbox(scheduler, self._store._scope, inherited))
         return inbox
-
-    def _check_open(self) -> None:
-        if self._closed:
-            self.close()  # another thread may have closed it while it was being started
-            raise ClosedError(CLOSED)
-        self._store._session.tie(self)
 
     def _deadline(self, timeout: Duration | None) -> Callable[[], float | None]:
         """What returns the seconds that are left of a timeout."""
@@ -117,11 +101,11 @@ class BaseSubscription(BaseFeed, Generic[V]):
             raise
 
 
-class Subscription(BaseSubscription[V]):
+class Subscription(BaseSubscription[V], BlockingFeed[Message[V]]):
     """The messages of some channels, as returned by ``kv.subscribe(channel)``. Iterate over it, or
     call ``get``. After an error, the subscription continues with the next call."""
 
-    def __init__(self, store: Store, channels: Iterable[Key]) -> None:
+    def __init__(self, store: BaseStore, channels: Iterable[Key]) -> None:
         super().__init__(store, ())
         self.add(*channels)
 
@@ -156,26 +140,8 @@ class Subscription(BaseSubscription[V]):
         left, inbox = self._deadline(timeout), self._running()
         return run(self._store._session, self._next(inbox, left))
 
-    def __iter__(self) -> Self:
-        return self
 
-    def __next__(self) -> Message[V]:
-        try:
-            return self.get()
-        except ClosedError:
-            # At the end of the interpreter, a daemon thread would print the error.
-            if self._closed or (self._inbox and self._inbox.scheduler.exiting):
-                raise StopIteration from None
-            raise
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *exception: object) -> None:
-        self.close()
-
-
-class AsyncSubscription(BaseSubscription[V]):
+class AsyncSubscription(BaseSubscription[V], AsyncFeed[Message[V]]):
     """The messages of some channels, as returned by ``kv.subscribe(channel)`` in the asyncio API.
     It stands once ``async with`` has been entered, or ``add`` has returned. Otherwise it is like
     ``Subscription``. A call that is cancelled loses no message."""
@@ -201,20 +167,6 @@ class AsyncSubscription(BaseSubscription[V]):
         await self._store._run(nothing())
         return await run_async(self._store._session, self._next(self._running(), left))
 
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> Message[V]:
-        try:
-            return await self.get()
-        except ClosedError:
-            if self._closed:
-                raise StopAsyncIteration from None
-            raise
-
     async def __aenter__(self) -> Self:
         await self.add()
         return self
-
-    async def __aexit__(self, *exception: object) -> None:
-        self.close()

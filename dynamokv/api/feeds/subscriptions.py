@@ -1,6 +1,6 @@
 """The subscriptions of one process to one feed. They share one session, and one waiting poll.
 
-Everything here runs on the scheduler of the process, except ``Subscription.confirmed``.
+Everything here runs on the scheduler of the process, except ``FeedSubscription.confirmed``.
 
 Rules:
     - After any failure a new session begins, with all subscriptions. Subscribers are told, and get
@@ -50,24 +50,24 @@ BACKOFF_SECONDS: Final = (0.02, 0.5)
 class Subscriber(Protocol):
     """What a subscription reports to. The methods run on the scheduler, and must not block."""
 
-    def on_record(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+    def on_record(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """News has arrived."""
         ...
 
-    def on_restart(self, subscription: Subscription) -> None:
+    def on_restart(self, subscription: FeedSubscription) -> None:
         """A new session begins. News since the last record may have been lost."""
         ...
 
-    def on_silence(self, subscription: Subscription) -> None:
+    def on_silence(self, subscription: FeedSubscription) -> None:
         """``subscription.silence`` has grown."""
         ...
 
-    def on_error(self, subscription: Subscription, error: DynamoKVError) -> None:
+    def on_error(self, subscription: FeedSubscription, error: DynamoKVError) -> None:
         """The subscription has ended: it was refused, or the handle was closed."""
         ...
 
 
-class Subscription:
+class FeedSubscription:
     """One name that a subscriber follows.
 
     Attributes:
@@ -124,21 +124,23 @@ class Subscriptions:
         self._now = now
         self._poller = Poller(feed, scheduler.rng)
         self._last_handle = 0
-        self._all: dict[int, Subscription] = {}
+        self._all: dict[int, FeedSubscription] = {}
         self._holds: Counter[float] = Counter()
-        self._behind: dict[int, Subscription] = {}
+        self._behind: dict[int, FeedSubscription] = {}
         # The handles that have had no record in this session.
         self._unreported: set[int] = set()
         # Those that the last answer has named as behind.
         self._lagging: set[int] = set()
-        self._silent: list[Subscription] = []
+        self._silent: list[FeedSubscription] = []
         self._answers: deque[tuple[m.Poll, m.News | m.Failed]] = deque()
         self._backoff = BACKOFF_SECONDS[0]
         self._next_poll: Timer | None = None
         self._next_check: Timer | None = None
         scheduler.on_close[lambda: self._end_all(ClosedError(CLOSED))] = None
 
-    def add(self, name: bytes, subscriber: Subscriber, hold: float = HOLD_SECONDS) -> Subscription:
+    def add(
+        self, name: bytes, subscriber: Subscriber, hold: float = HOLD_SECONDS
+    ) -> FeedSubscription:
         """Subscribe. In a healthy ring, it is confirmed up to twice ``hold`` seconds ago.
 
         Raises:
@@ -153,7 +155,7 @@ class Subscriptions:
                 "subscribed channels: close those that are no longer needed"
             )
         self._last_handle = handle = self._last_handle + 1
-        subscription = Subscription(self, handle, min(hold, HOLD_SECONDS), subscriber)
+        subscription = FeedSubscription(self, handle, min(hold, HOLD_SECONDS), subscriber)
         self._all[handle] = self._behind[handle] = subscription
         self._unreported.add(handle)
         self._holds[subscription.hold] += 1
@@ -163,7 +165,7 @@ class Subscriptions:
             self._next_check = self._scheduler.call_later(CHECK_SECONDS, self._check)
         return subscription
 
-    def drop(self, subscription: Subscription) -> None:
+    def drop(self, subscription: FeedSubscription) -> None:
         """End a subscription, unless it has ended."""
         handle = subscription.handle
         if self._all.pop(handle, None) is not None:
@@ -175,7 +177,7 @@ class Subscriptions:
                 del self._holds[subscription.hold]
             self._poller.drop(handle)
 
-    def renew(self, subscription: Subscription, successor: Subscription) -> None:
+    def renew(self, subscription: FeedSubscription, successor: FeedSubscription) -> None:
         """Let a subscription continue in place of a later one for the same name, which has just had
         its first record. So those who keep the earlier one need not be told."""
         self.drop(subscription)
@@ -271,7 +273,7 @@ class Subscriptions:
         if self._all:
             self._next_check = self._scheduler.call_later(CHECK_SECONDS, self._check)
 
-    def _end(self, subscription: Subscription, error: DynamoKVError) -> None:
+    def _end(self, subscription: FeedSubscription, error: DynamoKVError) -> None:
         if subscription.handle in self._all:
             self.drop(subscription)
             subscription.subscriber.on_error(subscription, error)

@@ -22,7 +22,7 @@ from typing import Any, Final
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.feeds.keys import WatchedKeys
-from dynamokv.api.feeds.subscriptions import CHECK_SECONDS, Subscription
+from dynamokv.api.feeds.subscriptions import CHECK_SECONDS, FeedSubscription
 from dynamokv.api.receipts import Entry, Receipt
 from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.scheduler import Scheduler, Task
@@ -40,8 +40,8 @@ from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.context import context_in, token_of
 
-SECOND_LOOK_SECONDS: Final = 0.1
-"""Pause before a doubtful state is looked at again: a failed atomic read, an expiry that the
+RECHECK_SECONDS: Final = 0.1
+"""Pause before a doubtful state is checked again: a failed atomic read, an expiry that the
 member's clock has not reached, or one from before the seen state, whose write may be under way."""
 
 CHECK_LOSS_SECONDS: Final = 1.0
@@ -56,7 +56,7 @@ MAY_BE_LOST: Final = (
 NO_MAJORITY: Final = "no majority of the key's owners has confirmed the watch for {:.1f} s"
 
 
-class Mark(NamedTuple):
+class StateMark(NamedTuple):
     """What tells the states of a key apart.
 
     Attributes:
@@ -74,17 +74,17 @@ class Mark(NamedTuple):
     dots: tuple[Dot, ...] = ()
 
 
-class State(NamedTuple):
+class WatchedState(NamedTuple):
     """A state of a key. ``entry`` decodes it, with a default. It changes by itself at
     ``expires_ms`` of the wall clock; 0 for never."""
 
-    mark: Mark
+    mark: StateMark
     entry: Callable[[Any], Any]
     expires_ms: int
 
 
 class Watcher(abc.ABC):
-    """Follows one key from its first ``look`` to ``stop`` or an error. Any thread may call these
+    """Follows one key from its first ``wait`` to ``close`` or an error. Any thread may call these
     two methods; all others run on the scheduler."""
 
     def __init__(self, scheduler: Scheduler, scope: Scope, key: Key) -> None:
@@ -95,34 +95,36 @@ class Watcher(abc.ABC):
         self._now = scope.clock.monotonic
         self._keys: WatchedKeys | None = None
         self._latest: tuple[bytes, bytes] | None = None
-        self._looks: list[_Look] = []
+        self._callers: list[_WaitingCaller] = []
 
     @staticmethod
     @abc.abstractmethod
-    def mark_of(entry: Any, name: bytes) -> Mark:
+    def mark_of(entry: Any, name: bytes) -> StateMark:
         """The mark of an entry of this key. Raises ``UsageError`` for anything else."""
 
     @abc.abstractmethod
-    def _state(self, record: bytes, seal: bytes) -> Call[State]:
+    def _state(self, record: bytes, seal: bytes) -> Call[WatchedState]:
         """The present state, given the latest record."""
 
-    def look(self, seen: Mark | None, timeout: float | None, future: Future) -> Callable[[], None]:
-        """Give the future the next ``State``, None after the timeout, or an error. Returns what
-        gives up the look."""
-        look = _Look(future)
-        look.task = Task(self.scheduler, self._look(look, seen, timeout))
-        self.scheduler.post(look.task.start)
-        return lambda: self._post(lambda: look.end(None))
+    def wait(
+        self, seen: StateMark | None, timeout: float | None, future: Future
+    ) -> Callable[[], None]:
+        """Give the future the next state, None after the timeout, or an error. Returns what gives
+        up waiting."""
+        caller = _WaitingCaller(future)
+        caller.task = Task(self.scheduler, self._serve(caller, seen, timeout))
+        self.scheduler.post(caller.task.start)
+        return lambda: self._post(lambda: caller.end(None))
 
-    def stop(self) -> None:
+    def close(self) -> None:
         """Stop following the key. Callers that wait get a ``ClosedError``."""
         self._post(lambda: self.on_error(ClosedError("this watch was closed")))
 
-    def on_state(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """``keys.Listener``."""
         self._latest = record, seal
-        for look in self._looks:
-            look.wake()
+        for caller in self._callers:
+            caller.wake()
 
     def on_silence(self, seconds: float, why: str) -> None:
         """``keys.Listener``. The first check may come right after the watch has begun."""
@@ -130,34 +132,38 @@ class Watcher(abc.ABC):
             self.on_error(ReadFailed(1, 0, [why] if why else [], NO_MAJORITY.format(seconds)))
 
     def on_error(self, error: DynamoKVError) -> None:
-        """``keys.Listener``. Callers that wait get the error. The next look begins to follow the
+        """``keys.Listener``. Callers that wait get the error. The next wait begins to follow the
         key again, because the ring may have recovered by then."""
         if self._keys is not None:
             self._keys.unlisten(self._name, self)
         self._keys = self._latest = None
-        for look in self._looks:
-            look.end(error)
+        for caller in self._callers:
+            caller.end(error)
 
     def _post(self, action: Callable[[], None]) -> None:
         with contextlib.suppress(ClosedError):
             self.scheduler.post(action)
 
-    def _look(self, look: _Look, seen: Mark | None, timeout: float | None) -> Call[None]:
+    def _serve(
+        self, caller: _WaitingCaller, seen: StateMark | None, timeout: float | None
+    ) -> Call[None]:
         deadline = inf if timeout is None else self._now() + timeout
-        self._looks.append(look)
+        self._callers.append(caller)
         if self._keys is None:
             self._keys = WatchedKeys.of(self.scheduler, self._now)
             self._keys.listen(self._name, self)
         try:
-            look.end((yield from self._next_state(look, seen, deadline)))
+            caller.end((yield from self._next_state(caller, seen, deadline)))
         except DynamoKVError as error:
             self.on_error(error)
-        self._looks.remove(look)
+        self._callers.remove(caller)
 
-    def _next_state(self, look: _Look, seen: Mark | None, deadline: float) -> Call[State | None]:
+    def _next_state(
+        self, caller: _WaitingCaller, seen: StateMark | None, deadline: float
+    ) -> Call[WatchedState | None]:
         behind_since = inf
-        while not look.is_over:
-            look.has_news, pause = False, inf
+        while not caller.is_over:
+            caller.has_news, pause = False, inf
             if self._latest is not None:
                 state = yield from self._state(*self._latest)
                 if seen is None:
@@ -168,7 +174,7 @@ class Watcher(abc.ABC):
                     return state
                 elif behind_since == inf:
                     behind_since = self._now()
-                    yield SECOND_LOOK_SECONDS
+                    yield RECHECK_SECONDS
                     continue
                 # Without any record, the key's tombstone has been collected.
                 elif not state.mark.context or (yield from self._is_lost(seen, behind_since)):
@@ -178,11 +184,11 @@ class Watcher(abc.ABC):
                 if self._now() >= deadline:
                     return None
                 pause = min(pause, deadline - self._now())
-            if not look.has_news:
+            if not caller.has_news:
                 yield pause
         return None
 
-    def _is_lost(self, seen: Mark, since: float) -> Call[bool]:
+    def _is_lost(self, seen: StateMark, since: float) -> Call[bool]:
         """Whether the owners that would have a seen state lack it. Raises ``ReadFailed`` if too few
         of them have answered for the store's timeout."""
         scope, level = self._scope, Consistency.QUORUM if seen.is_agreed else Consistency.ALL
@@ -199,10 +205,10 @@ class Watcher(abc.ABC):
         if not expires_ms:
             return inf
         left = (expires_ms - self._scope.clock.wall_ms()) / 1000
-        return left if left > 0 else min(1.0, max(SECOND_LOOK_SECONDS / 10, -left))
+        return left if left > 0 else min(1.0, max(RECHECK_SECONDS / 10, -left))
 
 
-class _Look:
+class _WaitingCaller:
     """One call that waits."""
 
     task: Task
@@ -215,14 +221,14 @@ class _Look:
         self.has_news = True
         self.task.wake()
 
-    def end(self, result: State | DynamoKVError | None) -> None:
+    def end(self, result: WatchedState | DynamoKVError | None) -> None:
         if not self.is_over:
             self.is_over = True
             settle(self._future, result)
             self.wake()
 
 
-def _differs(mark: Mark, seen: Mark) -> bool:
+def _differs(mark: StateMark, seen: StateMark) -> bool:
     """Whether a state is a change. The step from one absence to another is none, and neither is
     one to a later context without a new version or a lost value."""
     if mark.dots and mark.values == seen.values and dominates(mark.context, seen.context):
@@ -230,7 +236,7 @@ def _differs(mark: Mark, seen: Mark) -> bool:
     return mark[:3] != seen[:3] and bool(mark.values or seen.values)
 
 
-def _is_earlier(mark: Mark, seen: Mark) -> bool:
+def _is_earlier(mark: StateMark, seen: StateMark) -> bool:
     """Whether a state has only a part of the writes that the seen one has."""
     return mark.context != seen.context and dominates(seen.context, mark.context)
 
@@ -239,22 +245,22 @@ class KeyWatcher(Watcher):
     """The watcher of an ordinary key."""
 
     @staticmethod
-    def mark_of(entry: Any, name: bytes) -> Mark:
+    def mark_of(entry: Any, name: bytes) -> StateMark:
         """``Watcher.mark_of``."""
         if not isinstance(entry, Entry) or entry._name != name:
             raise UsageError(not_an_entry(entry, Entry))
         values, is_watched = len(entry.values) if entry.exists else 0, not entry.receipt.needed
-        return Mark(values, 0, context_in(entry.context), is_agreed=is_watched)
+        return StateMark(values, 0, context_in(entry.context), is_agreed=is_watched)
 
-    def _state(self, record: bytes, seal: bytes) -> Call[State]:
+    def _state(self, record: bytes, seal: bytes) -> Call[WatchedState]:
         scope, wall_ms = self._scope, self._scope.clock.wall_ms()
         alive = [it for it in records.newest_first(record) if it.alive(wall_ms)] if record else []
         values = len(alive) if alive and calls.is_shown_at(scope, record, wall_ms) else 0
         receipt = Receipt(context=token_of(record, seal), needed=0, replicas=())
         dots = tuple(records.dots_of(record)) if record else ()
         yield from ()
-        return State(
-            Mark(values, 0, records.context_of(record), dots=dots),
+        return WatchedState(
+            StateMark(values, 0, records.context_of(record), dots=dots),
             lambda default: calls.entry_of(scope, self._name, record, receipt, default, wall_ms)[0],
             min((it.expires_ms for it in alive if it.expires_ms), default=0),
         )

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from dynamokv.api.calls import Call
-from dynamokv.api.feeds.watch import Store
+from dynamokv.api.handles import BaseStore
 from dynamokv.api.large.heads import PARTS_BUCKET
 from dynamokv.errors import Overloaded, QuorumError, UpgradeRequired
 from dynamokv.wire.features import Feature
@@ -27,14 +27,14 @@ PAUSE_SECONDS: Final = 0.01
 """How long a check waits for the levels of members that are not down, and its pause."""
 
 
-class _Answer:
+class _LastCheck:
     is_upgraded = False
     until = -math.inf
 
 
-def is_upgraded(store: Store) -> bool:
+def is_upgraded(store: BaseStore) -> bool:
     """Whether large entries may be written. Any thread may call, with a blocking store."""
-    answer: _Answer = store._session.scheduler().parts.setdefault(_Answer, _Answer())
+    answer: _LastCheck = store._session.scheduler().parts.setdefault(_LastCheck, _LastCheck())
     now = store._scope.clock.monotonic
     if now() >= answer.until:
         with suppress(QuorumError, Overloaded):

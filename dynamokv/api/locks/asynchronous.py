@@ -7,9 +7,9 @@ import inspect
 import threading
 import time
 from collections.abc import Callable, Coroutine
-from typing import Any, Protocol
+from typing import Any
 
-from dynamokv.api.locks.holder import Holder, Store, timeout_of
+from dynamokv.api.locks.holder import Holder, timeout_of
 from dynamokv.api.locks.lease import REPLY_SECONDS, Lease
 from dynamokv.api.sessions.application_loop import running_loop
 from dynamokv.api.sessions.scheduler import Action, Scheduler, log
@@ -22,14 +22,8 @@ _tasks: set[asyncio.Task[None]] = set()
 """Running ``on_lost`` coroutines. The event loop holds only weak references to its tasks."""
 
 
-class _OpeningStore(Store, Protocol):
-    async def _open(self) -> None: ...
-
-
 class AsyncHolder(Holder):
     """A holder whose callers are tasks."""
-
-    _store: _OpeningStore
 
     def _caller(self) -> object:
         with ignoring(RuntimeError):  # a simulated ring also runs without a loop

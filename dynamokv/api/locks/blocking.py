@@ -7,7 +7,8 @@ import threading
 from collections.abc import Callable
 
 from dynamokv.api.calls import Key
-from dynamokv.api.locks.holder import Holder, Store, timeout_of
+from dynamokv.api.handles import BaseStore
+from dynamokv.api.locks.holder import Holder, timeout_of
 from dynamokv.api.locks.lease import Lease
 from dynamokv.api.waiting import run
 from dynamokv.durations import Duration
@@ -22,7 +23,7 @@ class BlockingHolder(Holder):
     _blocks = True
 
     def __init__(
-        self, store: Store, name: Key, ttl: Duration, on_lost: Callable[[], object] | None
+        self, store: BaseStore, name: Key, ttl: Duration, on_lost: Callable[[], object] | None
     ) -> None:
         if inspect.iscoroutinefunction(on_lost):
             raise UsageError("on_lost of a blocking lock cannot be async: pass a plain function")

@@ -12,35 +12,24 @@ from __future__ import annotations
 
 import abc
 import contextlib
-import math
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import TypeVar
 from weakref import WeakSet
 
 from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.calls import Call, Key, Scope
-from dynamokv.api.handles import Handle
+from dynamokv.api.calls import Call, Key
+from dynamokv.api.handles import BaseStore, Handle
 from dynamokv.api.locks.lease import NOT_ACQUIRED, REPLY_SECONDS, Candidacy, Lease, terms_of
-from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.requests import ANSWER_GRACE_SECONDS, STUCK
 from dynamokv.api.sessions.scheduler import Scheduler, log
-from dynamokv.api.waiting import Until
-from dynamokv.durations import Duration, in_seconds
+from dynamokv.api.waiting import Until, seconds_to_wait
+from dynamokv.durations import Duration
 from dynamokv.errors import DynamoKVError, UsageError
 from dynamokv.wire.atomic import Action
 
 L = TypeVar("L", bound=Lease)
-
-
-class Store(Protocol):
-    """What a lock needs from the blocking or asyncio store that made it."""
-
-    _scope: Scope
-    _session: Access
-
-    def _run(self, call: Call[Any]) -> Any: ...
 
 
 class Holder(Handle, abc.ABC):
@@ -50,7 +39,7 @@ class Holder(Handle, abc.ABC):
     """Whether it belongs to the blocking API."""
 
     def __init__(
-        self, store: Store, name: Key, ttl: Duration, on_lost: Callable[[], object] | None
+        self, store: BaseStore, name: Key, ttl: Duration, on_lost: Callable[[], object] | None
     ) -> None:
         if on_lost is not None and not callable(on_lost):
             raise UsageError(f"on_lost must be a function without arguments, not {on_lost!r}")
@@ -206,11 +195,4 @@ def timeout_of(blocking: bool | Duration | None, timeout: Duration | None) -> fl
         if timeout is not None:
             raise UsageError(f"acquire({blocking!r}) takes no timeout: pass blocking or timeout")
         timeout = blocking or 0
-    if timeout is None:
-        return None
-    timeout = in_seconds(timeout)
-    if isinstance(timeout, bool) or not isinstance(timeout, (int, float)) or not timeout >= 0:
-        raise UsageError(
-            f"timeout must be a number of seconds, 0 or more, or None for no limit, not {timeout!r}"
-        )
-    return None if timeout == math.inf else timeout
+    return seconds_to_wait(timeout)

@@ -229,7 +229,7 @@ class Lease:
             yield math.inf
         if not self.wanted:
             self._end_term()
-            yield from self._give_back(self._version, self._uncertain, self._leave)
+            yield from self._give_back(self._version, self._uncertain, leaves=True)
         self._leave()
         self.scheduler.on_close.pop(self._on_close, None)
         self.scheduler.on_ring_lost.pop(self._on_ring_lost, None)
@@ -400,12 +400,10 @@ class Lease:
         version = yield from self._persist(lambda: self._send(void, again=True))
         yield from self._give_back(version or 0, None)
 
-    def _give_back(
-        self, version: int, renewal: _Write | None, on_failure: Callable[[], None] = lambda: None
-    ) -> Call[None]:
+    def _give_back(self, version: int, renewal: _Write | None, leaves: bool = False) -> Call[None]:
         """Delete the lease if it has this version, or the one that an uncertain renewal made."""
         if renewal is not None:
-            version = (yield from self._persist(lambda: self._send(renewal), on_failure)) or 0
+            version = (yield from self._persist(lambda: self._send(renewal), leaves)) or 0
 
         def delete() -> Call[None]:
             call = atomic_calls.ask(self._scope, self._name, None, Action.WRITE, expected=version)
@@ -414,12 +412,11 @@ class Lease:
                 waiters.on_release(done.version)
 
         if version:
-            yield from self._persist(delete, on_failure)
+            yield from self._persist(delete, leaves)
 
-    def _persist(
-        self, call: Callable[[], Call[T]], on_failure: Callable[[], None] = lambda: None
-    ) -> Call[T | None]:
-        """Repeat a call until it succeeds. After ``ttl`` the lease expires without it."""
+    def _persist(self, call: Callable[[], Call[T]], leaves: bool = False) -> Call[T | None]:
+        """Repeat a call until it succeeds. After ``ttl`` the lease expires without it. With
+        ``leaves``, the callers of ``release`` do not wait beyond the first failure."""
         until, pauses = self._now() + self._ttl, self._backoff(*BACKOFF_SECONDS)
         while True:
             try:
@@ -427,7 +424,8 @@ class Lease:
             except DynamoKVError as error:
                 if self._releasing:
                     log.warning("cannot release the lock %r yet: %s", self._name, error)
-                on_failure()
+                if leaves:
+                    self._leave()
             if self._now() >= until or self.scheduler.closed:
                 return None
             yield next(pauses)

@@ -12,8 +12,8 @@ from typing import Self
 
 from dynamokv.api.calls import Key
 from dynamokv.api.feeds.keys import WatchedKeys
-from dynamokv.api.feeds.subscriptions import Subscription
-from dynamokv.api.feeds.watch import Store
+from dynamokv.api.feeds.subscriptions import FeedSubscription
+from dynamokv.api.handles import BaseStore
 from dynamokv.api.locks.waiters import pause_after
 from dynamokv.errors import ClosedError, DynamoKVError
 from dynamokv.wire.registers import latest
@@ -22,7 +22,7 @@ from dynamokv.wire.registers import latest
 class Releases:
     """Watches a key of an atomic bucket for the time of a ``with`` block."""
 
-    def __init__(self, bucket: Store, key: Key) -> None:
+    def __init__(self, bucket: BaseStore, key: Key) -> None:
         self._scheduler = bucket._session.scheduler()
         self._name = bucket._scope.name(key)
         self._now = bucket._scope.clock.monotonic
@@ -43,7 +43,7 @@ class Releases:
         """Sleep this long, unless the key has lost its value since the last sleep, or does now."""
         self._signal.acquire(timeout=seconds)
 
-    def on_state(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """``keys.Listener``."""
         is_new, self._record, register = record != self._record, record, latest(record)
         if is_new and not (register and register.content):

@@ -22,7 +22,7 @@ from typing import Final, Protocol
 from xxhash import xxh3_64_intdigest
 
 from dynamokv.api.feeds.keys import WatchedKeys
-from dynamokv.api.feeds.subscriptions import Subscription
+from dynamokv.api.feeds.subscriptions import FeedSubscription
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.errors import DynamoKVError
 from dynamokv.ports import Clock, Rng
@@ -159,7 +159,7 @@ class Waiters:
             self._free_at += pause
         self.wake()
 
-    def on_state(self, subscription: Subscription, record: bytes, seal: bytes) -> None:
+    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """``keys.Listener``."""
         register = latest(record)
         if register is None or not register.content:

@@ -15,7 +15,7 @@ from dynamokv.runtime.owners import RunningProcess
 T = TypeVar("T")
 
 
-class Feed(Protocol):
+class Stoppable(Protocol):
     """A watch or a subscription."""
 
     def _stop(self) -> None:
@@ -80,7 +80,7 @@ class Access(abc.ABC):
         """Begin to ``connect`` in the background. Any thread may call, and none waits."""
         raise NotImplementedError("this session is open from its start")
 
-    def tie(self, feed: Feed) -> None:  # noqa: B027
+    def tie(self, feed: Stoppable) -> None:  # noqa: B027
         """Stop a feed when this handle closes, even if its connection stays open. Raises
         ``ClosedError`` if that has happened."""
 

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, cast
 
 from dynamokv.api.replies import error_without_answer
-from dynamokv.api.sessions.access import Access, BlockingAccess, Feed
+from dynamokv.api.sessions.access import Access, BlockingAccess, Stoppable
 from dynamokv.api.sessions.opener import Opener
 from dynamokv.api.sessions.requests import (
     ANSWER_GRACE_SECONDS,
@@ -26,7 +26,7 @@ from dynamokv.api.sessions.requests import (
     local_replies,
 )
 from dynamokv.api.sessions.scheduler import Scheduler
-from dynamokv.api.sessions.session import Session, ViewSession
+from dynamokv.api.sessions.session import ProcessSession, ViewSession
 from dynamokv.errors import ClosedError
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.runtime.loop import Runtime
@@ -45,9 +45,9 @@ class AnyLoopSession(Access):
     def __init__(self, blocking: Access) -> None:
         self._blocking = blocking
 
-    def _session(self) -> Session:
+    def _session(self) -> ProcessSession:
         """The session of this process. Once that is open, this does not block."""
-        return cast("Session", self._blocking.connection)
+        return cast("ProcessSession", self._blocking.connection)
 
     @property
     def opened(self) -> bool:
@@ -67,7 +67,7 @@ class AnyLoopSession(Access):
     def copy_of(self, name: bytes) -> bytes | None:
         return self._session().copy_for_others(name) if self._blocking.opened else None
 
-    def tie(self, feed: Feed) -> None:
+    def tie(self, feed: Stoppable) -> None:
         self._blocking.tie(feed)
 
     def for_threads(self) -> Access:

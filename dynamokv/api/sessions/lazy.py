@@ -19,11 +19,11 @@ from typing import Any, Final, TypeVar
 from weakref import WeakValueDictionary
 
 from dynamokv import forks
-from dynamokv.api.sessions.access import BlockingAccess, Feed
+from dynamokv.api.sessions.access import BlockingAccess, Stoppable
 from dynamokv.api.sessions.opener import Life, Opener
 from dynamokv.api.sessions.requests import before_sending
 from dynamokv.api.sessions.scheduler import Scheduler
-from dynamokv.api.sessions.session import Session
+from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.errors import ClosedError, DynamoKVError
 from dynamokv.interrupts import ignoring
 from dynamokv.runtime import uwsgi
@@ -41,7 +41,7 @@ only waits for peers, and holds no lock that the child would inherit."""
 class _Connection:
     """A session, and the number of lazy sessions that have used it and are not closed."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: ProcessSession) -> None:
         self.session, self.opener, self.users = session, session.opener, 0
 
 
@@ -82,13 +82,15 @@ class LazySession(BlockingAccess):
         key: equal for all that share a connection. Default: it shares with no other.
     """
 
-    def __init__(self, make: Callable[[], Session], thread_name: str, key: Hashable = None) -> None:
+    def __init__(
+        self, make: Callable[[], ProcessSession], thread_name: str, key: Hashable = None
+    ) -> None:
         self._make = make
         self._key = object() if key is None else key
         self._thread_name = thread_name
         self._connection: _Connection | None = None
         self._closed = self._persists = False
-        self._feeds: WeakValueDictionary[int, Feed] = WeakValueDictionary()
+        self._feeds: WeakValueDictionary[int, Stoppable] = WeakValueDictionary()
 
     # --- life -------------------------------------------------------------------------------------
 
@@ -161,20 +163,20 @@ class LazySession(BlockingAccess):
             if (feed := reference()) is not None:
                 feed._stop()
 
-    def tie(self, feed: Feed) -> None:
+    def tie(self, feed: Stoppable) -> None:
         self._feeds[id(feed)] = feed  # first, so that either ``end`` or this check sees the other
         if self._closed:
             feed._stop()
             raise ClosedError(CLOSED)
 
     def peek(self) -> tuple[Life, Runtime | None]:
-        """``Session.peek``. A connection that the next call would replace counts as none."""
+        """``ProcessSession.peek``. A connection that the next call would replace counts as none."""
         connection = self._connection
         if connection is not None and connection is _connections.get(self._key):
             return connection.session.peek()
         return Life.CLOSED if self._closed else Life.NEW, None
 
-    def _session(self) -> Session:
+    def _session(self) -> ProcessSession:
         """The open session of this process."""
         while (connection := self._connection) is None or not connection.opener.has_started:
             self.wait_until_open()

@@ -125,7 +125,7 @@ class Opener:
     # --- on the loop ------------------------------------------------------------------------------
 
     def begin(
-        self, attempt: Callable[[], Awaitable[Any]], on_failed: Callable[[], None] = lambda: None
+        self, attempt: Callable[[], Awaitable[Any]], on_failed: Callable[[], None] | None
     ) -> None:
         """Make attempts. ``on_failed`` is called if the opening fails before it has started."""
         self.life = Life.OPENING
@@ -143,7 +143,7 @@ class Opener:
             await asyncio.wait([self._task])
 
     async def _open(
-        self, attempt: Callable[[], Awaitable[Any]], on_failed: Callable[[], None]
+        self, attempt: Callable[[], Awaitable[Any]], on_failed: Callable[[], None] | None
     ) -> None:
         readiness.on_start.set(self._on_start)
         while True:
@@ -162,9 +162,9 @@ class Opener:
                 self._enter(self.life)
                 await asyncio.sleep(RETRY_SECONDS)
             else:
-                if not self.has_started:
+                if not self.has_started and on_failed is not None:
                     on_failed()
-                elif not isinstance(self.error, ClosedError):
+                elif self.has_started and not isinstance(self.error, ClosedError):
                     log.error("this member cannot join, and refuses all requests: %s", self.error)
                 return self._enter(Life.FAILED)
 

@@ -47,7 +47,7 @@ HITS_IN_A_ROW: Final = 32
 the member, which has to renew its leases."""
 
 
-class Session(BlockingAccess):
+class ProcessSession(BlockingAccess):
     """The session of a real process.
 
     Args:
@@ -144,7 +144,7 @@ class Session(BlockingAccess):
         """``start`` on the running loop."""
         self.note_loop()
         self._origin = forks.origin()
-        self.opener.begin(self.open)
+        self.opener.begin(self.open, on_failed=None)
         try:
             await self.opener.wait_async()
         except BaseException:
@@ -411,7 +411,7 @@ class Session(BlockingAccess):
         return thread.run(partial(function, runtime))
 
 
-_started: set[Session] = set()
+_started: set[ProcessSession] = set()
 """Closed at the end of the interpreter, so that the stores of members record a clean shutdown. The
 set also keeps members alive whose handle the application has dropped: a process may run a member
 and nothing else."""
@@ -435,7 +435,7 @@ NO_LOOP: Final = (
 class ViewSession(ViewAccess):
     """Access to the session of an asyncio handle, for threads other than that of its loop."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: ProcessSession) -> None:
         self._session = session
 
     @property
@@ -477,7 +477,7 @@ class ViewSession(ViewAccess):
 
     def open_soon(self) -> Opener:
         opener = Opener()
-        self._known_loop().post(opener.begin, self._session.connect)
+        self._known_loop().post(opener.begin, self._session.connect, None)
         return opener
 
     def _known_loop(self) -> ApplicationLoop:

@@ -321,7 +321,7 @@ class Change:
         is_alike = (ours.ttl_ms, ours.level) == (theirs.ttl_ms, theirs.level)
         return is_alike and self._scope.serializer is other._scope.serializer
 
-    def _write(self, found: stored.Found, context: bytes, changes: list[Change]) -> _Put:
+    def _write(self, found: stored.StoredSet, context: bytes, changes: list[Change]) -> _Put:
         after = self._applied(found.state, changes)
         value, options = stored.encode(after), self._options
         grows = any(change._added for change in changes)
@@ -383,7 +383,7 @@ class Change:
         return ceil(whole_ms * steps / BUDGET_STEPS)
 
 
-def _set_of(scope: Scope, key: Key, record: bytes) -> stored.Found:
+def _set_of(scope: Scope, key: Key, record: bytes) -> stored.StoredSet:
     found = stored.set_in(record, scope.clock.wall_ms())
     if found.others:
         raise errors.SerializationError(

@@ -28,7 +28,7 @@ ID_BYTES: Final = 8
 _new: Final = tuple.__new__
 
 
-class Found(NamedTuple):
+class StoredSet(NamedTuple):
     """What a record holds.
 
     Attributes:
@@ -47,7 +47,7 @@ def is_set(value: bytes) -> bool:
     return value.startswith(SET_HEADER)
 
 
-def set_in(record: bytes, wall_ms: int) -> Found:
+def set_in(record: bytes, wall_ms: int) -> StoredSet:
     """The set in a record at this time; an empty one if there is none.
 
     Raises:
@@ -59,7 +59,7 @@ def set_in(record: bytes, wall_ms: int) -> Found:
     others = [it for it in versions if not is_set(it.value) and it.alive(wall_ms)]
     state = merge([*map(decode, live)], [*map(decode, expired)], context)
     ends = [version.expires_ms for version in live]
-    return Found(state, max(ends) if state.adds and all(ends) else 0, others)
+    return StoredSet(state, max(ends) if state.adds and all(ends) else 0, others)
 
 
 def encode(state: SetState) -> bytes:

@@ -3,7 +3,7 @@
 import pytest
 
 import dynamokv
-from dynamokv.api.cached.claims import Claim
+from dynamokv.api.cached.claims import ResultClaim
 from dynamokv.api.replies import lacks_room
 from dynamokv.protocol.replica import DISK_REFUSED
 from dynamokv.testing import Ring
@@ -34,14 +34,14 @@ def test_a_full_queue_is_no_lack_of_room():
 @pytest.mark.parametrize("bytes_min", [1, 100], ids=["claim", "result"])
 def test_no_caller_waits_for_room(monkeypatch, error, bytes_min):
     """A refused claim was tried again for ``lock_ttl``, and a refused result kept its claim."""
-    write = Claim._write
+    write = ResultClaim._write
 
     def refusing(self, content, *options):
         if len(content) >= bytes_min:
             raise error
         return write(self, content, *options)
 
-    monkeypatch.setattr(Claim, "_write", refusing)
+    monkeypatch.setattr(ResultClaim, "_write", refusing)
     with Ring(3) as ring:
         began = ring.seconds
         for kv in ring:

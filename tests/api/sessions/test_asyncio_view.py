@@ -8,7 +8,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.sessions import any_loop
-from dynamokv.api.sessions.session import Session
+from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.testing import Ring
 from tests.support.ports import free_addresses
 from tests.waiting import SECONDS, until, until_async
@@ -59,14 +59,14 @@ def test_several_loops_update_and_lock_at_once(lazy, key):
 
 @pytest.mark.asyncio
 async def test_the_loop_runs_while_one_thread_connects_for_all_tasks(lazy, key, monkeypatch):
-    go, starts, open_session = threading.Event(), [], Session.open
+    go, starts, open_session = threading.Event(), [], ProcessSession.open
 
     async def slowly(session):
         starts.append(session)
         assert go.wait(SECONDS)
         return await open_session(session)
 
-    monkeypatch.setattr(Session, "open", slowly)
+    monkeypatch.setattr(ProcessSession, "open", slowly)
     view = lazy.asyncio
     calls = [view.get(key), view.atomic().pop(key), view.bucket("b", max_stale=1).get(key)]
     first, *others = map(asyncio.ensure_future, [view.get(key), *calls])
@@ -174,7 +174,7 @@ async def test_closing_a_handle_ends_its_feeds_though_the_connection_stays(node,
     await get(watch)
     await get(messages, 0)
     waiting = asyncio.gather(get(watch, SECONDS), get(messages, SECONDS), return_exceptions=True)
-    await until_async(lambda: watch._watcher._looks and messages._inbox._getters, "both wait")
+    await until_async(lambda: watch._follower._callers and messages._follower._getters, "both wait")
     closing.close()
     assert [type(it) for it in await waiting] == [dynamokv.ClosedError] * 2
     lazy.put(key, 1)

@@ -255,11 +255,11 @@ class _Watch:
     def __init__(self, host: Host, key: Ordinary | Atomic) -> None:
         self.shown: list[Any] = []
         self._watcher = key.watcher(host.scheduler, key.scope(host), key.key)
-        self.stop = self._watcher.stop
+        self.stop = self._watcher.close
         self._look(None)
 
     def _look(self, seen: Any) -> None:
-        self._watcher.look(seen, None, Outcome(self._on_result))
+        self._watcher.wait(seen, None, Outcome(self._on_result))
 
     def _on_result(self, state: Any) -> None:
         if isinstance(state, DynamoKVError):

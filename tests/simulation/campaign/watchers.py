@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.watcher import AtomicWatcher
-from dynamokv.api.feeds.watcher import KeyWatcher, Mark, State
+from dynamokv.api.feeds.watcher import KeyWatcher, StateMark, WatchedState
 from dynamokv.errors import DynamoKVError, Overloaded, QuorumError
 from dynamokv.protocol.effects import Effect, Event, Received
 from dynamokv.testing.simulation.process import Process
@@ -199,7 +199,7 @@ class _User:
         self.host: Host | None = None
         self._all, self._world = all, all.world
         self._watcher: Any = None
-        self._seen: Mark | None = None
+        self._seen: StateMark | None = None
         self._began_ns = self._leaves_ns = 0
         budget = self._world.plan.budget_ms / 1_000
         self._patience_ns = nanoseconds(SILENCE_SECONDS + budget * (1 + key.reads))
@@ -220,7 +220,7 @@ class _User:
     def stop(self) -> None:
         if self.host is not None:
             self.host.on_tick.remove(self._while_waiting)
-            self._watcher.stop()
+            self._watcher.close()
             self.host = self._watcher = None
 
     def _begin(self) -> None:
@@ -229,9 +229,9 @@ class _User:
 
     def _look(self) -> None:
         outcome = Outcome(partial(self._on_result, self._watcher))
-        self._watcher.look(self._seen, self._all.random.choice(TIMEOUTS), outcome)
+        self._watcher.wait(self._seen, self._all.random.choice(TIMEOUTS), outcome)
 
-    def _on_result(self, watcher: Any, result: State | DynamoKVError | None) -> None:
+    def _on_result(self, watcher: Any, result: WatchedState | DynamoKVError | None) -> None:
         if watcher is not self._watcher:
             return
         if isinstance(result, DynamoKVError):
@@ -246,7 +246,7 @@ class _User:
             self._on_entry(result)
         self._look()
 
-    def _on_entry(self, state: State) -> None:
+    def _on_entry(self, state: WatchedState) -> None:
         self._world.happened["watched states"] += 1
         if state.mark == self._seen:
             self._report("shows one state twice")

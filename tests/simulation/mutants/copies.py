@@ -8,7 +8,7 @@ from typing import Final
 import pytest
 
 from dynamokv.api.copies.cache import LocalCopies
-from dynamokv.api.copies.copy import Copy, State
+from dynamokv.api.copies.copy import Copy, CopyState
 from dynamokv.api.feeds.subscriptions import Subscriptions
 from dynamokv.protocol.feeds.poller import Poller
 from tests.api import test_local_copies
@@ -73,7 +73,7 @@ COPIES: Final = (
     Mutant(
         "a copy outlives its value",
         "a copy expires with its value",
-        (Edit(State.value, "scope.clock.wall_ms() >= self._expires_ms", "False"),),
+        (Edit(CopyState.value, "scope.clock.wall_ms() >= self._expires_ms", "False"),),
         trial=_CUTS,
     ),
     Mutant(
