@@ -245,3 +245,7 @@ def _encoded(message: object) -> bytes:
     if not isinstance(message, dict):
         raise TypeError(f"a message must be a dict, not {type(message).__name__}")
     return encode_value(message, CBOR)
+
+
+DynamoKVChannelLayer = DynamoChannelLayer
+"""Another name of ``DynamoChannelLayer``."""

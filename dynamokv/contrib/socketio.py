@@ -237,3 +237,10 @@ def _is_patched(async_mode: str) -> bool:
     if async_mode == "eventlet":
         return bool(import_module("eventlet.patcher").is_monkey_patched("thread"))
     return bool(import_module("gevent.monkey").is_module_patched("threading"))
+
+
+DynamoKVManager = DynamoManager
+"""Another name of ``DynamoManager``."""
+
+AsyncDynamoKVManager = AsyncDynamoManager
+"""Another name of ``AsyncDynamoManager``."""

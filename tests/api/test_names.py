@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import pkgutil
 import threading
 from typing import Any
 
@@ -21,6 +22,21 @@ NOBODY = "127.0.0.1:1"
 def test_both_names_are_one_class() -> None:
     assert dynamokv.DistributedKVStore is dynamokv.AsyncClient
     assert dynamokv.Store is dynamokv.BlockingStore
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "path",
+    [
+        "django:DynamoKVCache",
+        "channels:DynamoKVChannelLayer",
+        "socketio:DynamoKVManager",
+        "socketio:AsyncDynamoKVManager",
+    ],
+)
+def test_all_adapters_have_a_name_with_dynamokv(path: str) -> None:
+    path = f"dynamokv.contrib.{path}"
+    assert pkgutil.resolve_name(path) is pkgutil.resolve_name(path.replace("DynamoKV", "Dynamo"))
 
 
 @pytest.mark.parametrize("name", ["connect_timeout", "timeout"])

@@ -4,7 +4,15 @@ As an entry of ``INSTALLED_APPS``, this package starts the member with the web a
 """
 
 from dynamokv.contrib.django.apps import start
-from dynamokv.contrib.django.cache import BUCKET, DynamoCache
+from dynamokv.contrib.django.cache import BUCKET, DynamoCache, DynamoKVCache
 from dynamokv.contrib.django.locks import CacheLock, LockError, LockNotOwnedError
 
-__all__ = ["BUCKET", "CacheLock", "DynamoCache", "LockError", "LockNotOwnedError", "start"]
+__all__ = [
+    "BUCKET",
+    "CacheLock",
+    "DynamoCache",
+    "DynamoKVCache",
+    "LockError",
+    "LockNotOwnedError",
+    "start",
+]

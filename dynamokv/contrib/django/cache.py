@@ -505,3 +505,7 @@ def _warn(error: DynamoKVError) -> None:
     if now >= _next_warning.get(type(error), now):
         _next_warning[type(error)] = now + WARNING_SECONDS
         log.warning("the cache ignores %s, and acts as if empty: %s", type(error).__name__, error)
+
+
+DynamoKVCache = DynamoCache
+"""Another name of ``DynamoCache``."""
