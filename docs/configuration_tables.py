@@ -15,9 +15,16 @@ from pathlib import Path
 from typing import Any
 
 from dynamokv import config
+from dynamokv.limits import MiB
 
 PAGE = Path(__file__).parent / "configuration.md"
-HEAD = "| field | default | unit, meaning, trade-off |\n|---|---|---|\n"
+HEAD = "| setting | default | of | meaning |\n|---|---|---|---|\n"
+OWNERS = {"NodeConfig": "members", "CommonConfig": "both", "ClientConfig": "clients"}
+COMMON = (
+    *("seeds", "nodes", "address", "data_dir", "shared", "secret_file", "cluster", "durability"),
+    *("consistency", "request_timeout", "memory_bytes_max", "data_bytes_max"),
+)
+"""The settings that most applications need. They come first."""
 
 
 def docstrings(source: str, class_name: str) -> Iterator[tuple[str, str]]:
@@ -43,28 +50,32 @@ def shown(default: Any) -> str:
         default = default.name if isinstance(default, int) else default.value
     if isinstance(default, bool):
         return f"`{str(default).lower()}`"
+    if isinstance(default, int) and default and not default % MiB:
+        return f"`{default // MiB}MiB`"
     return f"`{default}`"
 
 
-def table(class_name: str) -> str:
-    """The table of one class."""
-    source = Path(config.__file__).read_text("utf-8")
-    defaults = {field.name: field.default for field in fields(getattr(config, class_name))}
-    rows = [
-        f"| `{name}` | {shown(defaults[name])} | {text.replace('``', '`')} |\n"
-        for name, text in docstrings(source, class_name)
-    ]
-    return HEAD + "".join(rows)
+def rows() -> dict[str, str]:
+    """The row of each setting."""
+    source, found = Path(config.__file__).read_text("utf-8"), {}
+    for class_name, owner in OWNERS.items():
+        defaults = {field.name: field.default for field in fields(getattr(config, class_name))}
+        for name, text in docstrings(source, class_name):
+            cells = (f"`{name}`", shown(defaults[name]), owner, text.replace("``", "`"))
+            found[name] = f"| {' | '.join(cells)} |\n"
+    return found
 
 
 def page(text: str) -> str:
     """The page, with the tables as they should be."""
-    for class_name in ("NodeConfig", "ClientConfig"):
-        start, end = f"<!-- {class_name} -->\n", "<!-- end -->"
+    others = rows()
+    common = [others.pop(name) for name in COMMON]
+    for mark, table in (("common", common), ("others", others.values())):
+        start, end = f"<!-- {mark} -->\n", "<!-- end -->"
         pattern = re.compile(re.escape(start) + ".*?" + re.escape(end), re.DOTALL)
         if len(pattern.findall(text)) != 1:
             raise ValueError(f"{PAGE.name} needs one {start.strip()} ... {end}")
-        made = start + table(class_name) + end
+        made = start + HEAD + "".join(table) + end
         text = pattern.sub(lambda _, made=made: made, text)  # type: ignore[misc]
     return text
 
