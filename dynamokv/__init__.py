@@ -57,43 +57,23 @@ from dynamokv.version import VERSION as _VERSION
 # The worker processes of the store import the package without using it. There everything is
 # imported at its first use, which halves their memory and start-up time.
 if _typing.TYPE_CHECKING:
-    from dynamokv.api.public import (
-        AsyncAtomicBucket,
-        AsyncBucket,
-        AsyncClient,
-        AsyncElection,
-        AsyncLock,
-        AsyncNode,
-        AsyncSetBucket,
-        AsyncStore,
-        AsyncSubscription,
-        AsyncWatch,
-        AtomicBucket,
-        AtomicEntry,
-        BatchResult,
-        BlockingStore,
-        Bucket,
-        Client,
-        ClientSettings,
-        DistributedKVStore,
-        Election,
-        Entry,
-        Lock,
-        Message,
-        Node,
-        NodeSettings,
-        Receipt,
-        SetBucket,
-        Store,
-        Subscription,
-        Watch,
-        connect,
-        from_url,
-        join,
-        join_async,
-        new_secret,
-        public_key,
-    )
+    from dynamokv.api.asynchronous import AsyncBucket, AsyncStore
+    from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
+    from dynamokv.api.atomic.blocking import AtomicBucket
+    from dynamokv.api.atomic.calls import AtomicEntry
+    from dynamokv.api.blocking import BlockingStore, Bucket, Store
+    from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
+    from dynamokv.api.feeds.messages import AsyncSubscription, Message, Subscription
+    from dynamokv.api.feeds.watch import AsyncWatch, Watch
+    from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
+    from dynamokv.api.locks.blocking import Election, Lock
+    from dynamokv.api.node import AsyncNode, Node, join, join_async
+    from dynamokv.api.receipts import BatchResult, Entry, Receipt
+    from dynamokv.api.secrets import new_secret, public_key
+    from dynamokv.api.sets.asynchronous import AsyncSetBucket
+    from dynamokv.api.sets.blocking import SetBucket
+    from dynamokv.api.url import from_url
+    from dynamokv.config.keywords import ClientSettings, NodeSettings
 else:
 
     def __getattr__(name: str) -> object:
@@ -103,7 +83,7 @@ else:
         with _explained():
             from dynamokv.api import public
 
-        for known in public.__all__:
+        for known in vars(public).keys() & __all__:
             # A test may have replaced one of these names already.
             globals().setdefault(known, getattr(public, known))
         return globals()[name]

@@ -264,12 +264,6 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
 SHARED_CLASS_NAMES: Final = frozenset({"DynamoKVCache", "Monitor"})
 """Public twins: the same adapter for two frameworks."""
 
-NOT_YET_RENAMED: Final = frozenset(
-    {"Claim", "Feed", "Found", "Listener", "Mark", "Session", "Source", "State", "Store"}
-    | {"Subscription", "Wait", "_Answer"}
-)
-"""An internal class of ``api/`` or ``contrib/`` has each of these names. Add none."""
-
 
 def test_a_class_name_is_defined_once() -> None:
     """So a search for a name finds one class, and a traceback names it."""
@@ -278,10 +272,7 @@ def test_a_class_name_is_defined_once() -> None:
         for name in re.findall(r"^class (\w+)", source.text, re.MULTILINE):
             homes[name].append(source.name)
     shared = {name: files for name, files in homes.items() if len(files) > 1}
-    assert shared.keys() >= SHARED_CLASS_NAMES
-    for name in SHARED_CLASS_NAMES | NOT_YET_RENAMED:
-        shared.pop(name, None)
-    assert not shared, "give each of these classes a name of its own"
+    assert shared.keys() == SHARED_CLASS_NAMES, "give each other class a name of its own"
 
 
 def test_every_folder_is_a_package() -> None:

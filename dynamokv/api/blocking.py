@@ -620,6 +620,10 @@ class BlockingStore(BaseStore, Generic[V]):
         return waiting.run(self._session, call)
 
 
+Store = BlockingStore
+"""Another name of ``BlockingStore``, the twin of ``AsyncStore``."""
+
+
 class Bucket(BlockingStore[V]):
     """A namespace of keys with its own default settings, returned by ``kv.bucket(name)`` in the
     blocking API. It has the same key-value methods as ``kv``, such as ``get`` and ``put``."""

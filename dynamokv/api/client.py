@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Hashable, Sequence
 from functools import partial
 from pathlib import Path
@@ -27,34 +28,41 @@ CONNECT_SECONDS = 10.0
 THREAD_NAME = "dynamokv-client"
 
 
-def load_config(
-    nodes: Sequence[str],
-    cluster: str,
-    config: ClientConfig | str | Path | None,
-    connect_timeout: Duration | None,
-    timeout: Duration,
-    overrides: ClientOverrides,
-) -> tuple[ClientConfig, float]:
-    """The settings of a client, and the seconds to wait for its connection. Arguments that were not
-    given come from the environment, the file and the defaults."""
-    found = ClientConfig.load(config, **given({"nodes": nodes, "cluster": cluster}), **overrides)
-    if connect_timeout is None:
-        return found, calls.milliseconds("timeout", timeout) / 1000
-    if timeout is not CONNECT_SECONDS:
-        raise ConfigError(BOTH_TIMEOUTS)
-    return found, calls.milliseconds("connect_timeout", connect_timeout) / 1000
-
-
 def _session(config: ClientConfig, seconds: float) -> ProcessSession:
     opener, hint = partial(open_client, config, seconds), "this client is not connected"
     return ProcessSession(opener, hint, switch_interval=config.switch_interval)
 
 
-class RealClient:
+class RealClient(ABC):
     """What ``Client`` and ``AsyncClient`` share."""
 
     config: ClientConfig
     _session: ProcessSession | LazySession
+
+    def __init__(
+        self,
+        nodes: Sequence[str] = NO_ADDRESSES,
+        *,
+        cluster: str = DEFAULT_CLUSTER,
+        config: ClientConfig | str | Path | None = None,
+        connect_timeout: Duration | None = None,
+        timeout: Duration = CONNECT_SECONDS,
+        **overrides: Unpack[ClientOverrides],
+    ) -> None:
+        # Arguments that were not given come from the environment, the file and the defaults.
+        explicit = given({"nodes": nodes, "cluster": cluster})
+        self.config = ClientConfig.load(config, **explicit, **overrides)
+        self._scope = calls.scope_of(self.config)
+        if connect_timeout is None:
+            self._set_up(calls.milliseconds("timeout", timeout) / 1000)
+        elif timeout is CONNECT_SECONDS:
+            self._set_up(calls.milliseconds("connect_timeout", connect_timeout) / 1000)
+        else:
+            raise ConfigError(BOTH_TIMEOUTS)
+
+    @abstractmethod
+    def _set_up(self, seconds: float) -> None:
+        """Make the session, which waits this long for its connection."""
 
     def _describe(self) -> str:
         config, (life, _) = self.config, self._session.peek()
@@ -68,20 +76,7 @@ class AsyncClient(RealClient, AsyncClientRole, AsyncClosing):
 
     _session: ProcessSession
 
-    def __init__(
-        self,
-        nodes: Sequence[str] = NO_ADDRESSES,
-        *,
-        cluster: str = DEFAULT_CLUSTER,
-        config: ClientConfig | str | Path | None = None,
-        connect_timeout: Duration | None = None,
-        timeout: Duration = CONNECT_SECONDS,
-        **overrides: Unpack[ClientOverrides],
-    ) -> None:
-        self.config, seconds = load_config(
-            nodes, cluster, config, connect_timeout, timeout, overrides
-        )
-        self._scope = calls.scope_of(self.config)
+    def _set_up(self, seconds: float) -> None:
         self._session = _session(self.config, seconds)
         self._session.opens_at_first_call = True
         self._session.note_loop()
@@ -116,20 +111,7 @@ class Client(RealClient, BlockingClientRole, ThreadHandle):
 
     _session: ProcessSession | LazySession
 
-    def __init__(
-        self,
-        nodes: Sequence[str] = NO_ADDRESSES,
-        *,
-        cluster: str = DEFAULT_CLUSTER,
-        config: ClientConfig | str | Path | None = None,
-        connect_timeout: Duration | None = None,
-        timeout: Duration = CONNECT_SECONDS,
-        **overrides: Unpack[ClientOverrides],
-    ) -> None:
-        self.config, seconds = load_config(
-            nodes, cluster, config, connect_timeout, timeout, overrides
-        )
-        self._scope = calls.scope_of(self.config)
+    def _set_up(self, seconds: float) -> None:
         self._session = _session(self.config, seconds)
         self._session.start(THREAD_NAME)
 

@@ -34,36 +34,7 @@ JOIN_SECONDS = 30.0
 THREAD_NAME = "dynamokv-node"
 
 
-def load_config(
-    address: str | None,
-    seeds: Sequence[str],
-    data_dir: str | Path | None,
-    cluster: str,
-    zone: str | None,
-    weight: int,
-    config: NodeConfig | str | Path | None,
-    timeout: Duration,
-    overrides: NodeOverrides,
-) -> tuple[NodeConfig, float]:
-    """The settings of a member, and the seconds to wait for its join. Arguments that were not given
-    come from the URL, the environment, the file and the defaults."""
-    explicit = given(
-        {
-            "seeds": seeds,
-            "data_dir": data_dir,
-            "cluster": cluster,
-            "zone": zone,
-            "weight": weight,
-            "config": config,
-        }
-    )
-    found, in_url = load_member(address, {**explicit, **overrides})
-    if timeout is JOIN_SECONDS:
-        timeout = in_url or timeout
-    return found, calls.milliseconds("timeout", timeout) / 1000
-
-
-def _session(node: AsyncNode | Node, seconds: float, hint: str) -> ProcessSession:
+def _session(node: RealMember, seconds: float, hint: str) -> ProcessSession:
     """The session of a member. By default, only one in memory can rejoin as a new one."""
     interval = node.config.switch_interval
     if node.config.shared:
@@ -85,6 +56,32 @@ class RealMember(MemberRole):
     config: NodeConfig
     _session: ProcessSession | LazySession
     _scope: calls.Scope
+
+    def __init__(
+        self,
+        address: str | None = None,
+        *,
+        seeds: Sequence[str] = NO_ADDRESSES,
+        data_dir: str | Path | None = None,
+        cluster: str = DEFAULT_CLUSTER,
+        zone: str | None = None,
+        weight: int = DEFAULT_WEIGHT,
+        config: NodeConfig | str | Path | None = None,
+        timeout: Duration = JOIN_SECONDS,
+        **overrides: Unpack[NodeOverrides],
+    ) -> None:
+        # Arguments that were not given come from the URL, the environment, the file and defaults.
+        named = {"seeds": seeds, "data_dir": data_dir, "cluster": cluster, "zone": zone}
+        explicit = given({**named, "weight": weight, "config": config})
+        self.config, in_url = load_member(address, {**explicit, **overrides})
+        if timeout is JOIN_SECONDS:
+            timeout = in_url or timeout
+        self._scope = calls.scope_of(self.config)
+        self._set_up(calls.milliseconds("timeout", timeout) / 1000)
+
+    @abstractmethod
+    def _set_up(self, seconds: float) -> None:
+        """Make the session, which waits this long for its join."""
 
     @abstractmethod
     def _report(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
@@ -136,23 +133,7 @@ class AsyncNode(RealMember, AsyncMemberRole, AsyncClosing):
 
     _session: ProcessSession
 
-    def __init__(
-        self,
-        address: str | None = None,
-        *,
-        seeds: Sequence[str] = NO_ADDRESSES,
-        data_dir: str | Path | None = None,
-        cluster: str = DEFAULT_CLUSTER,
-        zone: str | None = None,
-        weight: int = DEFAULT_WEIGHT,
-        config: NodeConfig | str | Path | None = None,
-        timeout: Duration = JOIN_SECONDS,
-        **overrides: Unpack[NodeOverrides],
-    ) -> None:
-        self.config, seconds = load_config(
-            address, seeds, data_dir, cluster, zone, weight, config, timeout, overrides
-        )
-        self._scope = calls.scope_of(self.config)
+    def _set_up(self, seconds: float) -> None:
         self._session = _session(
             self,
             seconds,
@@ -196,23 +177,7 @@ class Node(RealMember, BlockingMemberRole, ThreadHandle):
 
     _session: ProcessSession | LazySession
 
-    def __init__(
-        self,
-        address: str | None = None,
-        *,
-        seeds: Sequence[str] = NO_ADDRESSES,
-        data_dir: str | Path | None = None,
-        cluster: str = DEFAULT_CLUSTER,
-        zone: str | None = None,
-        weight: int = DEFAULT_WEIGHT,
-        config: NodeConfig | str | Path | None = None,
-        timeout: Duration = JOIN_SECONDS,
-        **overrides: Unpack[NodeOverrides],
-    ) -> None:
-        self.config, seconds = load_config(
-            address, seeds, data_dir, cluster, zone, weight, config, timeout, overrides
-        )
-        self._scope = calls.scope_of(self.config)
+    def _set_up(self, seconds: float) -> None:
         if self.config.shared:
             # A forked child opens it again.
             self._session = LazySession(lambda: self._new_session(seconds), THREAD_NAME)

@@ -21,7 +21,7 @@ from dynamokv.api.atomic.calls import ask
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.replies import lacks_room
 from dynamokv.api.sessions.scheduler import Scheduler, Task
-from dynamokv.errors import ClosedError, DynamoKVError, Overloaded, Unavailable
+from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
 from dynamokv.logs import get_logger
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
@@ -91,8 +91,7 @@ class ResultClaim:
         """Stop renewing. A claim that still stands is replaced by its result, or deleted."""
         self._has_ended = True
         if not self._scheduler.is_inherited:
-            with contextlib.suppress(ClosedError):
-                self._scheduler.post(self._task.wake)
+            self._scheduler.post_if_open(self._task.wake)
 
     def _keep(self) -> Call[None]:
         self._scheduler.on_close[self._task.wake] = None

@@ -13,7 +13,6 @@ Rules:
 
 from __future__ import annotations
 
-import contextlib
 import time
 from functools import partial
 from math import inf
@@ -148,8 +147,7 @@ class LocalCopies:
             return CopyState(record, reply.seals[0] if reply.seals else calls.NO_SEAL)
         finally:
             if copy is not None and (hold < copy.hold or copy.hold == inf):
-                with contextlib.suppress(ClosedError):
-                    self._scheduler.post(partial(self._follow, copy, hold))
+                self._scheduler.post_if_open(partial(self._follow, copy, hold))
 
     def note_read(self, name: bytes, record: bytes) -> None:
         """A read that has bypassed the copies has returned this record."""

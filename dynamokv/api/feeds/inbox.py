@@ -10,10 +10,9 @@ Rules:
 
 from __future__ import annotations
 
-import contextlib
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from functools import partial
 from typing import Final
 
@@ -149,7 +148,7 @@ class Inbox:
             sources = [self._sources.pop(name) for name in names if name in self._sources]
             for source in sources:
                 source.is_wanted = False
-        self._post(partial(self._unlisten, sources))
+        self.scheduler.post_if_open(partial(self._unlisten, sources))
 
     def take(self) -> tuple[Key, bytes, bool] | None:
         """The channel and the record of the oldest message, and whether it is marked."""
@@ -177,26 +176,22 @@ class Inbox:
             if name in self._sources:
                 self._queue.appendleft((self._sources[name], record, is_marked))
                 self._bytes += len(record)
-        self._post(self._wake_getters)
+        self.scheduler.post_if_open(self._wake_getters)
 
     def wait(self, seconds: float | None, future: Future) -> Action:
         """Tell the future when there is a message. Returns what gives up waiting."""
         self.scheduler.post(partial(self._wait, seconds, future))
-        return partial(self._post, partial(self._wake, future, False))
+        return partial(self.scheduler.post_if_open, partial(self._wake, future, False))
 
     def close(self) -> None:
         """End all subscriptions. Callers that wait get a ``ClosedError``."""
-        self._post(self._close)
+        self.scheduler.post_if_open(self._close)
 
     def _give_up_adding(self, sources: list[InboxChannel]) -> None:
         with self._mutex:
             for source in sources:
                 source.claims -= 1
         self.remove([it.name for it in sources if it.is_wanted and not it.claims])
-
-    def _post(self, action: Callable[[], None]) -> None:
-        with contextlib.suppress(ClosedError):
-            self.scheduler.post(action)
 
     # --- on the scheduler -------------------------------------------------------------------------
 

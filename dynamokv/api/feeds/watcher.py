@@ -14,7 +14,6 @@ Rules:
 from __future__ import annotations
 
 import abc
-import contextlib
 from collections.abc import Callable
 from math import inf
 from typing import Any, Final
@@ -114,11 +113,11 @@ class Watcher(abc.ABC):
         caller = _WaitingCaller(future)
         caller.task = Task(self.scheduler, self._serve(caller, seen, timeout))
         self.scheduler.post(caller.task.start)
-        return lambda: self._post(lambda: caller.end(None))
+        return lambda: self.scheduler.post_if_open(lambda: caller.end(None))
 
     def close(self) -> None:
         """Stop following the key. Callers that wait get a ``ClosedError``."""
-        self._post(lambda: self.on_error(ClosedError("this watch was closed")))
+        self.scheduler.post_if_open(lambda: self.on_error(ClosedError("this watch was closed")))
 
     def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """``keys.Listener``."""
@@ -139,10 +138,6 @@ class Watcher(abc.ABC):
         self._keys = self._latest = None
         for caller in self._callers:
             caller.end(error)
-
-    def _post(self, action: Callable[[], None]) -> None:
-        with contextlib.suppress(ClosedError):
-            self.scheduler.post(action)
 
     def _serve(
         self, caller: _WaitingCaller, seen: StateMark | None, timeout: float | None

@@ -18,7 +18,6 @@ Rules:
 
 from __future__ import annotations
 
-import contextlib
 import math
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -180,8 +179,7 @@ class Lease:
         """Stop waiting for the lease, or give it back. The future is set when the ring has
         confirmed that, or has failed to. In that case the attempts continue in the background."""
         self.wanted = False
-        with contextlib.suppress(ClosedError):
-            self.scheduler.post(lambda: self._stop(future))
+        self.scheduler.post_if_open(lambda: self._stop(future))
 
     def loss_handled(self) -> None:
         """The application's ``on_lost`` has returned."""
@@ -466,8 +464,7 @@ class Candidacy(Lease):
 
     def loss_handled(self) -> None:
         """Compete again."""
-        with contextlib.suppress(ClosedError):
-            self.scheduler.post(self._compete_again)
+        self.scheduler.post_if_open(self._compete_again)
 
     def _start(self) -> None:
         self._backoff_seconds = (BACKOFF_SECONDS[0], self._ttl * CANDIDATE_PAUSE)

@@ -6,7 +6,6 @@ raised: the attempts themselves report what is wrong with the ring.
 
 from __future__ import annotations
 
-import contextlib
 import threading
 from typing import Self
 
@@ -15,7 +14,7 @@ from dynamokv.api.feeds.keys import WatchedKeys
 from dynamokv.api.feeds.subscriptions import FeedSubscription
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.locks.waiters import pause_after
-from dynamokv.errors import ClosedError, DynamoKVError
+from dynamokv.errors import DynamoKVError
 from dynamokv.wire.registers import latest
 
 
@@ -36,8 +35,7 @@ class Releases:
         return self
 
     def __exit__(self, *exception: object) -> None:
-        with contextlib.suppress(ClosedError):
-            self._scheduler.post(lambda: self._keys().unlisten(self._name, self))
+        self._scheduler.post_if_open(lambda: self._keys().unlisten(self._name, self))
 
     def sleep(self, seconds: float) -> None:
         """Sleep this long, unless the key has lost its value since the last sleep, or does now."""

@@ -23,7 +23,7 @@ class Stoppable(Protocol):
 
 
 class Access(abc.ABC):
-    """Access of the API classes to their process. ``Session`` runs it on an event loop, the
+    """Access of the API classes to their process. ``ProcessSession`` runs it on an event loop, the
     simulator (``testing``) in virtual time."""
 
     @property

@@ -11,7 +11,6 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from functools import partial
 from typing import Any, cast
 
@@ -99,8 +98,7 @@ class AnyLoopSession(Access):
             for future in futures:
                 if not future.cancel() and not future.cancelled():
                     future.exception()  # or asyncio would log it as never retrieved
-            with contextlib.suppress(ClosedError):
-                scheduler.post(partial(_forget, runtime, tickets))
+            scheduler.post_if_open(partial(_forget, runtime, tickets))
             if isinstance(error, ClosedError):
                 raise closed_error(error, messages, tickets) from None
             if type(error) is TimeoutError:

@@ -22,6 +22,7 @@ from typing import Any, Final, Protocol, TypeAlias
 from dynamokv import forks
 from dynamokv.api.calls import Call
 from dynamokv.api.sessions.application_loop import ApplicationLoop, running_loop
+from dynamokv.errors import ClosedError
 from dynamokv.interrupts import ignoring
 from dynamokv.logs import get_logger
 from dynamokv.ports import Rng
@@ -68,8 +69,8 @@ class ForeignFuture(asyncio.Future[Any]):
 
 
 class Scheduler(abc.ABC):
-    """The event loop of one process, as leases and watches see it. Only ``post``, ``serves``,
-    ``new_future`` and the waits may be called from outside the loop.
+    """The event loop of one process, as leases and watches see it. Only ``post``,
+    ``post_if_open``, ``serves``, ``new_future`` and the waits may be called from outside it.
 
     Attributes:
         rng: the random source of the process.
@@ -109,6 +110,11 @@ class Scheduler(abc.ABC):
     @abc.abstractmethod
     def post(self, action: Action) -> None:
         """Run an action on the loop soon. May raise ``ClosedError``."""
+
+    def post_if_open(self, action: Action) -> None:
+        """``post``, for an action that a closed handle does not need."""
+        with contextlib.suppress(ClosedError):
+            self.post(action)
 
     @abc.abstractmethod
     def call_later(self, seconds: float, action: Action) -> Timer:
