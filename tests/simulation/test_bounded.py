@@ -143,3 +143,31 @@ def test_a_worker_may_take_an_eviction_for_its_lost_delete():
             aftermath=False,
         )
     )
+
+
+def test_a_member_that_hands_over_after_healing_is_started_again():
+    replay(
+        Plan(
+            seed=325,
+            members=4,
+            newcomers=1,
+            n=2,
+            partitions=4,
+            latency_us=(100, 20000),
+            notice_us=500,
+            tombstone_grace=0.3,
+            hot_keys=2,
+            cold_keys=4,
+            atomic_users=1,
+            workers=1,
+            direct_calls=True,
+            read_lease=0.5,
+            begins_with_leases=True,
+            bounds=(120000,),
+            cache_users=3,
+            values_bytes=600,
+            operations_per_second=12.0,
+            seconds=2.0,
+            aftermath=False,
+        )
+    )

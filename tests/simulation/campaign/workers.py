@@ -163,6 +163,8 @@ class Workers(Application):
         self.world.happened["takeovers"] += 1
         end(member)
         self.world.during_chaos(self.random.choice(DOWN_SECONDS), partial(self._start, member))
+        if not self.world.chaos:
+            self._start(member)  # the ring may count as settled already
 
     def _start(self, before: Process) -> None:
         world, machine = self.world, before.machine
