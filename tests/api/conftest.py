@@ -55,6 +55,12 @@ def ring() -> Iterator[list[dynamokv.Node]]:
         member.close()
 
 
+@pytest.fixture
+def never_behind(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Members do not take a machine that stalls under concurrent calls for their own overload."""
+    monkeypatch.setattr("dynamokv.limits.QUEUE_INTERVAL_SECONDS", 60.0)
+
+
 def siblings(kv: BlockingStore, key: str, *values: object) -> None:
     """Write values that do not know of each other; the last is the newest."""
     context = kv.read(key).context

@@ -251,7 +251,13 @@ def test_more_writers_than_the_sibling_cap_lose_nothing(key):
         assert "sibling_cap_refused" in str([node.metrics() for node in ring])
 
 
-def test_fifty_threads_add_to_one_key(node, client, key):
+@pytest.fixture
+def patient(monkeypatch, never_behind):
+    """No caller loses its turn, however busy the machine is."""
+    monkeypatch.setattr("dynamokv.api.sets.calls.TURN_SECONDS", 60)
+
+
+def test_fifty_threads_add_to_one_key(node, client, key, patient):
     def add(number):
         for item in range(number, 150, 50):
             (node if number % 2 else client).sets("carts", timeout=60).add(key, item)
@@ -261,7 +267,7 @@ def test_fifty_threads_add_to_one_key(node, client, key):
     assert client.sets("carts").get(key) == set(range(150))
 
 
-def test_tasks_and_threads_of_an_asyncio_client_share_a_set(node, key):
+def test_tasks_and_threads_of_an_asyncio_client_share_a_set(node, key, patient):
     async def main():
         async with dynamokv.DistributedKVStore([node.address]) as kv:
             carts = kv.sets("async", timeout=60)

@@ -226,7 +226,7 @@ def test_a_busy_process_lets_another_one_in(simulated, patient):
     assert sorted(told) == [*range(1, len(told) + 1)]
 
 
-def test_one_of_many_pops_gets_the_value(simulated):
+def test_one_of_many_pops_gets_the_value(simulated, patient):
     bucket = simulated[0].asynchronous.atomic()
 
     async def main():

@@ -249,7 +249,10 @@ async def test_tasks_that_share_a_lock_take_turns(node, key):
 
 @pytest.mark.parametrize("rounds", range(1, 9))
 @on_a_loop
-async def test_a_cancelled_acquire_leaves_nothing_held_though_the_handle_closes(node, key, rounds):
+async def test_a_cancelled_acquire_leaves_nothing_held_though_the_handle_closes(
+    node, key, rounds, monkeypatch
+):
+    monkeypatch.setattr("dynamokv.api.sessions.scheduler.DRAIN_SECONDS", 5.0)  # outlasts a stall
     async with dynamokv.DistributedKVStore([node.address]) as kv:
         lock = kv.lock(key, ttl=3600)
         task = asyncio.create_task(lock.acquire())

@@ -69,6 +69,7 @@ def busy(kv: dynamokv.Node) -> None:
 
 
 @pytest.mark.parametrize("name", CALLS)
+@pytest.mark.usefixtures("never_behind")
 def test_a_signal_handler_may_call_in_the_middle_of_a_call(
     name: str, kv: dynamokv.Node | dynamokv.Client
 ) -> None:
