@@ -104,6 +104,8 @@ def test_a_url_or_options_name_the_member_of_a_directory(tmp_path):
         ("host:1", {"request_timeout": "soon"}, "request_timeout must be"),
         ("host:1", {"timeout": "soon"}, "timeout must be"),
         ("host:1", {"timeout": -1}, "timeout must be"),
+        ("host:1", {"connect_timeout": -1}, "timeout must be"),
+        ("host:1", {"connect_timeout": 1, "timeout": 1}, "request_timeout"),
         ("host:1", {"IGNORE_EXCEPTIONS": "some"}, "IGNORE_EXCEPTIONS must be true or false"),
         ("host:1", {"shared": True}, "LOCATION to OPTIONS\\['seeds'"),
         ("", {"shared": False, "data_dir": "ring"}, "shared must be True or 'attach'"),
