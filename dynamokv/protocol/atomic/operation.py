@@ -31,6 +31,7 @@ from dynamokv.protocol.effects import (
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.protocol.read_leases.answers import Shown
+from dynamokv.protocol.tombstone_gc.horizons import KeptOut, has_ended
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import (
@@ -399,6 +400,10 @@ class AtomicOp(AtomicSteps):
             return self._claim(state, record)
         if register is None or (record == self.record and not self.found):
             return self._finish(state, outcome, is_covered=record == self.record and not self.found)
+        if not register.content and has_ended(state.horizons, self.key, record) is KeptOut.OUTDATED:
+            # All owners had this delete. Those that have collected it would refuse it.
+            self.done = True
+            return [answer(self.origin, AtomicDone(self.origin.id, *outcome))]
         return self._propose(state, outcome, record)
 
     def _propose(self, state: NodeState, outcome: Outcome, record: bytes) -> list[Effect]:

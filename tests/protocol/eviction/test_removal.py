@@ -221,3 +221,17 @@ def test_a_tombstone_wins_against_its_value_beside_a_concurrent_write():
     remove(cache, judged(cache))
     for one, other in permutations((beside, cache.record("key"))):
         assert records.live_values(records.join_records(one, other), 0) == [b"v"]
+
+
+def test_an_atomic_key_is_read_while_only_its_coordinator_has_yet_to_collect_it():
+    """It proposed the tombstone again, and the read failed because the others refused that."""
+    cache = unbounded(tombstone_grace=1.0, partitions=1)
+    leader = cache.first.state.owners[0][0]
+    cache.first = next(it for it in cache.members if it.state.node_id == leader)
+    cache.put("key")
+    assert remove(cache, judged(cache)) == 1
+    sweeper = cache.first.core.collector.sweeper
+    dead = sweeper._dead
+    sweeper._dead = lambda *arguments: dead(*arguments)[:0]
+    cache.cluster.run_until(lambda: sum(not cache.record("key", it) for it in cache.members) == 2)
+    assert cache.ask(cache.reading("key")._replace(again=True))[1:] == (False, 0, b"", 0)
