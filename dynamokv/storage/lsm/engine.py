@@ -297,7 +297,7 @@ class LSMEngine:
 
     def measure(self) -> None:
         """As for ``ports.Bounded``."""
-        self.space.measure()
+        self.space.measure(always_estimates=True)
 
     def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
         """As for ``ports.Bounded``."""

@@ -207,7 +207,7 @@ class Space:
         if self.purge_share and self._log.failure is None:
             self.on_garbage()
 
-    def measure(self, needed_bytes: int = 0) -> None:
+    def measure(self, needed_bytes: int = 0, *, always_estimates: bool = False) -> None:
         """Find out whether the store is full, and whether garbage takes its headroom, or the room
         for a write that needs these bytes."""
         with self._lock:
@@ -215,7 +215,7 @@ class Space:
             written, view = self._log.written_bytes, self._store.view
             state = (written, view.active.size_bytes, view.tree)
             files = self._storage_bytes()
-            if files + needed_bytes < limit * NEAR:
+            if files + needed_bytes < limit * NEAR and not always_estimates:
                 data, self._measured = float(files), None
             elif self._measured is not None and self._measured[0] == state and not needed_bytes:
                 data = self._measured[1]

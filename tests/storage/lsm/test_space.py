@@ -230,3 +230,11 @@ def test_a_volume_is_full_only_if_this_store_lacks_room_for_compactions(
         free_bytes = GiB
         engine.space.tick()
         assert reports[-1] is None
+
+
+def test_a_measurement_for_the_evictor_shows_deletions_also_far_from_the_limit():
+    """Garbage counted as data there, so the evictor went on until the cache was empty."""
+    engine = filled(SimulatedDisk(tracing=False))
+    delete(engine, sorted(ROWS)[::2])
+    engine.measure()
+    assert engine.space.used_bytes < 0.6 * len(ROWS) * 10_000 < engine.storage_bytes
