@@ -29,7 +29,7 @@ from dynamokv.protocol.replica import BUDGETS_OF_COPIES
 from dynamokv.wire import evictable
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Action, AtomicBatch, AtomicRequest, Propose, ProposeAll, calls_of
-from dynamokv.wire.keys import is_barrier_row
+from dynamokv.wire.keys import is_barrier_row, row_key
 from dynamokv.wire.message_size import message_bytes
 
 MARKED_MAX: Final = 0.95
@@ -108,7 +108,7 @@ class WaitingWrites:
             return None
         evictor.wake(now)
         if not _grows(state, message):
-            if not (self.writes and _is_barrier(state, message)):
+            if not (self.writes and _is_barrier(message)):
                 return None
             size_bytes = 0
         write = _Waiting(origin, message, size_bytes, _is_marked(message), now)
@@ -200,7 +200,7 @@ def _is_marked(message: Any) -> bool:
     return any(call.content.startswith(evictable.KINDS) for call in writes)
 
 
-def _is_barrier(state: NodeState, message: Any) -> bool:
+def _is_barrier(message: Any) -> bool:
     if type(message) is m.PutRequest:
-        return is_barrier_row(state.locate(message.names[0])[0])
+        return is_barrier_row(row_key(0, message.names[0]))
     return type(message) is m.Replicate and any(map(is_barrier_row, message.keys))

@@ -170,7 +170,7 @@ EVICTION: Final = (
     Mutant(
         "a barrier overtakes waiting writes",
         "a barrier shows that all earlier writes are durable",
-        (Edit(WaitingWrites.hold, "_is_barrier(state, message)", "False"),),
+        (Edit(WaitingWrites.hold, "_is_barrier(message)", "False"),),
         trial=shown_by(
             test_backpressure.test_a_barrier_waits_behind_the_writes_that_came_before_it, 1
         ),
