@@ -16,7 +16,7 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.limits import MiB
-from dynamokv.protocol.eviction.candidates import Candidate, candidate_of
+from dynamokv.protocol.eviction.candidates import SMALL_BYTES, Candidate, candidate_of
 from dynamokv.protocol.eviction.use_times import UseTimes
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import record as records
@@ -123,6 +123,8 @@ class Sample:
         found, wall_ms = self._found, self._state.clock.wall_ms()
         for key, record in self._scanner.page():
             self._read_bytes += len(record)
+            if len(record) < SMALL_BYTES and records.latest_value(record, wall_ms) is None:
+                continue  # A tombstone, of which a cache may have more than values.
             it = candidate_of(key, record)
             if it is not None and self._counts(it, wall_ms):
                 found[key] = it
