@@ -76,6 +76,10 @@ _new: Final = tuple.__new__
 
 _MessageHandler = Callable[[bytes, Any], list[Effect]]
 
+_COPY_ANSWERS: Final = frozenset(
+    {SameRoots, blocks.StreamsOffered, blocks.BlockFetched, blocks.ChangesFetched}
+)
+
 _OF_FEEDS: Final = frozenset({m.Poll, m.News, m.Publish, m.Published})
 
 
@@ -247,7 +251,7 @@ class MemberNode:
                 self._on_peer_down(e.PeerDown(peer)) + life.on_other_ring(peer, message)
             ),
             m.StatusRequest: lambda peer, message: [e.Describe(peer, message.id)],
-            **dict.fromkeys(CALL_ANSWERS | REPLICA_ANSWERS, self._on_reply),
+            **dict.fromkeys(CALL_ANSWERS | REPLICA_ANSWERS | _COPY_ANSWERS, self._on_reply),
             **dict.fromkeys(PROBES, self.reach.on_message),
             **dict.fromkeys(
                 get_args(VoteRequest),
@@ -259,13 +263,9 @@ class MemberNode:
             CompareRoots: serve(
                 lambda _, *received: self.anti_entropy.responder.on_roots(*received)
             ),
-            SameRoots: self._on_reply,
             blocks.AskStreams: serve(self.stream_source.offer),
             blocks.FetchBlock: serve(self.stream_source.on_fetch),
             blocks.FetchChanges: serve(self.stream_source.on_fetch_changes),
-            **dict.fromkeys(
-                (blocks.StreamsOffered, blocks.BlockFetched, blocks.ChangesFetched), self._on_reply
-            ),
         }
 
     @property

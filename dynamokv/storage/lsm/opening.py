@@ -111,16 +111,14 @@ class Opening:
         logs = recover_logs(self._files, self._directory, log_numbers, tree.sequence, mark.sequence)
         faults = [*manifest.faults, *logs.faults]
         if manifest.number and not log_numbers:
-            faults.append(
-                FileFault(file_name(FileType.WAL, tree.log_number), 0, "the file is missing")
-            )
+            name = file_name(FileType.WAL, tree.log_number)
+            faults.append(FileFault(name, 0, "the file is missing"))
         if table_numbers and not manifest.number:
             faults.append(FileFault(CURRENT, 0, "the data directory has SSTables but no manifest"))
         elif logs.rows and not manifest.number:
             # A new store has its manifest before its first row; a checkpoint gets it last.
-            faults.append(
-                FileFault(CURRENT, 0, "the write-ahead logs contain rows, but there is no manifest")
-            )
+            reason = "the write-ahead logs contain rows, but there is no manifest"
+            faults.append(FileFault(CURRENT, 0, reason))
         if faults == [NO_CURRENT] and not (table_numbers or tree.tables() or logs.rows):
             # No rows yet, so the first opening was interrupted before it wrote ``CURRENT``.
             faults.clear()
