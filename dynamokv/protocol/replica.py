@@ -9,6 +9,8 @@ Rules:
     - If a write does not cover everything that this replica holds, the acknowledgement carries the
       context of the rest (``Siblings``). A put without a context must replace that as well, and its
       coordinator did not know of it.
+    - If a later write has replaced all of that, the coordinator gets this write ahead of the
+      acknowledgement. Reissuing the put would erase a write that had seen it.
     - If one record is malformed, or is stamped too far in the future, the whole message is refused
       and changes nothing.
 """
@@ -106,6 +108,7 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     rows: list[tuple[bytes, bytes]] = []
     kept_out: set[KeptOut] = set()
     siblings: dict[int, bytes] = {}
+    later: list[Effect] = []
     try:
         for at, (key, incoming) in enumerate(zip(message.keys, message.records, strict=True)):
             theirs = state.checked(incoming)
@@ -120,6 +123,8 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
                 held = joined or state.held(key)
                 if held and (context := records.beside(incoming, held)):
                     siblings[at] = context
+                elif held and _has_replaced(held, incoming, message):
+                    later.append(Send(peer, Replicate(0, state.version, 0, [key], [held])))
             if joined is None and message.id:
                 joined = state.under_way(key)
             if joined is not None:
@@ -145,7 +150,14 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
         # The other records of the message are durable by then, too.
         done = Send(peer, Refused(message.id, RefusedReason.OUTDATED, KeptOut.OUTDATED.value))
     failed = Send(peer, Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED))
-    return [Write(state.reader.stage(rows), done, failed)]
+    return [*later, Write(state.reader.stage(rows), done, failed)]
+
+
+def _has_replaced(held: bytes, incoming: bytes, message: Replicate) -> bool:
+    """Whether a later write has come before this new one."""
+    dots = records.dots_of(incoming)
+    is_new = message.budget_ms not in BUDGETS_OF_COPIES
+    return is_new and len(dots) == 1 and dots[0] not in records.dots_of(held)
 
 
 def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:

@@ -67,7 +67,7 @@ def test_what_is_known_already_is_acknowledged_by_the_log_as_well() -> None:
     lone = SingleNode()
     lone.receive(lone.peers[0], replicate(lone, NEW))
     effects = lone.receive(lone.peers[1], replicate(lone, OLD, id=8))
-    assert effects == [
+    assert of(e.Write, effects) == [
         e.Write(
             [(lone.row, NEW)],
             e.Send(lone.peers[1], m.Replicated(8)),
@@ -133,11 +133,15 @@ def test_what_came_before_by_another_way_is_shown_too() -> None:
     assert lone.durable() == [e.Send(lone.peers[0], shown)]
 
 
-def test_a_record_that_was_replaced_here_already_is_acknowledged() -> None:
-    lone = SingleNode()
-    lone.hold(record((ELSE, NOW - 3, b"newer")))
-    lone.receive(lone.peers[0], replicate(lone, NEW))
+def test_the_replacement_of_a_write_comes_before_its_ack() -> None:
+    """The coordinator may hold an older value beside its write, which only the later one covers."""
+    lone, newer = SingleNode(), record((ELSE, NOW - 3, b"newer"))
+    lone.hold(newer)
+    effects = lone.receive(lone.peers[0], replicate(lone, NEW))
+    assert of(e.Send, effects) == [e.Send(lone.peers[0], m.Replicate(0, 1, 0, [lone.row], [newer]))]
     assert lone.durable() == [e.Send(lone.peers[0], m.Replicated(7))]
+    hint = replicate(lone, NEW)._replace(budget_ms=0)
+    assert of(e.Send, lone.receive(lone.peers[0], hint)) == []
 
 
 def test_what_stays_beside_the_replacement_of_a_record_is_shown() -> None:

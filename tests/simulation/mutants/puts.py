@@ -26,6 +26,12 @@ PUTS: Final = (
         trial=shown_by(test_replica.test_what_came_before_by_another_way_is_shown_too),
     ),
     Mutant(
+        "an owner keeps the write that has replaced a new one to itself",
+        "the coordinator gets that write ahead of the acknowledgement",
+        (Edit(replica._join, "[*later, ", "["),),
+        trial=shown_by(test_replica.test_the_replacement_of_a_write_comes_before_its_ack),
+    ),
+    Mutant(
         "a coordinator ignores what owners show",
         "a write is made again over what it did not cover",
         (Edit(PutOp._settle, "if self.missed and", "if False and"),),
