@@ -66,6 +66,11 @@ class Reader(Protocol):
     can_stream: bool
     on_stage: Callable[[Staged], None] | None
 
+    @property
+    def queued_bytes(self) -> int:
+        """The size of the rows whose write is queued or under way."""
+        ...
+
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
         """The last visible key with start <= key < end, of a store that can stream."""
         ...

@@ -120,6 +120,7 @@ class Rows:
         return ()
 
     can_stream = False
+    queued_bytes = 0
     on_stage: Callable[[Staged], None] | None = None
 
     def last_key(self, start: bytes, end: bytes) -> bytes | None:

@@ -184,6 +184,11 @@ class CommitQueue:
             return True
         return any(start <= key < end for key in self._newest)
 
+    @property
+    def queued_bytes(self) -> int:
+        """The size of the rows whose write is queued or under way."""
+        return sum(map(len, filter(None, self._newest.values())))
+
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
         """The last visible key of a range."""
         assert self.stream_jobs is not None

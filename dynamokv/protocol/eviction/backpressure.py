@@ -7,8 +7,9 @@ Rules:
     - Whatever adds no data never waits (``overload/memory.py``). An eviction is such a write.
     - The last part of the room is for unmarked data. If nothing can be evicted, a coordinator
       refuses marked values early, so that a cache does not take the room of sessions.
-    - Writes that were admitted count until the store has changed. Otherwise a burst would pass the
-      bound at once.
+    - Writes count while they are queued for the disk, and from their admission until the store has
+      changed. Otherwise a burst would pass the bound at once, and its refused commit would fail the
+      small writes beside it.
     - A write waits for half of its time at most. Then it is treated as without an evictor.
 """
 
@@ -125,12 +126,13 @@ class WaitingWrites:
         for write in writes:
             if self._has_to_wait(write, now):
                 self._keep(write, now)
-            elif (refusal := self._admit(write)) is not None:
+                continue
+            (peer, id), message = write.origin, write.message
+            waited_ms = round((now - write.since) * 1000)
+            message = message._replace(budget_ms=max(1, message.budget_ms - waited_ms))
+            if (refusal := self._admit(write._replace(message=message))) is not None:
                 effects += refusal
             else:
-                (peer, id), message = write.origin, write.message
-                waited_ms = round((now - write.since) * 1000)
-                message = message._replace(budget_ms=max(1, message.budget_ms - waited_ms))
                 self._released.add(write.origin)
                 event = e.Request(id, message) if peer == LOCAL else e.Received(peer, message)
                 effects.append(e.Requeue(event))
@@ -147,10 +149,11 @@ class WaitingWrites:
             self._evictor.wake(now, is_urgent=True)
 
     def _share_with(self, size_bytes: int, now: float) -> float:
-        share = self._store.used_share
-        if share != self._share or now >= self._counts_until:
+        share, queued_bytes = self._store.used_share, self._state.reader.queued_bytes
+        if share != self._share or (now >= self._counts_until and not queued_bytes):
             self._share, self._admitted_bytes = share, 0
             self._counts_until = now + ADMITTED_SECONDS
+        self._admitted_bytes = max(self._admitted_bytes, queued_bytes)
         return share + (self._admitted_bytes + size_bytes) / self._store.limit_bytes
 
     def _has_to_wait(self, write: _Waiting, now: float) -> bool:

@@ -5,6 +5,7 @@ import pytest
 from dynamokv.ports import Bound
 from dynamokv.protocol.effects import Request
 from dynamokv.protocol.eviction.backpressure import MARKED_MAX, WAIT_SECONDS_MAX
+from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import AtomicBatch, encode_call
 from dynamokv.wire.keys import BARRIER_BUCKET, name_of
@@ -130,3 +131,29 @@ def test_of_a_burst_for_which_no_room_can_be_made_one_write_passes_the_bound():
     tickets = [*map(cache.first.request, writes)]
     cache.run(0.1)
     assert [lacks_room(cache.first.replies[it]) for it in tickets] == [False, True, True, True]
+
+
+@both_kinds
+def test_writes_that_are_queued_for_a_slow_disk_count(is_atomic):
+    """They were forgotten after a moment, and their commit was too large for the store."""
+    cache, shares = Cache(is_atomic=is_atomic, bounds=(BYTES_MAX,), n=1), []
+    cache.fill(range(FITTING))
+    cache.cluster.watchers.append(lambda *_: shares.append(cache.share()))
+    cache.cluster.machines["n1"].commit_latency.set(SECOND // 2, SECOND // 2)
+    for number in range(FITTING):
+        cache.first.request(cache.writing(f"new{number}"))
+        cache.run(0.02)
+    cache.run(1.0)
+    assert max(shares) < 1
+
+
+def test_a_write_that_waited_in_vain_is_passed_on_with_the_rest_of_its_time():
+    cache = stuck(bounds=(BYTES_MAX, None, None))
+    while cache.share() < MARKED_MAX:
+        cache.put(f"session{cache.share()}", PAGE_BYTES // 2, evict=False)
+    ticket = cache.first.request(cache.writing("page"))
+    cache.run(WAIT_SECONDS_MAX - 0.01)
+    for member in cache.members[1:]:
+        member.pause()
+    cache.run(5.1 - WAIT_SECONDS_MAX)
+    assert type(cache.first.replies[ticket]) is m.Failed

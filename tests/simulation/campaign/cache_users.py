@@ -26,7 +26,7 @@ from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Consistency
 from dynamokv.wire import evictable
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import END_OF_DATA, atomic_name, name_of
+from dynamokv.wire.keys import END_OF_DATA, END_OF_TREES, TREE_ROWS, atomic_name, name_of
 from tests.simulation.campaign.applications import Application, Host, Outcome
 from tests.simulation.campaign.checkers import evictions
 from tests.simulation.campaign.faults_clock import WRONG_MS_MAX
@@ -177,7 +177,12 @@ class CacheUsers(Application):
     # --- checks -----------------------------------------------------------------------------------
 
     def _watch_bound(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
-        if process.bounded is not None and (share := process.bounded.used_share) > SHARE_MAX:
+        if process.bounded is None or process.bounded.used_share <= SHARE_MAX:
+            return
+        # The trees that a clean stop saves have a fixed size, beside which these bounds are tiny.
+        trees_bytes = sum(len(row) for _, row in process.engine.scan(TREE_ROWS, END_OF_TREES))
+        share = process.bounded.used_share - trees_bytes / process.bounded.limit_bytes
+        if share > SHARE_MAX:
             self._report(f"{process.name} holds {share:.2f} times its bound")
 
     def check(self) -> None:

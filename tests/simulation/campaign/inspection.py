@@ -48,6 +48,10 @@ class Noted:
         self.at_rest = reader.at_rest
         self.can_stream, self.last_key = reader.can_stream, reader.last_key
 
+    @property
+    def queued_bytes(self) -> int:
+        return self._reader.queued_bytes
+
     def newest(self, key: bytes) -> bytes | None:
         """What writes build on."""
         self.notes[key] = None
