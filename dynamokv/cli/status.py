@@ -11,12 +11,15 @@ import argparse
 import threading
 import time
 from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any
 
 import dynamokv
+from dynamokv.api.client import CONNECT_SECONDS
 from dynamokv.cli import connection
 from dynamokv.cli.http import serving
 from dynamokv.cli.text import duration, milliseconds, show, size, table
+from dynamokv.config import client_of
 from dynamokv.contrib.ring_metrics import RingMetrics
 from dynamokv.runtime.status import health, why_degraded
 
@@ -73,7 +76,8 @@ def show_status(arguments: argparse.Namespace) -> int:
             unsettled = _unsettled(status, _seeds(client.config, arguments.addresses))
             show(arguments, "; ".join(_verdict(status) + unsettled), {"status": status})
             return 0 if health(status) == "well" and not unsettled else 1
-        metrics = metrics_of_members(client, status)
+        with _reaching_all(client, status, arguments.timeout) as asked:
+            metrics = metrics_of_members(asked, status)
     lines = _everything(status, metrics) if arguments.all else _essential(status, metrics)
     for node_id, figures in metrics.items():
         if (figures.get("storage_used_fraction") or 0) >= 1:
@@ -90,6 +94,17 @@ def show_status(arguments: argparse.Namespace) -> int:
         lines.append(f"{status['members'][node_id]['address']} is away, and stays: {why}")
     show(arguments, "\n".join(lines), {"status": status, "metrics": metrics})
     return 0
+
+
+def _reaching_all(
+    store: connection.Store, status: dict[str, Any], timeout: float
+) -> AbstractContextManager[connection.Store]:
+    """An attached process asks only its own member. With seeds, its URL is enough for a client."""
+    config = store.config
+    if isinstance(config, dynamokv.NodeConfig) and config.seeds and len(status["members"]) > 1:
+        with suppress(dynamokv.JoinError):
+            return dynamokv.connect(config=client_of(config), timeout=timeout)
+    return nullcontext(store)
 
 
 def _essential(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> list[str]:
@@ -283,7 +298,8 @@ def page_arguments(parser: argparse.ArgumentParser) -> None:
 def serve_page(arguments: argparse.Namespace) -> int:
     with (
         connection.connected(arguments, arguments.addresses) as client,
-        serving(WholeRing(client, arguments.addresses), PAGE_HOST, arguments.port) as url,
+        _reaching_all(client, client.status(), CONNECT_SECONDS) as asked,
+        serving(WholeRing(asked, arguments.addresses), PAGE_HOST, arguments.port) as url,
     ):
         print(url, flush=True)
         threading.Event().wait()
