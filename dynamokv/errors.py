@@ -99,22 +99,22 @@ class QuorumError(DynamoKVError):
 
 
 class Unavailable(QuorumError):
-    """Too few replicas are reachable, so the request was not sent. It is safe to retry."""
+    """Too few owners are reachable, so the request was not sent. It is safe to retry."""
 
-    summary = "too few replicas are alive, nothing was sent"
+    summary = "too few owners are alive, nothing was sent"
 
 
 class Indeterminate(QuorumError, TimeoutError):
-    """Too few replicas confirmed a write in time, so its outcome is unknown. The write is not
+    """Too few owners confirmed a write in time, so its outcome is unknown. The write is not
     rolled back, and may still take effect."""
 
     summary = "the write may or may not take effect"
 
 
 class ReadFailed(QuorumError, TimeoutError):
-    """Too few replicas answered a read in time. It is safe to retry."""
+    """Too few owners answered a read in time. It is safe to retry."""
 
-    summary = "too few replicas answered the read"
+    summary = "too few owners answered the read"
 
 
 class Overloaded(DynamoKVError):

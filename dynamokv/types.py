@@ -49,7 +49,7 @@ class Consistency(IntEnum):
         if isinstance(value, int) and not isinstance(value, bool) and 1 <= value < cls.ALL:
             return value
         raise UsageError(
-            f"consistency must be ONE, TWO, QUORUM, ALL or a number of replicas, not {value!r}"
+            f"consistency must be ONE, TWO, QUORUM, ALL or a number of owners, not {value!r}"
         )
 
 
@@ -99,4 +99,4 @@ class Durability(Enum):
     """Sync every ``fsync_interval`` seconds. A power failure loses this member's newer writes."""
 
     OS = "os"
-    """Leave syncing to the kernel. Use it if the replicas are unlikely to lose power together."""
+    """Leave syncing to the kernel. Use it if the owners are unlikely to lose power together."""

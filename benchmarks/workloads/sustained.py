@@ -26,7 +26,7 @@ from dynamokv.limits import KiB, MiB
 
 CALLS: Final = {
     "get": "reads a second at `QUORUM`, 64 at once",
-    "put": "writes a second on three replicas, 64 at once",
+    "put": "writes a second on three owners, 64 at once",
 }
 """The calls, with their labels in the documentation."""
 

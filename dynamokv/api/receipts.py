@@ -13,7 +13,7 @@ from dynamokv.classes import ByFields
 # Not frozen, because that would add a tenth to the cost of a put.
 @dataclass(unsafe_hash=True, slots=True, kw_only=True)
 class Receipt:
-    """The details of a successful read or write: which replicas answered, how long it took, and the
+    """The details of a successful read or write: which members answered, how long it took, and the
     ``context`` for the key's next ``put``. Treat a receipt as read-only."""
 
     context: bytes
@@ -25,7 +25,7 @@ class Receipt:
 
     replicas: tuple[str, ...]
     """Node ids, in hex, of the replicas that had answered when the request was done. If ``sloppy``
-    is True, fallback replicas are among them."""
+    is True, fallback members are among them."""
 
     sloppy: bool = False
     """Whether the answer of a fallback replica was needed. The write is then durable, but the next
@@ -55,7 +55,7 @@ class Entry(ByFields, Generic[V]):
     """All concurrent values of the key, newest first, before the resolver combines them."""
 
     receipt: Receipt
-    """Which replicas answered the read."""
+    """Which members answered the read."""
 
     ttl: float | None = None
     """Seconds until ``value`` expires; with a merging resolver, until all of ``values`` have

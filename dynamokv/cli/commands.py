@@ -76,11 +76,11 @@ COMMANDS: Final = (
     Command("page", status.page_arguments, status.serve_page,
             "serve a live status page of a ring on localhost, until Ctrl-C", add_json=False),
     Command("plan", members.plan_arguments, members.plan,
-            "dry run: show how many partition replicas would move if members left or joined"),
+            "dry run: show how many copies of partitions would move if members left or joined"),
     Command("leave", members.leave_arguments, members.leave,
             "move a running member's data to the other members, then remove it from the ring"),
     Command("remove", members.remove_arguments, members.remove,
-            "remove a permanently failed member, and rebuild its replicas from other members"),
+            "remove a permanently failed member, and rebuild its copies from other members"),
     Command("recover", members.recover_arguments, members.recover,
             "unblock a ring that has permanently lost a majority of its voting members"),
     Command("backup", backups.create_arguments, backups.create,
@@ -100,7 +100,7 @@ COMMANDS: Final = (
     Command("inspect", data_files.inspect_arguments, data_files.inspect,
             "print a write-ahead log, SSTable or manifest of a data directory as text"),
     Command("abandon", data_files.abandon_arguments, data_files.abandon,
-            "permanently discard a stopped member's damaged rows that have no other replica"),
+            "permanently discard a stopped member's damaged rows that have no other copy"),
 )  # fmt: skip
 
 

@@ -118,7 +118,7 @@ def recover(arguments: argparse.Namespace) -> int:
         lambda client: client.recover(
             arguments.lost, accept_loss=arguments.accept_loss, timeout=arguments.timeout
         ),
-        "the ring has recovered, and is rebuilding the lost replicas: 'dynamokv status' shows "
+        "the ring has recovered, and is rebuilding the lost copies: 'dynamokv status' shows "
         "the progress",
     )
 

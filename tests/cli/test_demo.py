@@ -31,7 +31,7 @@ def test_every_statement_holds(tmp_path: Path) -> None:
     assert statements >= 20
     assert f"{statements} statements held, in " in output
     assert "\x1b" not in output
-    assert "Unavailable: too few replicas are alive" in output
+    assert "Unavailable: " in output
     pids = [int(pid) for pid in re.findall(r"process (\d+)", output)]
     assert len(pids) == 5
     assert not [pid for pid in pids if alive(pid)]

@@ -159,7 +159,7 @@ TARGETS: Final = {
     )
 }
 
-HEADLINE: Final = "one read of the local replica (`ONE`), in microseconds"
+HEADLINE: Final = "one read of the member's own copy (`ONE`), in microseconds"
 """The label of this workload's row in the README's table."""
 
 

@@ -328,7 +328,7 @@ class PutOp:
         if owner is None:
             self.quorum.fail(NodeId(peer), reason)
         else:
-            self.quorum.fail(owner, f"down, and its fallback replica failed: {reason}")
+            self.quorum.fail(owner, f"down, and its fallback member failed: {reason}")
         if peer == state.node_id:
             return self._end(
                 FailedCode.INDETERMINATE, f"the coordinator's own disk failed: {reason}"

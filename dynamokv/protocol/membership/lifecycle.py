@@ -118,7 +118,7 @@ class IdentityRows:
         self.state.lacks_writes = False
         self.state.counters["amnesia"] += 1
         text = (
-            "this member's store lacks a write of its own that other replicas may hold, so the "
+            "this member's store lacks a write of its own that other owners may hold, so the "
             "member takes a new actor id for its version vectors; no action is needed"
         )
         return [self.write(), e.Report("storage", "WARNING", text)]

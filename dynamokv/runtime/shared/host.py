@@ -180,8 +180,8 @@ class Host:
             return f"{member} is still starting: {start.waits_for}{before}"
         if directory.has_socket():
             return (
-                f"{member} does not answer at {directory.socket}: the process that runs it is "
-                "stopping, is frozen, or is on another host"
+                f"{member} does not answer at {directory.socket}: the process that runs it has "
+                "only just started it, is stopping, is frozen, or is on another host"
             )
         text = f"a process runs {member}, and this one cannot see its socket {directory.socket}"
         if directory.socket.name == SOCKET:

@@ -269,7 +269,7 @@ class Opening:
             )
         if faults or missing or damaged:
             _logger.error(
-                "%s: acknowledged writes may be missing on this member; other replicas may still "
+                "%s: acknowledged writes may be missing on this member; other owners may still "
                 "have them",
                 self._directory,
             )
