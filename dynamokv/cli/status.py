@@ -100,10 +100,9 @@ def _reaching_all(
     store: connection.Store, status: dict[str, Any], timeout: float
 ) -> AbstractContextManager[connection.Store]:
     """An attached process asks only its own member. With seeds, its URL is enough for a client."""
-    config = store.config
-    if isinstance(config, dynamokv.NodeConfig) and config.seeds and len(status["members"]) > 1:
+    if isinstance(store, dynamokv.Node) and store.config.seeds and len(status["members"]) > 1:
         with suppress(dynamokv.JoinError):
-            return dynamokv.connect(config=client_of(config), timeout=timeout)
+            return dynamokv.connect(config=client_of(store.config), timeout=timeout)
     return nullcontext(store)
 
 
