@@ -92,7 +92,7 @@ def test_another_member_is_sent_the_record_for_it() -> None:
 
 
 def test_an_owner_that_was_not_asked_does_not_count() -> None:
-    """Restarted at the address of its fallback replica, it has stored a hint and no record."""
+    """Restarted at the address of its fallback member, it has stored a hint and no record."""
     lone = Away(1)
     lone.begin()
     lone.durable()
