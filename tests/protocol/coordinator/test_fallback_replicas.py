@@ -248,7 +248,7 @@ def test_a_stand_in_that_fails_may_cost_the_level(way: str) -> None:
     else:
         lone.step(e.Undelivered(fallback, message))
     assert failed(lone.last) == FailedCode.INDETERMINATE
-    (reason,) = [line for line in reply(lone.last).failed if "fallback replica" in line]
+    (reason,) = [line for line in reply(lone.last).failed if "fallback member" in line]
     assert reason.startswith(message.target.hex()[:8])
 
 
