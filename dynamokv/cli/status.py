@@ -8,14 +8,13 @@ address answers.
 from __future__ import annotations
 
 import argparse
+import sys
 import threading
 import time
 from collections.abc import Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any
 
 import dynamokv
-from dynamokv.api.client import CONNECT_SECONDS
 from dynamokv.cli import connection
 from dynamokv.cli.http import serving
 from dynamokv.cli.text import duration, milliseconds, show, size, table
@@ -76,8 +75,7 @@ def show_status(arguments: argparse.Namespace) -> int:
             unsettled = _unsettled(status, _seeds(client.config, arguments.addresses))
             show(arguments, "; ".join(_verdict(status) + unsettled), {"status": status})
             return 0 if health(status) == "well" and not unsettled else 1
-        with _reaching_all(client, status, arguments.timeout) as asked:
-            metrics = metrics_of_members(asked, status)
+        metrics = _metrics_of_ring(client, status, arguments.timeout)
     lines = _everything(status, metrics) if arguments.all else _essential(status, metrics)
     for node_id, figures in metrics.items():
         if (figures.get("storage_used_fraction") or 0) >= 1:
@@ -94,16 +92,6 @@ def show_status(arguments: argparse.Namespace) -> int:
         lines.append(f"{status['members'][node_id]['address']} is away, and stays: {why}")
     show(arguments, "\n".join(lines), {"status": status, "metrics": metrics})
     return 0
-
-
-def _reaching_all(
-    store: connection.Store, status: dict[str, Any], timeout: float
-) -> AbstractContextManager[connection.Store]:
-    """An attached process asks only its own member. With seeds, its URL is enough for a client."""
-    if isinstance(store, dynamokv.Node) and store.config.seeds and len(status["members"]) > 1:
-        with suppress(dynamokv.JoinError):
-            return dynamokv.connect(config=client_of(store.config), timeout=timeout)
-    return nullcontext(store)
 
 
 def _essential(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> list[str]:
@@ -189,6 +177,19 @@ def status_of(client: connection.Store, given: list[str], timeout: float) -> dic
                 f"is running: ask {other} instead"
             )
         time.sleep(_PAUSE_SECONDS)
+
+
+def _metrics_of_ring(
+    store: connection.Store, status: dict[str, Any], timeout: float
+) -> dict[str, dict[str, Any]]:
+    """An attached process asks only its own member, so a client of its seeds asks the others."""
+    if isinstance(store, dynamokv.Node) and store.config.seeds and len(status["members"]) > 1:
+        try:
+            with dynamokv.connect(config=client_of(store.config), timeout=timeout) as client:
+                return metrics_of_members(client, status)
+        except dynamokv.JoinError as error:
+            print(f"only the member of this host was asked: {error}", file=sys.stderr)
+    return metrics_of_members(store, status)
 
 
 def metrics_of_members(
@@ -297,8 +298,7 @@ def page_arguments(parser: argparse.ArgumentParser) -> None:
 def serve_page(arguments: argparse.Namespace) -> int:
     with (
         connection.connected(arguments, arguments.addresses) as client,
-        _reaching_all(client, client.status(), CONNECT_SECONDS) as asked,
-        serving(WholeRing(asked, arguments.addresses), PAGE_HOST, arguments.port) as url,
+        serving(WholeRing(client, arguments.addresses), PAGE_HOST, arguments.port) as url,
     ):
         print(url, flush=True)
         threading.Event().wait()

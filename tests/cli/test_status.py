@@ -217,11 +217,20 @@ def test_check_fails_until_the_seeds_have_joined(host, tmp_path, capsys) -> None
     assert "not all seeds" in capsys.readouterr().out
 
 
-def test_the_url_of_a_host_shows_the_version_of_every_member(ring, tmp_path, capsys) -> None:
+def test_the_url_of_a_host_shows_every_version(ring, tmp_path, monkeypatch, capsys) -> None:
     """Attached to the member of its host, the command showed `-` for all others."""
     url = f"dynamokv://{tmp_path}/host?address={free_addresses(1)[0]}&seeds={ring[0].address}"
     with dynamokv.from_url(url) as kv:
         kv.start()
         assert main(["status", url, "--timeout", "60"]) == 0
+        assert capsys.readouterr().out.count(dynamokv.__version__) == 4
+
+        def silent(**_):
+            raise dynamokv.JoinTimeout("no seed answers")
+
+        monkeypatch.setattr(dynamokv, "connect", silent)
+        assert main(["status", url, "--timeout", "60"]) == 0
+        shown = capsys.readouterr()
+        assert shown.out.count(dynamokv.__version__) == 1
+        assert "no seed answers" in shown.err
         kv.leave()
-    assert capsys.readouterr().out.count(dynamokv.__version__) == 4
