@@ -21,14 +21,14 @@ class Receipt:
     of the key to replace only those values."""
 
     needed: int
-    """The number of replicas that had to answer."""
+    """The number of members that had to answer."""
 
     replicas: tuple[str, ...]
-    """Node ids, in hex, of the replicas that had answered when the request was done. If ``sloppy``
+    """Node ids, in hex, of the members that had answered when the request was done. If ``sloppy``
     is True, fallback members are among them."""
 
     sloppy: bool = False
-    """Whether the answer of a fallback replica was needed. The write is then durable, but the next
+    """Whether the answer of a fallback member was needed. The write is then durable, but the next
     read may miss it."""
 
     hinted: tuple[str, ...] = ()
@@ -42,7 +42,7 @@ class Receipt:
 
     @property
     def acks(self) -> int:
-        """The number of replicas that had acknowledged the request when the call returned."""
+        """The number of members that had acknowledged the request when the call returned."""
         return len(self.replicas)
 
 

@@ -154,7 +154,7 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
 
 
 def _has_replaced(held: bytes, incoming: bytes, message: Replicate) -> bool:
-    """Whether a later write has come before this new one."""
+    """Whether ``incoming`` is a coordinator's new write, which ``held`` has already replaced."""
     dots = records.dots_of(incoming)
     is_new = message.budget_ms not in BUDGETS_OF_COPIES
     return is_new and len(dots) == 1 and dots[0] not in records.dots_of(held)
