@@ -21,7 +21,7 @@ class _Queue(CommitQueue):
 
 def _queue(trees: MerkleTrees | None) -> CommitQueue:
     queue = _Queue(MemoryEngine({KEY: PLAIN}), Durability.OS)
-    queue.change_listener = trees
+    queue.release, queue.change_listener = lambda _: None, trees
     return queue
 
 

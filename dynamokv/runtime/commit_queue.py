@@ -80,19 +80,21 @@ class CommitQueue:
     """The write path of one node.
 
     Attributes:
-        release: gets the effects that a finished batch releases.
+        release: gets the effects that a finished batch releases. It has no default, and is set
+            later, because it leads to the core, which is built on this queue.
         change_listener: gets the changes of each applied batch.
         watched: the rows whose changes are released as ``Changed``.
         stream_jobs: carries out the effects of streams; ``None`` if the engine has none.
         last_error: the error of the last batch; empty if it succeeded.
     """
 
+    release: Callable[[list[After]], None]
+
     def __init__(self, engine: StorageEngine, durability: Durability) -> None:
         self.engine = engine
         # The engine's own method: every read at every replica calls it.
         self.visible = engine.get
         self.synced_always = durability is Durability.FSYNC
-        self.release: Callable[[list[After]], None] = lambda _: None
         self.change_listener: ChangeListener | None = None
         self.watched: Collection[bytes] = ()
         self.on_stage: Callable[[Staged], None] | None = None

@@ -64,11 +64,10 @@ class Committer(CommitQueue):
             have queued, in the same round of the loop.
     """
 
+    on_job_done: Callable[[], None]
+
     def __init__(
-        self,
-        engine: StorageEngine,
-        durability: Durability,
-        loop: asyncio.AbstractEventLoop,
+        self, engine: StorageEngine, durability: Durability, loop: asyncio.AbstractEventLoop
     ) -> None:
         super().__init__(engine, durability)
         self.loop = loop
@@ -77,7 +76,6 @@ class Committer(CommitQueue):
         # not refer to the committer, so that a committer that was never closed can be collected.
         self._jobs: queue.SimpleQueue[Callable[[], str] | None] = queue.SimpleQueue()
         self._on_result: Callable[[str], None] | None = None
-        self.on_job_done: Callable[[], None] = lambda: None
         self._answers = _Pipe()
         self._thread = OwnThread("dynamokv-commit", _work, self._jobs, self._answers, engine)
         start_thread(self._thread)

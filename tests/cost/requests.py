@@ -182,6 +182,7 @@ def _in_store(*, at_once: bool) -> Cost:
     """Records on their way into a store of files, with the tree of their partition."""
     with tempfile.TemporaryDirectory() as folder:
         queue = Writes(LSMEngine(Path(folder), background=False), Durability.OS)
+        queue.release = lambda _: None
         queue.change_listener = trees = MerkleTrees(queue)
         trees.by_partition[0] = PartitionTree(Tree(7))
         keys = [row_key(0, b"%d" % number) for number in range(OPERATIONS)]

@@ -25,6 +25,7 @@ class Queue(CommitQueue):
     def __init__(self, engine: MemoryEngine | None = None) -> None:
         super().__init__(engine or MemoryEngine(), Durability.FSYNC)
         self.jobs: list[Job] = []
+        self.release = lambda _: None
 
     def _start(self, job: Job) -> None:
         self.jobs.append(job)

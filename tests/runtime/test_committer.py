@@ -70,7 +70,7 @@ class Bench:
         self.engine = Engine()
         self.released: list[After] = []
         self.committer = Committer(self.engine, durability, asyncio.get_running_loop())
-        self.committer.release = self.released.extend
+        self.committer.release, self.committer.on_job_done = self.released.extend, lambda: None
 
     def write(self, number: int, *, synced: bool = False, key: bytes = b"") -> None:
         row = (key or b"key %d" % number, b"value %d" % number)
@@ -390,6 +390,7 @@ def test_one_that_nobody_closed_lets_go_of_its_store(tmp_path: Path) -> None:
     async def main() -> None:
         engine = LSMEngine(tmp_path)
         committer = Committer(engine, Durability.OS, asyncio.get_running_loop())
+        committer.release = lambda _: None
         committer.write(Write([(b"k", b"v")]))
         committer.commit()
 
@@ -466,7 +467,7 @@ async def test_the_loop_goes_on_while_a_synced_write_waits(tmp_path: Path, call:
     disk, released = Disk(), list[After]()
     engine = LSMEngine(tmp_path, files=disk)
     committer = Committer(engine, Durability.FSYNC, asyncio.get_running_loop())
-    committer.release = released.extend
+    committer.release, committer.on_job_done = released.extend, lambda: None
     disk.stuck = {call}
     for number in range(3):
         committer.write(Write([(b"%d" % number, b"value")], Written(number)))
@@ -489,7 +490,7 @@ async def test_the_loop_goes_on_while_the_log_is_synced_behind_it(tmp_path: Path
     disk, released = Disk(), list[After]()
     engine = LSMEngine(tmp_path, files=disk)
     committer = Committer(engine, Durability.OS, asyncio.get_running_loop())
-    committer.release = released.extend
+    committer.release, committer.on_job_done = released.extend, lambda: None
     disk.stuck = {"sync"}
     count = SYNC_AHEAD_BYTES // MiB + 1
     for number in range(count):

@@ -346,7 +346,7 @@ async def test_a_write_releases_its_messages_and_events_in_order() -> None:
     committer = Committer(MemoryEngine(), Durability.FSYNC, asyncio.get_running_loop())
     try:
         fake = FakeExecutor(committer=committer)
-        committer.release = fake.executor.release
+        committer.release, committer.on_job_done = fake.executor.release, lambda: None
         for number in range(5):
             after = e.Send(PEER, m.Replicated(number)) if number % 2 else e.Written(number)
             fake.executor.perform([e.Write([(KEY, b"v%d" % number)], after)])
@@ -396,7 +396,7 @@ async def test_a_reply_that_ends_the_round_does_not_part_rows_from_their_write()
     committer = Committer(MemoryEngine(), Durability.OS, asyncio.get_running_loop())
     try:
         fake = FakeExecutor(committer=committer)
-        committer.release = fake.executor.release
+        committer.release, committer.on_job_done = fake.executor.release, lambda: None
         fake.on_reply = lambda *_: fake.executor.flush()
         write = e.Write(committer.stage([(KEY, b"value")]), e.Written(7))
         fake.executor.perform([e.Reply(1, m.Replicated(1)), write])

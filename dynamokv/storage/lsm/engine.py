@@ -119,8 +119,7 @@ class LSMEngine:
         self.log = self.wal.writer
         manifest_bytes = min(MANIFEST_BYTES_MAX, int(room.headroom_bytes / 32))
         self.manifest = Manifest(self._files, directory, salt, manifest_bytes)
-        self.store = TableStore(self._files, directory, options, self.manifest)
-        self.store.failed = self.log.stop
+        self.store = TableStore(self._files, directory, options, self.manifest, self.log.stop)
         self._get_cached = self.store.rows.get
         self._closed = False
         # A simulated disk exists in this process only, so a child process could not read it.

@@ -59,7 +59,8 @@ _logger = get_logger("dynamokv.storage")
 
 
 class TableStore:
-    """Tables, memtables, caches and the manifest of one directory.
+    """Tables, memtables, caches and the manifest of one directory. ``on_failure`` gets the reason
+    when the manifest has failed.
 
     Attributes:
         folder: the files of the directory.
@@ -68,7 +69,12 @@ class TableStore:
     """
 
     def __init__(
-        self, files: FileSystem, directory: Path, options: LSMOptions, manifest: Manifest
+        self,
+        files: FileSystem,
+        directory: Path,
+        options: LSMOptions,
+        manifest: Manifest,
+        on_failure: Callable[[str], object],
     ) -> None:
         self.files = files
         self.directory = directory
@@ -79,8 +85,7 @@ class TableStore:
         self.blocks: BlockCache = Cache(options.cache_bytes // 2)
         self.lock = threading.Lock()
         self.failure: str | None = None
-        self.failed: Callable[[str], object] = lambda reason: None
-        """Called once, with the reason, when the manifest has failed."""
+        self._on_failure = on_failure
         self._drops_since_pick: list[Range] = []
         self.view = View(Memtable(), (), LevelTree(), {})
 
@@ -304,7 +309,7 @@ class TableStore:
 
     def _fail(self, error: StorageError) -> None:
         self.failure = f"writing the manifest file failed: {self.manifest.writer.failure or error}"
-        self.failed(self.failure)
+        self._on_failure(self.failure)
 
     def _refresh_cached(self, memtable: Memtable) -> None:
         """Update cached rows before their memtable, which hides the cache, is replaced by a
