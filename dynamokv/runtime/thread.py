@@ -74,6 +74,14 @@ class ThreadFuture:
         self._error = exception
         self._lock.release()
 
+    def end_as(self, task: asyncio.Task[object], if_cancelled: ClosedError) -> None:
+        """Take the result or the error of a task that has ended."""
+        error = if_cancelled if task.cancelled() else task.exception()
+        if error is not None:
+            self.set_exception(error)
+        else:
+            self.set_result(task.result())
+
     def wait(self, seconds: float | None = None) -> Any:
         """Block until the result is set, on the waiting thread. Raises ``TimeoutError`` after
         ``seconds``."""
@@ -192,7 +200,8 @@ class LoopThread:
         if self._ended:
             future.set_exception(ClosedError(CLOSED))
         else:
-            self.loop.create_task(function()).add_done_callback(partial(_settle, future))
+            task = self.loop.create_task(function())
+            task.add_done_callback(partial(future.end_as, if_cancelled=ClosedError(CLOSED)))
 
     def _finish(self, last: Callable[[], Coroutine[Any, Any, None]] | None) -> None:
         if self._ending:
@@ -247,15 +256,6 @@ class LoopThread:
                 self._closed = True
                 while self._enders:
                     self._enders.popleft().set_result(None)
-
-
-def _settle(future: ThreadFuture, task: asyncio.Task[object]) -> None:
-    if task.cancelled():
-        future.set_exception(ClosedError(CLOSED))
-    elif (error := task.exception()) is not None:
-        future.set_exception(error)
-    else:
-        future.set_result(task.result())
 
 
 def _report(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

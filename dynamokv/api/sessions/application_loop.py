@@ -119,14 +119,6 @@ class ApplicationLoop:
     ) -> None:
         task = self._loop.create_task(function())
         _tasks.add(task)
-        task.add_done_callback(partial(_settle, future))
-
-
-def _settle(future: ThreadFuture, task: asyncio.Task[object]) -> None:
-    _tasks.discard(task)
-    if task.cancelled():  # as ``asyncio.run`` does at its end
-        future.set_exception(LoopStopped(STOPPED))
-    elif (error := task.exception()) is not None:
-        future.set_exception(error)
-    else:
-        future.set_result(task.result())
+        task.add_done_callback(_tasks.discard)
+        # ``asyncio.run`` cancels all tasks at its end.
+        task.add_done_callback(partial(future.end_as, if_cancelled=LoopStopped(STOPPED)))

@@ -81,7 +81,7 @@ class SimulatedCommitter(CommitQueue):
         """The process has crashed. Returns the job in progress, which may or may not reach the
         disk."""
         job, self._job = self._job, None
-        return job[0] if job is not None else _nothing
+        return job[0] if job is not None else lambda: ""
 
     def _start(self, job: Job) -> None:
         self._job = job
@@ -107,7 +107,3 @@ class SimulatedCommitter(CommitQueue):
         write, on_result = self._job
         self._job = None
         on_result(write())
-
-
-def _nothing() -> str:
-    return ""
