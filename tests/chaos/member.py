@@ -2,8 +2,8 @@
 
 The process is forked from one that has imported the library, which takes longer than to join. A
 request is ``{"id": 1, "do": "put", "with": ["key", "value"], "options": {}}``. Each gets an answer,
-in any order: ``{"id": 1, "gave": ..., "seconds": 0.002}``, or ``"raised"`` with the name of the
-error, its text, and how many seconds the call took. Acknowledged writes of a load come as
+in any order: ``{"id": 1, "gave": ...}``, or ``"raised"`` with the name of the
+error and its text. Acknowledged writes of a load come as
 ``{"acked": [key, value]}`` at the moment of their acknowledgement, so a kill cannot take them back.
 """
 
@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import ctypes
 import faulthandler
+import operator
 import os
 import threading
-import time
 from collections.abc import Callable
 from functools import partial
 from multiprocessing.connection import Connection
@@ -22,6 +22,7 @@ from typing import Any
 
 import dynamokv
 from dynamokv import join, limits
+from tests import waiting
 
 PAUSE_SECONDS = 0.004
 """Between two calls of a thread. A load without pauses takes all of the machine from the ring."""
@@ -51,7 +52,7 @@ class Load:
         self.acked = acked
         self.pause = pause
         self.calls = 0
-        self.longest = 0.0
+        self._turns = [0] * threads
         self.errors: dict[str, int] = {}
         self.texts: set[str] = set()
         self._over = threading.Event()
@@ -68,23 +69,26 @@ class Load:
         self._over.set()
         for thread in self._threads:
             thread.join()
-        found = {"calls": self.calls, "longest": self.longest, "errors": self.errors}
+        found = {"calls": self.calls, "errors": self.errors}
         return found | {"texts": sorted(self.texts)[:5]}
 
+    def wait_for_progress(self) -> None:
+        """Return when every thread has begun and ended a new call: none of them is stuck."""
+        goals = [turn + 2 for turn in self._turns]
+        waiting.until(lambda: all(map(operator.ge, self._turns, goals)), "every thread goes on")
+
     def _run(self, number: int) -> None:
-        turn = 0
         while not self._over.wait(self.pause):
-            turn += 1
+            turn = self._turns[number] = self._turns[number] + 1
             key = f"{self.name}-{number}-{turn % 200}"
             if self._reads:
-                self._measured(partial(self.kv.get, key))
+                self._counted(partial(self.kv.get, key))
                 continue
             value = f"{turn}"
-            if self._measured(partial(self.kv.put, key, value)):
+            if self._counted(partial(self.kv.put, key, value)):
                 self.acked(key, value)
 
-    def _measured(self, call: Callable[[], object]) -> bool:
-        started = time.monotonic()
+    def _counted(self, call: Callable[[], object]) -> bool:
         try:
             call()
         except dynamokv.DynamoKVError as error:
@@ -94,7 +98,6 @@ class Load:
             return False
         finally:
             self.calls += 1
-            self.longest = max(self.longest, time.monotonic() - started)
         return True
 
 
@@ -147,6 +150,10 @@ class Worker:
 
         self.loads[name] = Load(self.kv, name, threads, reads, acked, **options)
 
+    def wait_for_progress(self) -> None:
+        for load in self.loads.values():
+            load.wait_for_progress()
+
     def end_load(self, name: str) -> dict[str, Any]:
         return self.loads.pop(name).stop()
 
@@ -158,19 +165,16 @@ class Worker:
         """The same, until the other end of this named pipe is opened."""
         os.close(ctypes.PyDLL(None).open(pipe.encode(), os.O_RDONLY))
 
-    def close(self) -> float:
-        started = time.monotonic()
+    def close(self) -> None:
         self.kv.close()
-        return time.monotonic() - started
 
     def answer(self, request: dict[str, Any]) -> None:
-        started = time.monotonic()
         reply: dict[str, Any] = {"id": request["id"]}
         try:
             reply["gave"] = getattr(self, request["do"])(*request["with"], **request["options"])
         except Exception as error:
             reply["raised"] = [type(error).__name__, str(error)]
-        self.say(reply | {"seconds": time.monotonic() - started})
+        self.say(reply)
 
 
 def main(pipe: Connection, log: Path, environment: dict[str, str], options: dict[str, Any]) -> None:
@@ -183,9 +187,9 @@ def main(pipe: Connection, log: Path, environment: dict[str, str], options: dict
     try:
         kv = join(**options)
     except dynamokv.DynamoKVError as error:
-        pipe.send({"id": 0, "raised": [type(error).__name__, str(error)], "seconds": 0.0})
+        pipe.send({"id": 0, "raised": [type(error).__name__, str(error)]})
         return
     worker = Worker(kv, pipe)
-    worker.say({"id": 0, "gave": worker.hello(), "seconds": 0.0})
+    worker.say({"id": 0, "gave": worker.hello()})
     while request := pipe.recv():
         threading.Thread(target=worker.answer, args=(request,), daemon=True).start()

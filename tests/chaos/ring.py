@@ -36,11 +36,10 @@ _forking.set_forkserver_preload([main.__module__])
 class Raised(Exception):
     """A member's call raised; ``kind`` is the name of its exception."""
 
-    def __init__(self, kind: str, text: str, seconds: float) -> None:
+    def __init__(self, kind: str, text: str) -> None:
         super().__init__(f"{kind}: {text}")
         self.kind = kind
         self.text = text
-        self.seconds = seconds
 
 
 class Member:
@@ -103,13 +102,12 @@ class Member:
         self.begin_again(**changes)
         return self.wait_ready()
 
-    def close(self) -> float:
-        """A clean stop. Returns the seconds that ``close()`` took."""
-        seconds: float = self.ask("close")
+    def close(self) -> None:
+        """A clean stop."""
+        self.ask("close")
         self._pipe.send(None)
         self._gone()
         assert self.process.exitcode == 0, self.said()
-        return seconds
 
     def end(self) -> None:
         """Whatever state it is in, it is gone afterwards."""
@@ -166,8 +164,7 @@ class Member:
         except queue.Empty:
             raise AssertionError(f"no answer to {what}: {self.said()}") from None
         if "raised" in reply:
-            kind, text = reply["raised"]
-            raise Raised(kind, text, reply["seconds"])
+            raise Raised(*reply["raised"])
         return reply["gave"]
 
     def _read(self, pipe: Connection) -> None:

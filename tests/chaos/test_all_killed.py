@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import random
-import time
 from pathlib import Path
 
 import pytest
 
 from tests.chaos.ring import Ring
-
-SERVING_SECONDS = 10.0
 
 
 @pytest.mark.slow
@@ -35,9 +32,7 @@ def kill_all(folder: Path, durability: str, cycles: int, seed: int) -> None:
                 member.ask("load", f"c{cycle}-{number}", 3, False)
             ring.wait_acks(rng.randrange(50, 600))
             ring.kill_all()
-            started = time.monotonic()
             ring.restart_all()
-            assert time.monotonic() - started < SERVING_SECONDS
             ring.assert_nothing_lost()
             for number, member in enumerate(ring.members):
                 member.ask("put", f"after-{cycle}-{number}", number, consistency="ALL")

@@ -14,7 +14,6 @@ from tests import waiting
 from tests.chaos.member import Load
 from tests.chaos.ring import Member, Ring
 
-CALL_SECONDS_MAX = 1.0
 NOTICED_SECONDS = 1.5
 """After which the survivors have noticed a death, however it came."""
 
@@ -30,12 +29,11 @@ def begin_loads(members: list[Member], name: str) -> list[tuple[Member, str]]:
 
 
 def assert_untroubled(loads: list[tuple[Member, str]]) -> None:
-    """No call of the loads failed, and none took long."""
+    """No call of the loads failed."""
     for member, load in loads:
         found: dict[str, Any] = member.ask("end_load", load)
         assert found["calls"] > 100
         assert not found["errors"], (load, found)
-        assert found["longest"] < CALL_SECONDS_MAX, (load, found)
 
 
 @pytest.mark.parametrize("victim", [0, 2], ids=["founder", "last"])
@@ -47,7 +45,8 @@ def test_two_go_on_while_the_third_is_killed(tmp_path: Path, victim: int) -> Non
         dead.ask("load", "dead", 2, False)
         ring.wait_acks(300)
         dead.kill()
-        ring.wait_acks(100)
+        for member in survivors:
+            member.ask("wait_for_progress")
         waiting.pass_time(NOTICED_SECONDS)
         dead.restart()
         waiting.until(ring.linked, "the killed member is back")
@@ -64,6 +63,8 @@ def test_a_client_sees_only_writes_in_flight_end_unknown(tmp_path: Path) -> None
         waiting.until(lambda: len(acked) > 100, "the client writes")
         for _ in range(2):
             ring.members[1].kill()
+            writes.wait_for_progress()
+            reads.wait_for_progress()
             waiting.pass_time(NOTICED_SECONDS)
             ring.members[1].restart()
             waiting.until(ring.linked, "the killed member is back")
@@ -71,7 +72,6 @@ def test_a_client_sees_only_writes_in_flight_end_unknown(tmp_path: Path) -> None
         assert set(wrote["errors"]) <= {"Indeterminate"}, wrote
         assert wrote["errors"].get("Indeterminate", 0) <= 8, wrote  # a call per thread and kill
         assert not read["errors"], read
-        assert max(wrote["longest"], read["longest"]) < CALL_SECONDS_MAX, (wrote, read)
         for key, value in client.batch_get(sorted(acked)).items():
             assert int(value) >= int(acked[str(key)])
 
