@@ -46,6 +46,13 @@ def common_settings() -> dict[str, Any]:
     return {"partitions": int(os.environ.get(PARTITIONS_VARIABLE, PARTITIONS_DEFAULT)), **given}
 
 
+def without_leases() -> dict[str, Any]:
+    """The setting with which every get asks a quorum, unless ``--against`` gives another. Among few
+    keys, gets would otherwise turn local at some point of a run, and earlier in one ring than in
+    the ring that it is compared with."""
+    return {"read_lease": common_settings().get("read_lease", 0)}
+
+
 def node_config(settings: Mapping[str, Any]) -> NodeConfig:
     """A complete configuration, so that ``DYNAMOKV_*`` variables do not change a benchmark."""
     defaults = {"address": "127.0.0.1:0", "durability": "os", **common_settings()}

@@ -1,6 +1,7 @@
 """Throughput of an encrypted ring against a plain ring, with 64 concurrent calls.
 
-Both rings run all the time and are called in turn, so that noise affects both.
+Both rings run all the time and are called in turn, so that noise affects both. They have no
+read leases, so every get crosses the network.
 """
 
 from __future__ import annotations
@@ -41,8 +42,10 @@ QUICK: Final = Counts(rounds=1, slices=1, calls=100, members=2)
 
 async def measure(counts: Counts, results: Results) -> None:
     async with (
-        cluster(counts.members) as plain,
-        cluster(counts.members, secret=dynamokv.new_secret()) as encrypted,
+        cluster(counts.members, **stores.without_leases()) as plain,
+        cluster(
+            counts.members, secret=dynamokv.new_secret(), **stores.without_leases()
+        ) as encrypted,
     ):
         callers = {"plain": plain.members["a"], "encrypted": encrypted.members["a"]}
         for caller in callers.values():

@@ -1,6 +1,7 @@
 """A process that shares another process's member, against a client of that member.
 
 Also the failover time: how long a put waits after the process that runs the member is killed.
+Read leases are off, so every get reaches the member.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ QUICK: Final = Counts(rounds=1, slices=1, calls=50, kills=1)
 
 
 async def measure(counts: Counts, results: Results) -> None:
-    async with cluster(1, shared=True) as ring:
+    async with cluster(1, shared=True, **stores.without_leases()) as ring:
         worker, client = await _share(ring, "b"), await ring.client()
         await worker.run(stores.fill)
         for _ in rounds(counts.rounds):

@@ -23,6 +23,7 @@ def words(svg):
     ("name", "line"),
     [
         ("peers", "| get, 64 at once, ops/s | 3.00 | 3.00 | 1.00 |"),
+        ("peers", "| Redis, one server, log without fsync | local get at ONE / GET, us | 3.00 |"),
         ("sustained", "64 at once | 3.00 | 3.00 | 1.00 |"),
         ("services", "| idle instances | 3.00 ms (3.00) | 3.00 (3.00) |"),
         ("latency", "| 2,000 | dynamokv | 3.00 | 3.00 | 3.00 | 3.00 |"),

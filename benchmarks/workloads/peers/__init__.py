@@ -5,7 +5,8 @@ with the same timing code. The two take turns of tens of milliseconds and are co
 round, so that noise affects both. Only one other store runs at a time. Stores that are not
 installed are skipped and listed. A ratio above 1 means that dynamokv is faster.
 
-These are peak rates: the 1,000 keys stay in memory. See also the workload `sustained`.
+These are peak rates: the 1,000 keys stay in memory. Read leases are off, so a get at QUORUM asks a
+quorum. See also the workloads `sustained` and `leases`.
 """
 
 from __future__ import annotations
@@ -184,7 +185,8 @@ async def measure(counts: Counts, results: Results) -> None:
     results.notes += [f"{name} is not installed: {how}" for name, how in missing.items()]
     results.details |= {"missing": missing, "stores": {}}
     for durability, names in itertools.groupby(installed, lambda name: PEERS[name].durability):
-        async with cluster(counts.members, durability=durability) as ring:
+        settings = {"durability": durability, **stores.without_leases()}
+        async with cluster(counts.members, **settings) as ring:
             await ring.members["a"].run(stores.fill)
             for name in names:
                 progress(f"against {PEERS[name].title}")
@@ -252,16 +254,14 @@ async def _compare(peer: str, sides: Mapping[str, Child], counts: Counts, result
 
 def pages(rows: Rows, source: str) -> dict[Path, str]:
     """The table of the performance page. With Redis, also a row of the README's table."""
-    lines = [
-        (
-            f"{peer.title}, {peer.persistence}" if one is peer.comparisons[0] else "",
-            f"{one.label}, {'us' if one.alone else 'ops/s'}",
-            *cells(rows, one.name(name)),
-        )
-        for name, peer in PEERS.items()
-        for one in peer.comparisons
-        if one.on_page and f"{one.name(name)}.ratio" in rows
-    ]
+    lines = []
+    for name, peer in PEERS.items():
+        title = f"{peer.title}, {peer.persistence}"
+        for one in peer.comparisons:
+            if one.on_page and f"{one.name(name)}.ratio" in rows:
+                label = f"{one.label}, {'us' if one.alone else 'ops/s'}"
+                lines.append((title, label, *cells(rows, one.name(name))))
+                title = ""
     if not lines:
         return {}
     table = page.table(("against", "", *SIDES.values(), "times as fast"), lines, labels=2)

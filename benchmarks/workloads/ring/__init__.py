@@ -2,7 +2,8 @@
 
 Member a is an AsyncNode in this process. Members b and c are blocking Node objects in children,
 and a client runs in another child. Every figure is measured once per round, and ratios are taken
-within a round, so that noise from other programs affects both sides.
+within a round, so that noise from other programs affects both sides. Read leases are off, so
+every get asks a quorum.
 """
 
 from __future__ import annotations
@@ -148,7 +149,7 @@ QUICK: Final = Counts(
 
 
 async def measure(counts: Counts, results: Results) -> None:
-    async with cluster(3, here=True, blocking=True) as ring:
+    async with cluster(3, here=True, blocking=True, **stores.without_leases()) as ring:
         client, echoes = await ring.client(), await echo.start(ring)
         progress("warming up")
         # Written at ALL, so that reads find nothing to repair.
