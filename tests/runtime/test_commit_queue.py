@@ -253,6 +253,9 @@ class ForeignEngine(MemoryEngine):
 class ImmediateQueue(CommitQueue):
     """A commit queue that runs its jobs at once."""
 
+    def release(self, released: object) -> None:
+        pass
+
     def _start(self, job: Job) -> None:
         do, tell = job
         tell(do())
