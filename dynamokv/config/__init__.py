@@ -246,9 +246,14 @@ class NodeConfig(CommonConfig):
     as a new one. Give all members the same value, longer than a reboot takes. Default: never."""
 
     leave_on_exit: bool = False
-    """If true, the member hands over its data and leaves the ring when its application shuts down,
-    which then takes up to 20 seconds longer. It stays if only workers are replaced, or if fewer
-    than ``n`` members would remain. At its next start, it joins as a new member."""
+    """If true, the member hands over its data and leaves the ring when its application shuts down.
+    It stays if only workers are replaced, or if no other member stays. At its next start, it joins
+    as a new member."""
+
+    grace_period: float = 30.0
+    """Seconds between the signal to stop and the kill, as the platform or web server has set them.
+    Under ``leave_on_exit``, a hand-over that would not end in time leaves fewer copies, and then
+    evicts cache entries. It goes on beyond this time while it makes progress."""
 
     sibling_cap: int = limits.SIBLINGS_MAX
     """Maximum number of siblings (concurrent values) of one key. A put with an outdated context
@@ -475,6 +480,7 @@ _NODE_PARSERS: Final[dict[str, Parser]] = {
     "wait": flag,
     "remove_after": or_off(within(seconds, 1.0, 1_000_000_000.0)),
     "leave_on_exit": flag,
+    "grace_period": within(seconds, 1.0, 1_000_000_000.0),
     "sibling_cap": within(integer, 1, 10_000),
     "tree_check_interval": within(seconds, 0.001, 1_000_000.0),
     "tombstone_grace": within(seconds, 0.1, 1_000_000_000.0),

@@ -61,6 +61,7 @@ class NodeOverrides(_Common, total=False):
     wait: bool
     remove_after: _Seconds | None
     leave_on_exit: bool
+    grace_period: _Seconds
     sibling_cap: int
     max_clock_drift: _Seconds
     rate_limit: _Rate | None

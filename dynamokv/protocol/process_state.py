@@ -38,6 +38,7 @@ class Settings(NamedTuple):
     wait: bool = True
     remove_after: float = 0.0  # never
     leave_on_exit: bool = False
+    grace_period: float = 30.0
     seeds: tuple[str, ...] = ()
     partitions: int = limits.PARTITIONS_DEFAULT
     n: int = 3

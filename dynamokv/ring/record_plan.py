@@ -66,3 +66,13 @@ def newcomers(topology: RingRecord) -> Counter[NodeId]:
         for node in move.next_owners
         if node not in owners
     )
+
+
+def depends_on(record: RingRecord, node_id: NodeId) -> bool:
+    """Whether a ring that is too small for majorities needs this member to serve: it is one of two
+    members, or one of at most two owners of a partition that lacks copies."""
+    if record.n == 1 or not record.durable or len(voters_of(record)) == 1:
+        return False
+    most = 2 if record.n > 2 or len(voters_of(record)) == 2 else 1
+    groups = {*record.owners, *(move.next_owners for move in record.moves if move is not None)}
+    return record.voters == (node_id,) or any(node_id in it and len(it) <= most for it in groups)

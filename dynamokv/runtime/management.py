@@ -50,7 +50,7 @@ POLL_SECONDS: Final = 0.01
 coordinates are finished. Five seconds is their default timeout."""
 
 
-_DEPARTURES: Final = (Management.LEAVE, Management.LEAVE_IF_SPARE, Management.REMOVE)
+_DEPARTURES: Final = (Management.LEAVE, Management.HAND_OVER, Management.REMOVE)
 
 
 class RingView(NamedTuple):

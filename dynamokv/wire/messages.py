@@ -208,6 +208,10 @@ class Management(IntEnum):
     and a text if it is for each client."""
     LEAVE_IF_SPARE = 6
     """``LEAVE``, but refused unless ``n`` other members stay."""
+    HAND_OVER = 7
+    """The member that is asked stops for good, and has only its grace period to leave."""
+    STEP_ASIDE = 8
+    """The member that is asked stops, and will return with its disk."""
 
 
 class RefusedReason(IntEnum):

@@ -205,7 +205,16 @@ def test_every_message_has_one_tag() -> None:
         (polls.Feed, {"KEYS": 1, "REPLICAS": 2, "CHANNELS": 3, "OWNED_CHANNELS": 4}),
         (
             m.Management,
-            {"LEAVE": 1, "REMOVE": 2, "RECOVER": 3, "PLAN": 4, "LIMIT": 5, "LEAVE_IF_SPARE": 6},
+            {
+                "LEAVE": 1,
+                "REMOVE": 2,
+                "RECOVER": 3,
+                "PLAN": 4,
+                "LIMIT": 5,
+                "LEAVE_IF_SPARE": 6,
+                "HAND_OVER": 7,
+                "STEP_ASIDE": 8,
+            },
         ),
         (atomic.Action, {"READ": 0, "WRITE": 1, "INCREMENT": 2, "TOUCH": 3}),
         (m.PutError, {"CONTEXT": 1, "SIBLINGS": 2}),

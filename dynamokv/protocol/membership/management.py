@@ -46,6 +46,7 @@ PLANS_MAX: Final = 2 * limits.REPLICAS_MAX
 _STATES: Final[dict[int, int]] = {
     Management.LEAVE: MemberState.LEAVING,
     Management.LEAVE_IF_SPARE: LEAVING_IF_SPARE,
+    Management.HAND_OVER: LEAVING_IF_SPARE,
     Management.REMOVE: MemberState.LOST,
 }
 """What each action asks the leader for."""
