@@ -250,11 +250,7 @@ HOST_NAMES_MAX: Final = 2 * MEMBERS_MAX
 """Host names whose last known addresses are kept: those of all members, before and after a move."""
 
 CLOSE_SECONDS_MAX: Final = 2.0
-"""A close ends within this time, whatever the peers do."""
-
-LEAVE_ON_EXIT_SECONDS: Final = 20.0
-"""Under ``leave_on_exit``, a close takes at most this much longer. gunicorn and Kubernetes kill a
-process 30 seconds after they have told it to stop."""
+"""A close ends within this time, whatever the peers do. A hand-over may precede it."""
 
 # --- storage --------------------------------------------------------------------------------------
 

@@ -1,5 +1,4 @@
-"""Leaving on exit: under ``leave_on_exit``, the last process of an application takes its member out
-of the ring before it closes.
+"""The exit of an application: its last process lets the member hand over before it closes.
 
 No server tells a worker whether the application ends, or only this worker. So the last process
 that has the member open looks at the other children of its server.
@@ -13,7 +12,6 @@ Rules:
     - uWSGI starts no new worker at a reload until all have ended, so its signals are looked at.
     - A wrong guess loses nothing. A member that has left joins again at its next start, and one
       that has stayed is removed by ``remove_after``.
-    - If the time runs out after the leader has agreed, the others copy the rest from each other.
 """
 
 from __future__ import annotations
@@ -24,18 +22,15 @@ import signal
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from dynamokv import limits
-from dynamokv.errors import ChangeRefused, DynamoKVError, StorageError
+from dynamokv.config import NodeConfig
+from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
-from dynamokv.runtime import uwsgi
+from dynamokv.runtime import hand_over, uwsgi
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.management import manage
 from dynamokv.runtime.shared.unshared_warning import SERVERS
-from dynamokv.wire.messages import Management
 
 if TYPE_CHECKING:
     from dynamokv.runtime.shared.directory import SharedDirectory
@@ -48,52 +43,35 @@ RESPAWN_SECONDS: Final = 1.0
 OUTLIVE_SECONDS: Final = 5.0
 """At a shutdown, workers that have closed their stores end within this time."""
 
-RETRY_SECONDS: Final = 2.0
-"""A member that has just started has its links after this time."""
-
 POLL_SECONDS: Final = 0.1
 
 PROCESSES: Final = Path("/proc")
 
 
-async def leave_on_exit(runtime: Runtime, directory: SharedDirectory | None = None) -> None:
-    """Leave the ring within ``LEAVE_ON_EXIT_SECONDS`` if the application ends, or log why not.
-    ``directory``: that of a shared member."""
-    until = runtime.loop.time() + limits.LEAVE_ON_EXIT_SECONDS
-    with suppress(StorageError):  # the directory is gone, so no other process can find it
-        if directory is not None and not directory.close_as_last():
+class Exit:
+    """What a process does for its member before it closes. ``directory``: that of a shared one."""
+
+    def __init__(
+        self, runtime: Runtime, config: NodeConfig, directory: SharedDirectory | None = None
+    ) -> None:
+        self._runtime, self._config, self._directory = runtime, config, directory
+
+    @property
+    def may_hand_over(self) -> bool:
+        """Whether ``run`` may take long. Any thread may ask."""
+        return hand_over.is_needed(self._runtime, for_good=self._config.leave_on_exit)
+
+    async def run(self) -> None:
+        """Hand over if the application ends."""
+        with suppress(StorageError):  # the directory is gone, so no other process can find it
+            if self._directory is not None and not self._directory.close_as_last():
+                return
+        if not self.may_hand_over:
             return
-    if not runtime.state.is_member(runtime.node_id):
-        return
-    if await _application_goes_on(directory):
-        log.info("this member stays in the ring, because its application goes on")
-        return
-    try:
-        async with asyncio.timeout_at(until):
-            await _leave(runtime)
-    except ChangeRefused as error:
-        log.info("this member stays in the ring: %s", error)
-    except (TimeoutError, DynamoKVError):
-        log.warning(
-            "this member stops before it has left the ring: if the leader has agreed, the other "
-            "members copy the rest of its data from each other; otherwise it counts as away"
-        )
-    else:
-        log.info("this member has left the ring, and the others have its data")
-
-
-async def _leave(runtime: Runtime) -> None:
-    """A refusal is final only if the ring is too small. Otherwise the leader may lack some links,
-    for example because this process has just taken it over."""
-    ask = partial(manage, runtime, Management.LEAVE_IF_SPARE, [runtime.node_id.hex()], None)
-    try:
-        await ask()
-    except ChangeRefused:
-        record = runtime.state.topology
-        if record is None or len(record.members) <= record.n:
-            raise
-        await asyncio.sleep(RETRY_SECONDS)
-        await ask()
+        if await _application_goes_on(self._directory):
+            log.info("this member stays in the ring, because its application goes on")
+        else:
+            await hand_over.hand_over(self._runtime, for_good=self._config.leave_on_exit)
 
 
 async def _application_goes_on(directory: SharedDirectory | None) -> bool:

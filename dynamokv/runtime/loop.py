@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from dynamokv import limits
@@ -31,6 +31,7 @@ from dynamokv.wire.messages import JoinReason
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
     from dynamokv.runtime.committer import Committer
+    from dynamokv.runtime.leaving import Exit
     from dynamokv.runtime.read_table.files import MemberCopyTable
 
 log = get_logger("dynamokv.runtime")
@@ -74,7 +75,7 @@ class Runtime:
         self.on_place_lost: Callable[[], None] | None = None
         self.on_ring_lost: Callable[[], None] = lambda: None
         self.has_lost_place = False
-        self.before_close: Callable[[], Awaitable[None]] | None = None
+        self.before_close: Exit | None = None
         self.keys_error = ""
         self.client: Runtime | None = None
         self._describe = describe
@@ -106,11 +107,6 @@ class Runtime:
     @property
     def node_id(self) -> NodeId:
         return self.state.node_id
-
-    @property
-    def before_close_seconds(self) -> float:
-        """The longest time that ``before_close`` takes."""
-        return 0.0 if self.before_close is None else limits.LEAVE_ON_EXIT_SECONDS
 
     def when_place_is_lost(self, callback: Callable[[], None]) -> None:
         """Set ``on_place_lost``, and call it if that has happened during the start."""

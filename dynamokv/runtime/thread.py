@@ -172,10 +172,10 @@ class LoopThread:
         return result
 
     def end(
-        self, last: Callable[[], Coroutine[Any, Any, None]] | None = None, longer: float = 0.0
+        self, last: Callable[[], Coroutine[Any, Any, None]] | None = None, *, patient: bool = False
     ) -> None:
         """Run a last coroutine on the loop, cancel all other tasks, and end the thread. Every
-        caller waits for that, for at most ``CLOSE_SECONDS_MAX`` and ``longer`` seconds. On a thread
+        caller waits for that, for at most ``CLOSE_SECONDS_MAX`` unless ``patient``. On a thread
         of this library the call returns at once."""
         with contextlib.suppress(ClosedError):  # it ends already
             self.post(self._finish, last)
@@ -185,7 +185,7 @@ class LoopThread:
         self._enders.append(end)
         if not self._closed:
             try:
-                end.wait(limits.CLOSE_SECONDS_MAX + longer)
+                end.wait(None if patient else limits.CLOSE_SECONDS_MAX)
             except TimeoutError as error:
                 raise_interrupt(error)
                 log.warning("closing continues in the background: the event loop or GIL is blocked")

@@ -14,7 +14,7 @@ import pytest
 
 import dynamokv
 from dynamokv import NodeConfig, limits
-from dynamokv.runtime import leaving
+from dynamokv.runtime import hand_over, leaving
 from dynamokv.runtime.shared.directory import SharedDirectory
 from tests.support.ports import free_addresses
 from tests.support.small_rings import small_environment
@@ -105,12 +105,22 @@ def test_a_member_that_the_ring_needs_stays(tmp_path):
 
 
 @pytest.mark.slow
-def test_it_stops_when_its_time_is_over(first, tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(limits, "LEAVE_ON_EXIT_SECONDS", 0.2)
-    with embedded(first, tmp_path / "host") as kv:
-        first.close()
-        until(lambda: kv.status()["away"], "the only voter is missed")
-    until(lambda: "stops before it has left the ring" in caplog.text, "it says so")
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_close_waits_for_a_long_hand_over(shared, tmp_path, monkeypatch):
+    """It gave up after a fixed time, and never handed over without ``leave_on_exit``."""
+    ended = []
+
+    async def slowly(runtime, *, for_good):
+        over = asyncio.Event()
+        runtime.loop.call_later(2 * limits.CLOSE_SECONDS_MAX, over.set)
+        await over.wait()
+        ended.append(for_good)
+
+    monkeypatch.setattr(limits, "CLOSE_SECONDS_MAX", 0.2)
+    monkeypatch.setattr(hand_over, "is_needed", lambda *_, **__: True)
+    monkeypatch.setattr(hand_over, "hand_over", slowly)
+    dynamokv.join(data_dir=tmp_path, shared=shared, **SETTINGS).close()
+    assert ended == [False]
 
 
 @pytest.mark.slow

@@ -155,7 +155,8 @@ class ProcessSession(BlockingAccess):
         """Close what ``begin`` has opened. A forked child has nothing to close."""
         thread = self.thread
         if thread is not None and thread.alive:
-            thread.end(self.close, self._runtime.before_close_seconds if self._runtime else 0.0)
+            first = runtime.before_close if (runtime := self._runtime) else None
+            thread.end(self.close, patient=first is not None and first.may_hand_over)
         if thread is None or not thread.alive:
             # Otherwise it is still closing, and the end of the interpreter waits for that.
             _started.discard(self)
@@ -324,7 +325,7 @@ class ProcessSession(BlockingAccess):
             if self._scheduler is not None:
                 await self._scheduler.drain()
             if runtime.before_close is not None:
-                await runtime.before_close()
+                await runtime.before_close.run()
         finally:
             switch_interval.restore(self)
             await runtime.close()

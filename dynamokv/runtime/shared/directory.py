@@ -10,7 +10,7 @@ Rules:
       keep the member at a random port, where no peer or client looks for it.
     - Without a data directory, the data is in memory, in a folder of a file system that has no
       disk. It outlives single processes, and is deleted by the first one that finds no other.
-    - Under ``leave_on_exit``, each process holds a shared lock. Of those that close at the same
+    - Each process that may run it holds a shared lock. Of those that close at the same
       time, exactly one finds that it is the last.
     - A file says that the member has left, so that the process that runs it next forwards calls.
       Those that have seen the file lock it. A process that starts and finds no lock deletes it.
@@ -111,8 +111,7 @@ class SharedDirectory:
         if not self.attaches:
             self._create(folder)
             _delete_unless_locked(folder / LEFT)
-            if config.leave_on_exit:
-                self._use = _locked(folder / USERS, fcntl.LOCK_SH)
+            self._use = _locked(folder / USERS, fcntl.LOCK_SH)
             if is_fixed(config.address) and not self.in_memory:
                 self._claim = _locked(folder / CLAIM, fcntl.LOCK_SH)
         self.socket = self.find_socket()
@@ -184,7 +183,7 @@ class SharedDirectory:
     def has_left(self, *, knows: bool = False) -> bool:
         """Whether the member has left the ring. ``knows``: this process has seen that happen."""
         path = self._folder / LEFT
-        knows &= not self._is_exiting  # after ``leave_on_exit``, the next start joins again
+        knows &= not (self._is_exiting and self.config.leave_on_exit)  # the next start joins again
         while self._left is None and not self.attaches and (knows or owner_of(path) is not None):
             self._left = _locked(path, fcntl.LOCK_SH)
             if self._left is not None and owner_of(path) is None:
@@ -224,7 +223,7 @@ class SharedDirectory:
         return True
 
     def close_as_last(self) -> bool:
-        """This process closes. Returns whether it is the last one, under ``leave_on_exit``."""
+        """This process closes. Returns whether it is the last one."""
         if self._use is None:
             return False
         self._use.release()
@@ -234,7 +233,7 @@ class SharedDirectory:
         return self._is_exiting
 
     def is_used(self) -> bool:
-        """Whether a process with ``leave_on_exit`` has the member open, and is not closing."""
+        """Whether a process that may run the member has it open, and is not closing."""
         return _is_locked(self._folder / USERS, fcntl.LOCK_EX)
 
     def leave(self) -> None:

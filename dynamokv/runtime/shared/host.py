@@ -17,7 +17,6 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import suppress
-from functools import partial
 from typing import Any, Final
 
 from dynamokv import resources
@@ -26,7 +25,7 @@ from dynamokv.errors import DataDirLocked, DynamoKVError, JoinTimeout, StorageEr
 from dynamokv.logs import get_logger
 from dynamokv.protocol.worker import WorkerNode
 from dynamokv.runtime import forked
-from dynamokv.runtime.leaving import leave_on_exit
+from dynamokv.runtime.leaving import Exit
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.shared.direct_worker import DirectWorker
 from dynamokv.runtime.shared.directory import DATA_DIR_BYTES_MAX, SOCKET, SharedDirectory, Start
@@ -390,8 +389,8 @@ async def open_shared(config: NodeConfig, timeout: float) -> Runtime:
             except BaseException:
                 await worker.close()
                 raise
-            if config.leave_on_exit:
-                worker.before_close = partial(leave_on_exit, worker, directory)
+            if not directory.attaches:
+                worker.before_close = Exit(worker, config, directory)
             return worker
     except BaseException:
         await host.close()

@@ -25,7 +25,7 @@ from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.runtime.committer import Committer
 from dynamokv.runtime.forwarding import forward_after_leaving
 from dynamokv.runtime.key_files import open_keys
-from dynamokv.runtime.leaving import leave_on_exit
+from dynamokv.runtime.leaving import Exit
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.rate_limits import apply_limits
 from dynamokv.runtime.read_table.files import MemberCopyTable
@@ -107,8 +107,8 @@ async def open_node(
             await _make_room(member, config, timeout)
     if notice := why_alone(member.member.state):
         tell_alone(config, notice)
-    if config.leave_on_exit and not config.shared:
-        member.before_close = partial(leave_on_exit, member)
+    if not config.shared and (config.leave_on_exit or config.data_dir is not None):
+        member.before_close = Exit(member, config)
     return member
 
 
