@@ -1,0 +1,68 @@
+"""What no design could save. Each rule is stated by what the platform did, never by what the ring
+made of it, so that a fault of the ring cannot excuse itself."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+
+class Excuse(StrEnum):
+    HOST_KILLED = "a request on a host that was killed"
+    WRITE_AT_KILL = "a write under way at a kill"
+    RING_OF_TWO = "a crash that left fewer than two hosts"
+    """The survivor cannot tell a crash from a network partition. Lasts until the host is back."""
+    DISK_OF_TWO = "a lost disk that left fewer than two hosts"
+    """The same for good. Only this excuses a lost write, or a ring that needs a command."""
+    TWO_AWAY = "a crash while a host that keeps its place in the ring was stopped"
+    """Without ``leave_on_exit``, these may be two of a key's three owners."""
+    ALL_STOPPED = "a restart of all hosts"
+    """From the stop that exceeds the disruption budget until all hosts run again."""
+
+
+@dataclass
+class Outage:
+    excuse: Excuse
+    began: float
+    ended: float = math.inf
+
+
+@dataclass
+class Excuses:
+    """The platform's record of its kills and outages, and how often each excuse was used."""
+
+    kills: list[tuple[float, str]] = field(default_factory=list)
+    outages: list[Outage] = field(default_factory=list)
+    counts: Counter[str] = field(default_factory=Counter)
+
+    @property
+    def fatal(self) -> bool:
+        """Whether the ring may be lost, so that further operations would prove nothing."""
+        return self.holds(Excuse.DISK_OF_TWO)
+
+    def holds(self, excuse: Excuse) -> bool:
+        return any(each.excuse is excuse and each.ended == math.inf for each in self.outages)
+
+    def note(self, excuse: Excuse, now: float, *, holds: bool) -> None:
+        """Begin or end an outage, unless it is in that state."""
+        for outage in self.outages:
+            if outage.excuse is excuse and outage.ended == math.inf:
+                if not holds:
+                    outage.ended = now
+                return
+        if holds:
+            self.outages.append(Outage(excuse, now))
+
+    def for_request(self, host: str, began: float, ended: float, *, write: bool) -> Excuse | None:
+        """The excuse of a request that failed on a ready host, if it has one. It is counted."""
+        killed = [name for when, name in self.kills if began <= when <= ended]
+        found = [Excuse.HOST_KILLED] if host in killed else []
+        found += [
+            each.excuse for each in self.outages if each.began <= ended and began <= each.ended
+        ]
+        if killed and write:
+            found.append(Excuse.WRITE_AT_KILL)
+        self.counts.update(found[:1])
+        return found[0] if found else None
