@@ -490,12 +490,13 @@ def nothing() -> Call[None]:
 
 
 def ask_status(scope: Scope) -> Call[dict[str, Any]]:
-    """The status of any member. ``healthy`` refers to the default level of this scope, which may
-    differ from the member's own."""
+    """The status of any member. ``healthy`` and ``ready`` refer to the default level of this scope,
+    which may differ from the member's own."""
     document = yield from _ask(scope)
     found: dict[str, Any] = document["status"]
     if "healthy_at" in document:  # members of earlier versions do not send it
         found["healthy"] = scope.level in document["healthy_at"] and not found.get("split")
+        found["ready"] = scope.level in found.get("ready_at", document["healthy_at"])
     return found
 
 

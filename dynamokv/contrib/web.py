@@ -2,7 +2,7 @@
 
 ==============  ==============================================================================
 ``/livez``      200 while the process answers, also while it joins; 503 if its join has failed
-``/readyz``     200 while requests would succeed here; else 503, and the reason as JSON
+``/readyz``     200 while this host should get requests; else 503, and the reason as JSON
 ``/metrics``    for Prometheus (needs the extra ``metrics``)
 ``/status.json``  ``status()``, ``metrics()`` and ``ring()``
 ``/``           a page that shows all this
@@ -56,15 +56,17 @@ def liveness(store: object) -> Response:
     return _json(200, {"live": True})
 
 
+def readiness(ready: bool, reason: str) -> Response:
+    """The answer for ``/readyz``."""
+    return _json(200 if ready else 503, {"ready": ready, "reason": reason})
+
+
 def answer(path: str, found: Mapping[str, Any]) -> Response:
     """The answer for a path of ``SHOWN``, built from the results of the path's methods."""
     if path == "/readyz":
         status = found["status"]
-        # A stray seed of another ring must not take the hosts of the larger ring out of service.
-        ready = status["ready"] if status.get("split") else status["healthy"]
-        return _json(
-            200 if ready else 503, {"ready": ready, "reason": status.get("not_ready_because", "")}
-        )
+        ready = status.get("ready", status["healthy"])
+        return readiness(ready, status.get("not_ready_because", ""))
     if path == "/metrics":
         try:
             from dynamokv.contrib import prometheus
@@ -81,7 +83,7 @@ def answer(path: str, found: Mapping[str, Any]) -> Response:
 
 def failure(path: str, error: Exception) -> Response:
     """The answer if the member could not be asked."""
-    return _json(503, {"ready": False, "reason": str(error)} if path == "/readyz" else str(error))
+    return readiness(False, str(error)) if path == "/readyz" else _json(503, str(error))
 
 
 def page_without_slash(mount: bytes) -> Response:

@@ -73,6 +73,8 @@ class NodeState(ProcessState):
         returned: when each member that was unreachable came back.
         amnesia: a new actor id was taken and is not durable yet.
         lacks_writes: it was taken because the store lacks a write, and that is not reported yet.
+        is_arriving: this member owns nothing, or has been missing since then from a partition that
+            lacks copies.
         closing: a clean shutdown is in progress, and nothing new is accepted.
         grants, copies, answers: the read leases that it has granted, what it may show under those
             that it holds, and the answers that wait for holders (``read_leases/``).
@@ -117,7 +119,7 @@ class NodeState(ProcessState):
         self.detector: FailureDetector | None = None
         self.returned: dict[NodeId, float] = {}
         self.amnesia = self.lacks_writes = False
-        self.closing = False
+        self.closing = self.is_arriving = False
         self.trees = MerkleTrees(reader)
         self.horizons = HorizonTable(reader, clock, self.counters)
         self.terms = NodeTerms(reader)
@@ -141,6 +143,10 @@ class NodeState(ProcessState):
 
     def adopt(self, topology: RingRecord) -> None:
         changed = self.set_topology(topology)
+        self.is_arriving = not self.owns_data or (
+            self.is_arriving
+            and any(len(it) < topology.n and self.node_id not in it for it in topology.owners)
+        )
         held = filter(self.holds, range(topology.partitions)) if self.node_id else ()
         self.trees.adopt(topology, held, self.actor)
         self.horizons.lift_all(changed)

@@ -10,6 +10,8 @@ fields that members of earlier releases report too.
 
 from __future__ import annotations
 
+import errno
+import os
 from collections.abc import Collection, Mapping
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any
@@ -17,13 +19,12 @@ from typing import TYPE_CHECKING, Any
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.config import NodeConfig
 from dynamokv.ports import Bound, Stat
-from dynamokv.protocol.doubt.catching_up import doubt_status, why_in_doubt
+from dynamokv.protocol.doubt.catching_up import doubt_status
 from dynamokv.protocol.failure_detector.reachability import (
-    levels_in_reach,
     loop_lag_of,
     member_status,
 )
-from dynamokv.protocol.membership.alerts import why_undecidable
+from dynamokv.protocol.membership import health as judgement
 from dynamokv.protocol.membership.progress import changes, filling
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
@@ -174,29 +175,22 @@ def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[dict[str, A
     return {**found, "keys_error": runtime.keys_error}, levels
 
 
-def _why_not_ready(core: MemberNode, config: NodeConfig, phase: str, levels: list[int]) -> str:
-    """Why a member does not serve requests at its default level; empty if it does."""
-    if phase == "joining":
-        return f"joining: {core.why_not_ready()}"
-    if phase != "serving":
-        return f"this member is {phase}"
-    if config.consistency in levels:
-        return ""
-    seen = members(core.state).values()
-    down = ", ".join(it["address"] for it in seen if it["state"] != "up")
-    faults = [f"{down} cannot be reached"] if down else []
-    faults += [f"{it['address']} is in doubt" for it in seen if it["in_doubt"]]
-    text = f"too few owners of some keys are reachable: {'; '.join(faults)}"
-    full = ", ".join(sorted(map(core.state.address_of, core.state.full)))
-    cause = why_undecidable(core.state) or (full and f"the disk refuses writes at {full}")
-    return f"{text}; {cause}" if cause else text
-
-
 def phase_of(core: MemberNode) -> str:
     """``joining``, ``serving``, ``left`` or ``replaced``."""
-    if core.life.replaced:
-        return "left" if core.life.left else "replaced"
-    return "serving" if core.ready else "joining"
+    return judgement.phase_of(core.life)
+
+
+def _judge(
+    core: MemberNode, level: int, sound: bool, disk_error: str, storage: Mapping[str, Stat]
+) -> judgement.Health:
+    """The core's judgement, with the faults that only the runtime knows."""
+    is_full = any(os.strerror(code) in disk_error for code in (errno.ENOSPC, errno.EDQUOT))
+    fault, full_disk = ("", disk_error) if is_full else (disk_error, "")
+    if not sound:
+        fault = fault or "a background job has failed"
+    if storage.get("quarantined"):
+        fault = fault or "damaged rows are quarantined"
+    return judgement.judge(core.life, level, fault=fault, full_disk=full_disk)
 
 
 def status_of(
@@ -215,18 +209,9 @@ def status_of(
     full = refusal.text if (refusal := state.memory_full) else ""
     if full and Bound.is_named_in(disk_error):
         disk_error = ""  # The member still serves reads and deletes, so it stays ready.
-    in_doubt = why_in_doubt(state)
-    is_damaged = in_doubt or storage.get("quarantined")
-    works = phase == "serving" and sound and not disk_error and not is_damaged
-    levels = levels_in_reach(state) if works else []
-    reason = _why_not_ready(core, config, phase, levels)
-    if not works and phase == "serving":
-        reason = disk_error or (
-            (in_doubt or "damaged rows are quarantined") if sound else "a background job has failed"
-        )
-    check = core.life.seed_check
-    if check.is_outnumbered:
-        reason, levels = check.split, []
+    verdict = _judge(core, config.consistency, sound, disk_error, storage)
+    if phase == "closed":
+        verdict = judgement.Health("this member is closed")
     seen = _with_feature_levels(core)
     fullness = {"full": full, "memory_full": bool(full) and not state.settings.durable}
     degraded = why_degraded({"members": seen, **fullness})
@@ -237,10 +222,11 @@ def status_of(
         "cluster": state.settings.cluster,
         "cluster_id": topology.cluster_id.hex() if topology else "",
         "state": phase,
-        "healthy": not (reason or check.split),
-        "ready": not reason,
-        "not_ready_because": reason,
-        "split": check.split,
+        "healthy": not verdict.reason,
+        "ready": verdict.ready,
+        "ready_at": list(verdict.ready_at),
+        "not_ready_because": verdict.reason,
+        "split": core.life.seed_check.split,
         "alone": why_alone(state),
         "degraded": bool(degraded),
         "degraded_because": degraded,
@@ -265,7 +251,7 @@ def status_of(
         "away": core.life.changes.removals.status(),
         "storage": dict(storage),
     }
-    return found, levels
+    return found, list(verdict.healthy_at)
 
 
 def why_alone(state: NodeState) -> str:

@@ -11,8 +11,10 @@ services:
     volumes: [/var/lib/app]  # one for each container
     ports: ["8000"]
     stop_grace_period: 30s  # to hand over its share
-    healthcheck:
-      test: [CMD-SHELL, 'python -m dynamokv status --check "$$CACHE_URL"']
+    healthcheck:  # in Django: "dynamokv.contrib.django.probes", first in MIDDLEWARE
+      test: [CMD, python, -c, "import urllib.request as r; r.urlopen('http://127.0.0.1:8000/readyz')"]
+      interval: 5s
+      timeout: 5s
       start_period: 30s
 
 secrets:

@@ -43,9 +43,16 @@ spec:
           ports:
             - {name: http, containerPort: 8000}
             - {name: ring, containerPort: 7401}
-          readinessProbe:  # a view that reads any key of the cache
-            httpGet: {path: /ready, port: http}
+          readinessProbe:  # in Django: "dynamokv.contrib.django.probes", first in MIDDLEWARE
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
             timeoutSeconds: 5
+            failureThreshold: 2
+          livenessProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
           resources:
             requests: {cpu: 250m, memory: 256Mi}
             limits: {memory: 1Gi}

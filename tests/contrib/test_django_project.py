@@ -282,3 +282,46 @@ def test_an_outage_logs_no_user_out(project, ignore):
         "cache 500 500 ada anonymous 500 anonymous",
         "cached_db ada ada ada ada 500 anonymous",
     ]
+
+
+STRICT_SITE = """
+ALLOWED_HOSTS, SECURE_SSL_REDIRECT = ["shop.example"], True
+MIDDLEWARE += ["django.middleware.security.SecurityMiddleware"]
+MIDDLEWARE += ["django.middleware.common.CommonMiddleware"]
+MIDDLEWARE.insert(0, "dynamokv.contrib.django.probes")
+"""
+
+KUBELET = """
+import asyncio, logging, sys, httpx2
+from django.core import asgi, wsgi
+if sys.argv[1] == "wsgi":
+    get = httpx2.Client(transport=httpx2.WSGITransport(wsgi.get_wsgi_application())).get
+else:
+    http = httpx2.AsyncClient(transport=httpx2.ASGITransport(asgi.get_asgi_application()))
+    get = lambda url, headers: asyncio.run(http.get(url, headers=headers))
+logging.getLogger("django.request").addHandler(logging.StreamHandler(sys.stdout))
+for path, *headers in map(str.split, sys.stdin):
+    answer = get(f"http://192.0.2.7:8000{path}", headers=dict.fromkeys(headers, "192.0.2.9"))
+    print(answer.status_code, repr(answer.text))
+"""
+
+
+@pytest.mark.parametrize("kind", ["wsgi", "asgi"])
+def test_the_probes_answer_a_kubelet_that_the_site_would_refuse(project, kind):
+    seeds = [project.address, free_addresses(1)[0]]
+    project.configure(seeds=seeds)
+    with (project.folder / "settings.py").open("a") as settings:
+        settings.write(STRICT_SITE)
+    with project.start("-c", KUBELET, kind) as process:
+
+        def get(request):
+            print(request, file=process.stdin, flush=True)
+            return process.stdout.readline()
+
+        assert get("/livez").startswith("200")
+        assert get("/readyz").startswith("503")
+        waiting.until(lambda: seeds[1] in get("/readyz"), "it names the missing seed")
+        assert seeds[1] not in get("/readyz X-Forwarded-For")
+        with dynamokv.join(seeds[1], seeds=seeds, partitions=8):
+            waiting.until(lambda: get("/readyz").startswith("200"), "it is ready")
+        assert get("/page").startswith("400")

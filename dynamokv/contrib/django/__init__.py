@@ -6,6 +6,7 @@ As an entry of ``INSTALLED_APPS``, this package starts the member with the web a
 from dynamokv.contrib.django.apps import start
 from dynamokv.contrib.django.cache import BUCKET, DynamoCache, DynamoKVCache
 from dynamokv.contrib.django.locks import CacheLock, LockError, LockNotOwnedError
+from dynamokv.contrib.django.middleware import probes
 
 __all__ = [
     "BUCKET",
@@ -14,5 +15,6 @@ __all__ = [
     "DynamoKVCache",
     "LockError",
     "LockNotOwnedError",
+    "probes",
     "start",
 ]

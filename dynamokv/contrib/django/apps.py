@@ -10,6 +10,7 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import cache, wraps
 from typing import Any
 
@@ -21,7 +22,7 @@ from django.utils.module_loading import import_string
 
 from dynamokv.contrib import boot
 from dynamokv.contrib.django.cache import DynamoCache
-from dynamokv.contrib.django.sources import Lent
+from dynamokv.contrib.django.sources import Lent, Source
 
 
 def start() -> None:
@@ -36,12 +37,17 @@ def start() -> None:
 
 def _start(*, lent: bool) -> None:
     """``lent``: also the application's own handles, whose modules may need all applications."""
+    for source in sources():
+        if lent or not isinstance(source, Lent):
+            source.start()
+
+
+def sources() -> Iterator[Source]:
+    """The sources of all dynamokv caches in ``CACHES``."""
     for alias, settings in caches.settings.items():
         backend = import_string(settings["BACKEND"])
         if isinstance(backend, type) and issubclass(backend, DynamoCache):
-            source = caches[alias]._source
-            if lent or not isinstance(source, Lent):
-                source.start()
+            yield caches[alias]._source
 
 
 @cache

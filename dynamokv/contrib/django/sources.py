@@ -39,6 +39,9 @@ log = get_logger("dynamokv.django")
 GRACE_SECONDS: Final = 1.0
 """A call waits this much longer than ``timeout``, to get the attempt's own, exact error."""
 
+PROBE_SECONDS: Final = 2.0
+"""Probes wait for the store until a worker is this old, so that a recycled one fails none."""
+
 TEST_PARTITIONS: Final = 8
 """Partitions of a test process's ring. With few partitions, start-up and ``clear()`` are fast."""
 
@@ -74,6 +77,10 @@ class Source(ABC):
                 only.
         """
         return self._ring_of_tests() if self._is_isolated() else self._store(hurried)
+
+    def status(self) -> dict[str, Any]:
+        """The status of the store, for a probe. Raises why the store is not open."""
+        return cast("Client | Node", self.store(hurried=lambda: True)).status()
 
     @abstractmethod
     def _start(self) -> None: ...
@@ -145,6 +152,14 @@ class Configured(Source):
     def _start(self) -> None:
         self._began.get()
         boot.serve(self.handle)
+
+    def status(self) -> dict[str, Any]:
+        """Only a new worker waits for its store."""
+        if not self._is_isolated() and not self._session.opened:
+            left = max(0.0, self._began.get() + PROBE_SECONDS - time.monotonic())
+            if not self._session.wait_until_open(left):
+                raise JoinTimeout("the cache is still connecting to its ring")
+        return super().status()
 
     def _store(self, hurried: Callable[[], bool]) -> BlockingStore:
         if not self._session.opened:

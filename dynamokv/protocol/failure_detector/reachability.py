@@ -61,27 +61,37 @@ def loop_lag_of(state: NodeState, peer: NodeId) -> float:
     return (member_table.own if known is None else known.update).lag_ms / 1000
 
 
-def levels_in_reach(state: NodeState) -> list[int]:
-    """The consistency levels at which reads and writes of every key find enough owners.
+def answering(state: NodeState) -> set[NodeId]:
+    """The members that count in a quorum now.
 
     A member that has been slow for a second counts as unavailable. Every new connection counts as
     slow until the first probe is answered. A member in doubt does not count.
     """
-    if state.topology is None:
-        return []
     now = state.clock.monotonic()
     late = {
         peer
         for peer in state.slow
         if now - member_status(state, peer).since >= limits.SLOW_MISSES_SECONDS
     }
-    answering = state.up - late - state.peers_in_doubt
-    groups = {group for partition in range(len(state.owners)) for group in state.groups(partition)}
+    return state.up - late - state.peers_in_doubt
+
+
+def levels_in_reach(
+    state: NodeState,
+    members: set[NodeId] | None = None,
+    quantifier: Callable[[Iterable[bool]], bool] = all,
+) -> list[int]:
+    """The consistency levels at which ``all`` partitions, or ``any``, find enough owners among
+    these members. Default: those that are answering."""
+    if state.topology is None:
+        return []
+    counted = answering(state) if members is None else members
+    partitions = {state.groups(partition) for partition in range(len(state.owners))}
 
     def is_in_reach(level: int) -> bool:
-        return all(
-            len(answering.intersection(group)) >= replicas_needed(level, len(group))
-            for group in groups
+        return quantifier(
+            all(len(counted.intersection(it)) >= replicas_needed(level, len(it)) for it in groups)
+            for groups in partitions
         )
 
     levels = (Consistency.QUORUM, *range(1, state.topology.n + 1), Consistency.ALL)
@@ -95,6 +105,7 @@ class Reachability:
         speaks: the boot time of this run is durable, so that no later run reuses it; only then are
             probes answered.
         on_return: called when a member is up again, or no longer slow after a long time.
+        missing_since: when each member that is slow or down last answered in time.
     """
 
     def __init__(self, state: NodeState) -> None:
@@ -104,12 +115,19 @@ class Reachability:
         )
         self.on_return: list[Callable[[NodeId], list[Effect]]] = []
         self.speaks = False
+        self.missing_since: dict[NodeId, float] = {}
         self._slow_since: dict[NodeId, float] = {}
         self._full_until = -inf
         state.full = self.detector.member_table.full
 
     def adopt(self, member_ids: Iterable[NodeId]) -> None:
-        self.detector.members(member_ids, self.state.clock.monotonic())
+        state, now = self.state, self.state.clock.monotonic()
+        self.detector.members(member_ids, now)
+        self.missing_since = {
+            peer: self.missing_since.get(peer, now)
+            for peer in self.detector.member_table.peers
+            if peer not in state.up or peer in state.slow
+        }
 
     def begin(self) -> list[Effect]:
         """Start to probe. From now on, verdicts decide where requests are sent."""
@@ -193,6 +211,10 @@ class Reachability:
         """Update the sets of reachable members for one peer."""
         state, now = self.state, self.state.clock.monotonic()
         verdict = member_status(state, peer).verdict
+        if verdict is MemberVerdict.UP or peer not in self.detector.member_table.peers:
+            self.missing_since.pop(peer, None)
+        else:
+            self.missing_since.setdefault(peer, now)
         slow_since = now
         if verdict is MemberVerdict.SLOW:
             state.slow.add(peer)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dynamokv.protocol.effects import Effect, Report
 from dynamokv.protocol.membership.lost_owners import without_quorum
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record import MemberState, RingRecord, undecidable
 
@@ -15,6 +16,19 @@ def why_undecidable(state: ProcessState) -> str:
     down = [state.address_of(voter) for voter in voters if voter not in state.up]
     full = [state.address_of(voter) for voter in voters if voter in state.full & state.up]
     return undecidable(down, len(voters), full)
+
+
+def why_unavailable(state: NodeState) -> str:
+    """Why some keys have too few owners, and what helps."""
+    silent = set(state.member_ids) - (state.up - state.slow)
+    faults = (
+        (silent, "{} cannot be reached"),
+        (state.peers_in_doubt, "{} is in doubt"),
+        (state.full, "the disk refuses writes at {}"),
+    )
+    texts = [text.format(", ".join(sorted(map(state.address_of, it)))) for it, text in faults if it]
+    causes = "; ".join(filter(None, (*texts, why_undecidable(state))))
+    return f"too few owners of some keys are reachable: {causes}"
 
 
 def losses(before: RingRecord | None, after: RingRecord) -> list[Effect]:

@@ -1,0 +1,68 @@
+"""The middleware that answers ``/readyz`` and ``/livez`` for all dynamokv caches of a site.
+
+Rules:
+    - It is first in ``MIDDLEWARE``, and never asks for the request's host. A probe comes by plain
+      HTTP to an IP address, which ``ALLOWED_HOSTS`` would refuse, and ``SECURE_SSL_REDIRECT`` would
+      answer with a redirect, which Kubernetes takes for success.
+    - A probe does not wait for a join, because it occupies a worker meanwhile.
+    - The reason names addresses and paths, and the site is public. So a request that has passed a
+      proxy gets only the verdict.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from asgiref.sync import iscoroutinefunction, sync_to_async
+from django.http import HttpResponse
+
+from dynamokv.contrib import web
+from dynamokv.contrib.django.apps import sources
+from dynamokv.errors import DynamoKVError
+
+PATHS: Final = frozenset({"/readyz", "/readyz/", "/livez", "/livez/"})
+
+PROXY_HEADERS: Final = ("HTTP_FORWARDED", "HTTP_X_FORWARDED_FOR", "HTTP_X_REAL_IP")
+
+
+def probes(get_response: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """A middleware that serves ``/readyz`` and ``/livez``. Put it first in ``MIDDLEWARE``.
+
+    Args:
+        get_response: the rest of the site, which Django passes.
+    """
+
+    def respond(request: Any) -> Any:
+        return _probe(request) if request.path_info in PATHS else get_response(request)
+
+    async def respond_async(request: Any) -> Any:
+        if request.path_info in PATHS:
+            return await sync_to_async(_probe, thread_sensitive=False)(request)
+        return await get_response(request)
+
+    return respond_async if iscoroutinefunction(get_response) else respond
+
+
+vars(probes).update(sync_capable=True, async_capable=True)
+
+
+def _probe(request: Any) -> Any:
+    if request.path_info.startswith("/livez"):
+        found = web.liveness(None)  # a server retries its member, so a restart would not help
+    elif any(header in request.META for header in PROXY_HEADERS):
+        found = web.readiness(_readiness().status == 200, "")
+    else:
+        found = _readiness()
+    response = HttpResponse(found.body, status=found.status, headers=dict(found.headers))
+    response._has_been_logged = True  # or Django mails each 503 to ADMINS
+    return response
+
+
+def _readiness() -> web.Response:
+    """The worst answer of all caches. A site without one of ours waits for nothing."""
+    try:
+        answers = [web.answer("/readyz", {"status": source.status()}) for source in sources()]
+    except DynamoKVError as error:
+        return web.failure("/readyz", error)
+    return max(answers, default=web.readiness(True, ""))

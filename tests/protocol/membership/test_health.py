@@ -1,0 +1,80 @@
+"""Which hosts get requests, and what a member says of its ring."""
+
+from dynamokv.protocol.membership.health import START_SECONDS, judge, phase_of
+from dynamokv.wire.messages import Management
+from tests.protocol.membership.changing_ring import ChangingRing, core_of, record_of
+
+
+def health(process, **known):
+    return judge(core_of(process).life, **known)
+
+
+def test_one_dead_member_makes_no_other_unready():
+    ring = ChangingRing()
+    ring.kill(ring.members[2])
+    ring.cluster.run(10)
+    assert [health(member)[:2] for member in ring.members] == [("", True)] * 2
+
+
+def test_a_member_is_ready_for_as_long_as_calls_wait_for_the_majority():
+    ring = ChangingRing()
+    first, *others = ring.members
+    ring.kill(*others)
+    ring.cluster.run(4)
+    assert health(first).ready
+    assert "n2:1, n3:1" in health(first).reason
+    ring.cluster.run(2)
+    assert not health(first).ready
+    assert health(first, level=1)[:2] == ("", True)
+
+
+def test_hosts_stay_ready_for_the_partitions_that_have_a_majority():
+    ring = ChangingRing(5)
+    ring.kill(*ring.members[3:])
+    ring.cluster.run(10)
+    assert all(health(member).ready and health(member).reason for member in ring.members)
+    ring.kill(first := ring.members[0])
+    first = ring.back(first)
+    ring.cluster.run(5)
+    assert not health(first).ready, "the others may be starting too"
+    ring.cluster.run(START_SECONDS)
+    assert health(first).ready
+
+
+def test_a_newcomer_to_a_ring_that_lacks_copies_is_ready_when_it_owns_all():
+    ring = ChangingRing(2)
+    newcomer = ring.start("n3", wait=False)
+    assert phase_of(core_of(newcomer).life) == "joining"
+    assert "has not joined" in health(newcomer).reason
+    ring.cluster.run_until(lambda: newcomer.ready, 30)
+    assert phase_of(core_of(newcomer).life) == "serving"
+    assert "does not own" in health(newcomer).reason
+    ring.cluster.run_until(lambda: health(newcomer).ready, 30)
+    assert record_of(newcomer).replicas == 3
+
+
+def test_members_that_take_over_partitions_stay_ready():
+    ring = ChangingRing(4)
+    *staying, leaver = ring.members
+    ticket = ring.call(leaver, Management.LEAVE, leaver.address)
+    while ticket not in leaver.replies:
+        assert all(health(member).ready for member in staying)
+        ring.cluster.run(0.05)
+    assert (phase_of(core_of(leaver).life), health(leaver).ready) == ("left", False)
+
+
+def test_a_full_disk_is_reported_and_only_a_broken_one_makes_unready():
+    [member] = ChangingRing(1).members
+    assert health(member, full_disk="no space")[:3] == ("no space", True, ())
+    assert health(member, fault="I/O error")[:2] == ("I/O error", False)
+
+
+def test_a_member_whose_seed_is_of_another_ring_is_not_ready():
+    ring = ChangingRing(1)
+    ring.kill(first := ring.members[0])
+    first = ring.back(first, seeds=("n1:1", "other:1"))
+    ring.cluster.run(10)
+    ring.start("other", seeds=())
+    ring.cluster.run(10)
+    assert "another ring" in health(first).reason
+    assert not health(first).ready
