@@ -56,7 +56,7 @@ from dynamokv.protocol.replica import serve_fetch, serve_replicate
 from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire import blocks, marks, rounds
+from dynamokv.wire import blocks, marks, rounds, stops
 from dynamokv.wire import messages as m
 from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.probes import PROBES
@@ -140,7 +140,9 @@ class MemberNode:
         for part in (pending, *repair, *transfer, self.catching_up, self.witnesses, read_leases):
             state.topology_listeners.append(part.on_topology_changed)
         remover = partial(Remover, state, pending, self._coordinate, self._may_write)
-        self.eviction = Eviction(state, pending, remover, self._reschedule)
+        self.eviction = Eviction(
+            state, pending, remover, self._reschedule, life.hand_over.leaving_since
+        )
         self._steady, self._next_upkeep = False, 0.0
         self.forwards = False
         self._background_due: float | None = None
@@ -214,6 +216,8 @@ class MemberNode:
             m.ManageRequest: lambda peer, message: life.manager.begin(
                 Origin(peer, message.id), message
             ),
+            stops.StopNotice: life.hand_over.on_notice,
+            stops.CopyProgress: life.hand_over.on_progress,
             m.RecoverRequest: life.recovery.on_request,
             m.RecoverState: life.recovery.on_state,
             **dict.fromkeys((*_OPERATIONS, *REQUESTS), serve(self._coordinate_for)),
@@ -587,6 +591,7 @@ class MemberNode:
         self.state.load.queue_delay.forget(peer)
         self.state.features.forget(peer)
         self.life.seed_check.on_link_down(peer)
+        self.life.changes.on_peer_down(peer)
         self.anti_entropy.on_peer_down(peer)
         self.streams.on_peer_down(peer)
         self.hint_delivery.on_peer_lost(peer)

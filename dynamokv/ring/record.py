@@ -599,7 +599,8 @@ def choose_voters(
     """The voters among the candidates, the members that are able to vote now.
 
     They are the largest odd number up to 5, spread evenly over the zones. Present voters stay if
-    possible. Leaving members vote only if there are no others.
+    possible. Leaving members vote only if there are no others, or as the third beside two while
+    they own partitions: a single voter is chosen last, when the moves have shown that it lives.
 
     Args:
         members: those of the next record, if they are others.
@@ -607,7 +608,11 @@ def choose_voters(
     members = members or record.members
     able = [member for member in members if member.node_id in candidates]
     staying = [member for member in able if member.state is MemberState.UP]
-    able = staying or [member for member in able if member.state is MemberState.LEAVING]
+    leaving = [member for member in able if member.state is MemberState.LEAVING]
+    able = staying or leaving
+    if len(staying) == 2:
+        owning = set[NodeId]().union(*record.owners).intersection(record.voters)
+        able = staying + [member for member in leaving if member.node_id in owning][:1]
     if not able:
         raise ValueError("cannot choose voters: no candidate is a member that can vote")
     able.sort(key=lambda member: member.node_id not in record.voters)

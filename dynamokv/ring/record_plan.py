@@ -4,9 +4,10 @@ vote."""
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping, Set
 
 from dynamokv.ring import planner
-from dynamokv.ring.record import MemberState, RingMember, RingRecord
+from dynamokv.ring.record import MemberState, MovePhase, RingMember, RingRecord
 from dynamokv.types import NodeId
 
 
@@ -20,15 +21,19 @@ def voters_of(record: RingRecord) -> list[NodeId]:
     ]
 
 
-def plan_moves(record: RingRecord, up: set[NodeId]) -> dict[int, tuple[NodeId, ...]]:
+def plan_moves(
+    record: RingRecord, up: Set[NodeId], states: Mapping[NodeId, planner.PlannedState] | None = None
+) -> dict[int, tuple[NodeId, ...]]:
     """The next owners of partitions that should move now. A member that owns nothing yet gets
-    partitions only while it can be reached."""
+    partitions only while it can be reached. ``states``: in place of those in the record."""
     owning = {owner for owners in record.owners for owner in owners}
     members = [
         candidate(member, durable=record.durable)
         for member in record.members
         if member.node_id in up or member.node_id in owning
     ]
+    if states:
+        members = [it._replace(state=states.get(it.node_id, it.state)) for it in members]
     moving = {partition for partition, move in enumerate(record.moves) if move is not None}
     pairs = zip(record.owners, record.moves, strict=True)
     owners = [owners if move is None else move.next_owners for owners, move in pairs]
@@ -69,10 +74,25 @@ def newcomers(topology: RingRecord) -> Counter[NodeId]:
 
 
 def depends_on(record: RingRecord, node_id: NodeId) -> bool:
-    """Whether a ring that is too small for majorities needs this member to serve: it is one of two
-    members, or one of at most two owners of a partition that lacks copies."""
-    if record.n == 1 or not record.durable or len(voters_of(record)) == 1:
+    """Whether a ring with data directories is too small for a majority without this member: it is
+    the only voter, or one of at most two owners of a partition that should have more."""
+    residents = voters_of(record)
+    if record.n == 1 or not record.durable or node_id not in residents or len(residents) == 1:
         return False
-    most = 2 if record.n > 2 or len(voters_of(record)) == 2 else 1
-    groups = {*record.owners, *(move.next_owners for move in record.moves if move is not None)}
-    return record.voters == (node_id,) or any(node_id in it and len(it) <= most for it in groups)
+    if record.n == 2 < len(residents):
+        return False
+    joint = (move.next_owners for move in record.moves if move and move.phase is MovePhase.JOINT)
+    groups = {*record.owners, *joint}
+    return record.voters == (node_id,) or any(node_id in it and len(it) <= 2 for it in groups)
+
+
+def stepped_aside(record: RingRecord) -> set[NodeId]:
+    """The members that have left partitions to the other member of two, and not taken them back.
+    Their way back began in the record that made the other the only owner."""
+    return {
+        node_id
+        for owners, version, move in zip(record.owners, record.versions, record.moves, strict=True)
+        if move is not None and move.began == version and len(move.next_owners) == 2 > len(owners)
+        for node_id in move.next_owners
+        if node_id not in owners
+    }

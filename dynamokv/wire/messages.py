@@ -47,6 +47,7 @@ from dynamokv.wire.polls import PollMessage
 from dynamokv.wire.probes import Probe, ProbeAck, ProbeFor, ProbeNack
 from dynamokv.wire.read_leases import LeaseMessage
 from dynamokv.wire.rounds import Agreed, BusyRound, Horizons, Round
+from dynamokv.wire.stops import CopyProgress, StopNotice
 from dynamokv.wire.uses import AskUses, Uses
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
 
@@ -551,6 +552,8 @@ Message: TypeAlias = (
     | KnownEpoch
     | CopyReport
     | SlowDown
+    | StopNotice
+    | CopyProgress
     | ChangeRequest
     | RecoverRequest
     | RecoverState

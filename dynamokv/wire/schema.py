@@ -45,6 +45,7 @@ from dynamokv.wire.keys import is_lease_name
 from dynamokv.wire.messages import Message
 from dynamokv.wire.probes import Probe, ProbeFor
 from dynamokv.wire.rounds import BusyRound, Round
+from dynamokv.wire.stops import CopyProgress, StopNotice
 from dynamokv.wire.uses import AskUses, Uses
 from dynamokv.wire.votes import Accept, Prepare
 
@@ -302,6 +303,8 @@ _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
     (93, rounds.BusyRound, (NUMBER, NUMBER, NUMBER, NUMBER, NUMBERS, BLOBS, ROWS)),
     (94, AskUses, (NUMBER, ROWS)),
     (95, Uses, (NUMBER, NUMBERS)),
+    (96, StopNotice, (FLAG, FLAG)),
+    (97, CopyProgress, (NUMBER,)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}

@@ -257,9 +257,11 @@ def test_present_voters_stay_and_one_that_is_down_is_exchanged() -> None:
     assert set(record.with_voters(ids(1, 2, 3)).voters) == set(ids(1, 2, 3))
 
 
-def test_a_leaving_member_votes_only_if_there_is_no_other() -> None:
+def test_a_leaving_member_votes_only_alone_or_as_the_third_while_it_owns() -> None:
     record = settled_record(4).marked(node_id(0), LEAVING).marked(node_id(3), LOST)
-    assert record.with_voters(ids(0, 1, 2, 3)).voters in (ids(1), ids(2))
+    assert set(record.with_voters(ids(0, 1, 2, 3)).voters) == set(ids(0, 1, 2))
+    moved = replace(record, owners=(ids(1, 2),) * record.partitions)
+    assert moved.with_voters(ids(0, 1, 2, 3)).voters in (ids(1), ids(2))
     assert record.with_voters(ids(0, 3)).voters == ids(0)
 
 

@@ -20,6 +20,7 @@ from dynamokv.wire import (
     probes,
     read_leases,
     rounds,
+    stops,
     uses,
     votes,
 )
@@ -146,6 +147,8 @@ MESSAGES: tuple[Message, ...] = (
     rounds.BusyRound(169, 170, rounds.RoundStep.CONFIRM, 171, [0, 172], [b"r" * 16] * 2, ROWS),
     uses.AskUses(173, ROWS),
     uses.Uses(174, [0, 175]),
+    stops.StopNotice(True, True),
+    stops.CopyProgress(176),
 )
 
 MODEST: tuple[Message, ...] = (

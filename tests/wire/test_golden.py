@@ -144,6 +144,8 @@ TAGS = [
     (93, "BusyRound", "id epoch step time partitions roots keys"),
     (94, "AskUses", "id keys"),
     (95, "Uses", "id ages_ms"),
+    (96, "StopNotice", "for_good is_urgent"),
+    (97, "CopyProgress", "steps"),
 ]
 
 

@@ -433,7 +433,7 @@ OTHER_ANSWERS = {
 }
 NOTICES = {
     *("Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons", "Mark"),
-    *("LeaseRequest", "LeaseReturned", "WritesSettled"),
+    *("LeaseRequest", "LeaseReturned", "WritesSettled", "StopNotice", "CopyProgress"),
 }
 
 LOCK = atomic_name(LEASE_BUCKET.encode(), b"job")

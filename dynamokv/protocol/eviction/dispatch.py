@@ -13,6 +13,7 @@ from dynamokv.protocol.eviction.backpressure import WRITES, WaitingWrites
 from dynamokv.protocol.eviction.evictor import Evictor
 from dynamokv.protocol.eviction.expiry_sweep import ExpirySweep
 from dynamokv.protocol.eviction.removal import Remover
+from dynamokv.protocol.eviction.shedding import Shedding
 from dynamokv.protocol.eviction.use_times import UseTimes
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases.replies import READS
@@ -40,6 +41,7 @@ class Eviction:
     Args:
         remover: makes a new ``Remover``.
         on_due: called when a message has changed ``due``.
+        leaving_since: when this member's hand-over began; None without one.
 
     Attributes:
         handlers: of the messages, by their types.
@@ -51,9 +53,11 @@ class Eviction:
         pending: PendingRequests[NodeState],
         remover: Callable[[], Remover],
         on_due: Callable[[], None],
+        leaving_since: Callable[[], float | None],
     ) -> None:
         self._state, self._pending, self._remover, self._on_due = state, pending, remover, on_due
         self._sweep = ExpirySweep(state, remover())
+        self._shedding = Shedding(state, remover(), leaving_since)
         self._near: tuple[Evictor, WaitingWrites] | None = None
         self._greeted: set[bytes] = set()
         self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
@@ -65,9 +69,9 @@ class Eviction:
     def due(self) -> float:
         """When ``tick`` has something to do, in the clock's monotonic seconds."""
         if self._near is None:
-            return self._sweep.due
+            return min(self._sweep.due, self._shedding.due)
         evictor, waiting = self._near
-        return min(self._sweep.due, evictor.due, waiting.due)
+        return min(self._sweep.due, self._shedding.due, evictor.due, waiting.due)
 
     def check_bound(self) -> None:
         """Make the evictor, if the store has come near its bound."""
@@ -87,6 +91,7 @@ class Eviction:
         state = self._state
         self.check_bound()
         self._sweep.upkeep(now)
+        self._shedding.upkeep(now)
         if self._near is None or state.bounded is None:
             return []
         evictor, share = self._near[0], state.bounded.used_share
@@ -95,7 +100,7 @@ class Eviction:
         return self._greet(now) if share >= NEAR_SHARE else []
 
     def tick(self, now: float) -> list[Effect]:
-        effects = self._sweep.tick(now)
+        effects = self._sweep.tick(now) + self._shedding.tick(now)
         if self._near is not None:
             evictor, waiting = self._near
             effects += evictor.tick(now, waiting.size_bytes) + waiting.release(now)

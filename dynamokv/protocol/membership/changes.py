@@ -10,8 +10,10 @@ Rules:
       do not count.
     - A joint partition returns to copying while a new owner is unreachable, because requests wait
       for it. It keeps its copy.
-    - A move to a newcomer that owns nothing ends if that is silent for a while. Otherwise nothing
-      else could happen to the partition until it returns.
+    - A move to a newcomer that owns nothing ends if that is silent for a while. But a member that
+      has stepped aside keeps its way back.
+    - While a member stops, or partitions shrink, nothing waits long for company: the platform will
+      kill that member, or requests wait.
     - A member in memory that is silent for a while is lost: it cannot return with its data. One
       with a data directory stays a member until it is removed, on request or by ``removals``.
     - But a member in memory may only be cut off. So it stays one if a partition would have too few
@@ -21,6 +23,7 @@ Rules:
     - A member with a full disk cannot store a record or a copy. So moves treat it as unreachable,
       and another member votes in its place if there is one.
     - A voter that is down for a minute is replaced by another member. No data moves for that.
+      Voters that change anyway are chosen among the members that are up, and do not step aside.
 """
 
 from __future__ import annotations
@@ -33,6 +36,7 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import Effect, Origin, answer
+from dynamokv.protocol.membership.attendance import Attendance
 from dynamokv.protocol.membership.ballots import Ballots
 from dynamokv.protocol.membership.departures import Departures
 from dynamokv.protocol.membership.lost_owners import (
@@ -46,7 +50,8 @@ from dynamokv.protocol.membership.removals import Removals
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, MovePhase, RingMember, RingRecord, Step, choose_voters
 from dynamokv.ring.record_codec import encode
-from dynamokv.ring.record_plan import plan_moves, voters_of
+from dynamokv.ring.record_plan import stepped_aside, voters_of
+from dynamokv.ring.replanning import Presence, replan
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire import codec
 from dynamokv.wire.messages import CopyReport, JoinAnswer, JoinReason, TopologyReply
@@ -71,6 +76,9 @@ RECORD_SECONDS: Final = 0.01
 
 TAKEOVER_SECONDS: Final = 2.0
 """A voter waits this long for each voter before it, so that seldom two propose at once."""
+
+HURRIED_SECONDS: Final = 0.25
+"""In a hurry, this takes the place of ``READY_SECONDS`` and ``TAKEOVER_SECONDS``."""
 
 
 class Wanted(NamedTuple):
@@ -124,31 +132,43 @@ class Changes:
     def __init__(self, state: NodeState, ballots: Ballots) -> None:
         self.state = state
         self.ballots = ballots
+        self.attendance = Attendance(state)
         self.departures = Departures(state)
         self.removals = Removals(state)
         self.wanted: dict[bytes, Wanted] = {}
         self.due = math.inf
         self._reports: dict[int, dict[bytes, int]] = {}
-        self._leads_at = math.inf
+        self._first_since = math.inf
+        self._presence = self.attendance.presence()
+        self._is_hurried = False
         self._next_at = self._phase_at = 0.0
         self._silent: dict[NodeId, float] = {}
-        self._planned: tuple[tuple[RingMember, ...], frozenset[NodeId], int] | None = None
+        self._planned: tuple[tuple[RingMember, ...], Presence, int] | None = None
 
     def want(self, node_id: bytes, wanted: Wanted) -> None:
         self.wanted[node_id] = wanted
+        self.wake()
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        self.attendance.on_peer_down(peer)
+        self.wake()
+
+    def wake(self) -> None:
+        """Something may have to change."""
         self.due = min(self.due, self.state.clock.monotonic())
 
     def on_report(self, peer: bytes, message: CopyReport) -> list[Effect]:
         """A next owner has caught up, or is complete, in these partitions."""
         for partition, mark in zip(message.partitions, message.marks, strict=True):
             self._reports.setdefault(partition, {})[peer] = mark
-        self.due = min(self.due, self.state.clock.monotonic())
+        self.wake()
         return []
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """Reports about earlier versions do not count any more."""
         for partition in changed:
             self._reports.pop(partition, None)
+        self.attendance.on_topology_changed(changed)
         self.due = self.state.clock.monotonic()
 
     def answers(self) -> list[Effect]:
@@ -199,14 +219,19 @@ class Changes:
         if self.state.leader() != self.state.node_id:
             # Those who asked for changes repeat that, to the member that leads.
             self.wanted.clear()
-            self._leads_at = math.inf
+            self._first_since = math.inf
             return False
-        if self._leads_at == math.inf:
-            before = topology.voters.index(self.state.node_id)
-            self._leads_at = now + TAKEOVER_SECONDS * before
-        if now < self._leads_at:
-            self.due = min(self.due, self._leads_at)
+        self._presence = self.attendance.presence()
+        self._is_hurried = _is_hurried(topology, self._presence)
+        if self._is_hurried:
+            self.due = now + HURRIED_SECONDS
+        self._first_since = min(self._first_since, now)
+        pause = HURRIED_SECONDS if self._is_hurried else TAKEOVER_SECONDS
+        leads_at = self._first_since + pause * topology.voters.index(self.state.node_id)
+        if now < leads_at:
+            self.due = min(self.due, leads_at)
             return False
+        self._first_since = -math.inf
         return True
 
     @property
@@ -277,7 +302,7 @@ class Changes:
     def _phases(self, after: RingRecord, topology: RingRecord, now: float) -> Iterable[Step]:
         """Moves that go on, go back or end. Ready partitions wait for each other for a while, so
         that a single record has them all."""
-        in_time = now - self._phase_at < READY_SECONDS
+        in_time = now - self._phase_at < (HURRIED_SECONDS if self._is_hurried else READY_SECONDS)
         found = self._next_phases(after, topology, now, in_time=in_time)
         if aborted := found[NextPhase.ABORTED]:
             yield lambda record: record.aborted(aborted)
@@ -288,7 +313,8 @@ class Changes:
         copying = len(joint) + len(found[NextPhase.COPYING])
         enough = len(joint) >= min(copying, topology.partitions / READY_SHARE) or not in_time
         if ((enough or settled) and not incomplete) or not in_time:
-            joint = joint[: max(JOINT_MIN, topology.partitions // JOINT_SHARE) - incomplete]
+            if not self._is_hurried:
+                joint = joint[: max(JOINT_MIN, topology.partitions // JOINT_SHARE) - incomplete]
             if joint and enough:
                 yield lambda record: record.joint(joint)
             if settled:
@@ -325,7 +351,7 @@ class Changes:
 
     def _possible_owners(self, after: RingRecord, topology: RingRecord, now: float) -> set[NodeId]:
         """Members that may get partitions. One that owns nothing must not be silent for long."""
-        owning = {owner for owners in topology.owners for owner in owners}
+        owning = stepped_aside(topology).union(*topology.owners)
         return {
             member.node_id
             for member in after.members
@@ -339,7 +365,8 @@ class Changes:
     def _after_copying(self, moving: Moving, partition: int, began: int) -> NextPhase:
         """Joint, if all new owners have caught up, and enough next owners are up to serve it."""
         up = self._working
-        serve = moving.new <= up and len(moving.following & up) >= moving.needed
+        takers = up - self._presence.exiting - self._presence.pausing
+        serve = moving.new <= takers and len(moving.following & up) >= moving.needed
         if serve and self._reported(partition, began) >= moving.new:
             return NextPhase.JOINT
         return NextPhase.COPYING
@@ -364,16 +391,19 @@ class Changes:
 
     def _plan(self, after: RingRecord, topology: RingRecord, _: float) -> Iterable[Step]:
         """Moves that bring the owners closer to their shares. While partitions move, there is
-        nothing new to plan unless members change, and a plan would delay requests."""
-        moving = any(after.moves)
-        basis = after.members, frozenset(self._working), 0 if moving else after.epoch
-        if self._planned == basis:
+        nothing new to plan unless members change or copies are missing, and a plan would delay
+        requests."""
+        is_calm = any(after.moves) and not self._is_hurried and after.replicas == after.n
+        basis = after.members, self._presence, 0 if is_calm else after.epoch
+        if self._planned == basis and (is_calm or after is topology):
             return
         # A newcomer has just asked for its place, though there is no link to it yet.
         new = {m.node_id for m in after.members if topology.member(m.node_id) is None}
-        next_owners = plan_moves(after, self._working | new)
+        next_owners = replan(after, self._presence._replace(up=self._presence.up | new))
         # Another record may be chosen, or none. Then the moves are planned again.
-        self._planned = basis if moving or not next_owners else None
+        self._planned = None if next_owners else basis
+        if replaced := [partition for partition in next_owners if after.moves[partition]]:
+            yield lambda record: record.aborted(replaced)
         if next_owners:
             yield lambda record: record.begun(next_owners)
 
@@ -395,19 +425,32 @@ class Changes:
             yield _removing(member.node_id)
 
     def _voters(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
-        """Other voters, if one has been down for long or has a full disk, or if there could be
-        more."""
+        """Other voters, if one has been down for long, has a full disk or stops, or if there could
+        be more."""
+        up = self.state.up
         able = {
             node_id
             for node_id in voters_of(after)
-            if node_id in self.state.up
+            if node_id in up
             or (node_id in after.voters and not self._is_silent(node_id, limits.VOTER_SECONDS, now))
         }
-        sound = able - self.state.full
-        if sound and len(choose_voters(after, sound)) == len(choose_voters(after, able)):
-            able = sound
+        if able & up and choose_voters(after, able) != after.voters:
+            able &= up
+        for unfit in (self.state.full, self._presence.pausing):
+            sound = able - unfit
+            if sound and len(choose_voters(after, sound)) == len(choose_voters(after, able)):
+                able = sound
         if able and choose_voters(after, able) != after.voters:
             yield lambda record: record.with_voters(able)
+
+
+def _is_hurried(record: RingRecord, presence: Presence) -> bool:
+    """Whether a member is handing over, or a partition without a third owner has one down."""
+    if presence.up & (presence.exiting | presence.pausing):
+        return True
+    if min(record.n, len(record.members)) <= 2 or len(presence.up) == len(record.members):
+        return False
+    return any(len(it) == 2 and not presence.up.issuperset(it) for it in set(record.owners))
 
 
 def _bereft(after: RingRecord, _: RingRecord, __: float) -> Iterable[Step]:

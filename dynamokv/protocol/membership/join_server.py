@@ -175,7 +175,7 @@ class JoinServer:
             steps = [lambda record: removed(record, node_id)]
         if if_spare:
             steps = [lambda record: self._spared(record, node_id)]
-        if wanted is not MemberState.UP and able:
+        if wanted is MemberState.LOST and able:
             steps.insert(0, voting_without(self.state, topology, [node_id]))
 
         def is_done(record: RingRecord) -> bool:

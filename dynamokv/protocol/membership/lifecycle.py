@@ -60,7 +60,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of
 from dynamokv.ring.record_codec import decode, encode, is_known
-from dynamokv.ring.record_plan import has_share, newcomers
+from dynamokv.ring.record_plan import has_share, newcomers, stepped_aside
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
@@ -166,7 +166,8 @@ class Lifecycle:
         self.changes = Changes(state, self.ballots)
         self.join_server = JoinServer(state, self.changes, new_id)
         self.recovery = Recovery(state, self.changes, new_id, self.decided)
-        self.manager = Manager(state, self.join_server, self.recovery, new_id)
+        self.manager = Manager(state, self.join_server, self.recovery, self.copies, new_id)
+        self.hand_over = self.manager.hand_over
         self.move = AddressChange(state, self.changes)
         self.former = FormerMembers(state)
         self.gossip = TopologyGossip(state, greet)
@@ -183,7 +184,7 @@ class Lifecycle:
         self._newcomer = False
         for part in (self.copies, self.move_rate, self.changes, self.manager):
             state.topology_listeners.append(part.on_topology_changed)
-        reach.on_return.append(self.changes.removals.on_return)
+        reach.on_return += [self.changes.removals.on_return, self.changes.attendance.on_return]
 
     def start(self) -> list[Effect]:
         """The first effects: make this run's identity durable, then reconnect to the ring or join
@@ -206,8 +207,8 @@ class Lifecycle:
         if stored is not None:
             self.state.stored_epoch = stored.epoch
             # It was restarted before it had its first share.
-            self._newcomer = not any(self.state.node_id in owners for owners in stored.owners)
-            self.manager.stay_after_exit(stored)
+            self._newcomer = self.state.node_id not in stepped_aside(stored).union(*stored.owners)
+            self.manager.stay_after_exit()
             return effects + self._enter(stored) + self.seed_check.begin()
         self.seeker = Seeker(self.state, self.ballots)
         return effects + self.seeker.connect()
@@ -242,16 +243,16 @@ class Lifecycle:
     def due(self) -> float:
         """When ``change`` has something to do, in the clock's monotonic seconds."""
         if self.replaced or not self.identified:
-            return self.manager.due
+            return min(self.manager.due, self.hand_over.due)
         due = min(self.copies.due, self.changes.due, self.ballots.due)
-        return min(due, self.manager.due, self.recovery.due)
+        return min(due, self.manager.due, self.hand_over.due, self.recovery.due)
 
     def change(self, now: float) -> list[Effect]:
         """Go on with what changes in the ring."""
         if self.replaced or not self.identified:
-            return self.manager.tick(now)
+            return self.manager.tick(now) + self.hand_over.tick(now)
         effects = self.copies.tick(now) + self.ballots.tick(now) + self.changes.tick(now)
-        return effects + self.manager.tick(now) + self.recovery.tick(now)
+        return effects + self.manager.tick(now) + self.hand_over.tick(now) + self.recovery.tick(now)
 
     def on_identity_stored(self, event: e.IdentityStored) -> list[Effect]:
         """The identity row is durable: timestamps up to its ceiling may be used."""
@@ -342,6 +343,7 @@ class Lifecycle:
             return []
         mine = before.member(state.node_id) if before is not None else None
         left = mine is not None and mine.state is MemberState.LEAVING and not self.manager.stays
+        left |= self.hand_over.leaving_since() is not None
         if before is not None and self._newcomer and not self.ready and not left:
             links = [member for member in state.member_ids if member != state.node_id]
             state.leave_ring()
@@ -366,6 +368,7 @@ class Lifecycle:
         """Switch to this topology, and connect to its members."""
         state = self.state
         old, effects = addresses_of(state.topology), losses(state.topology, topology)
+        effects += self.copies.leftovers.carry_over(topology)
         state.adopt(topology)
         self.ballots.adopt(topology.epoch)
         self.reach.adopt(state.member_ids)

@@ -21,10 +21,12 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Report, Send, answer
+from dynamokv.protocol.membership.hand_over import HandOver
 from dynamokv.protocol.membership.join_server import JoinServer
 from dynamokv.protocol.membership.recovery import Recovery
 from dynamokv.protocol.membership.replies import done, refused
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.ring.record import MemberState, RingMember, RingRecord, named
 from dynamokv.ring.record_plan import plan_moves
 from dynamokv.types import NodeId
@@ -42,11 +44,12 @@ from dynamokv.wire.messages import (
 PLANS_MAX: Final = 2 * limits.REPLICAS_MAX
 """Plans that follow each other until nothing more would move."""
 
+LEARN_SECONDS: Final = 3.0
+"""Within this time after a start, a member learns of the records that it has missed."""
 
 _STATES: Final[dict[int, int]] = {
     Management.LEAVE: MemberState.LEAVING,
     Management.LEAVE_IF_SPARE: LEAVING_IF_SPARE,
-    Management.HAND_OVER: LEAVING_IF_SPARE,
     Management.REMOVE: MemberState.LOST,
 }
 """What each action asks the leader for."""
@@ -69,10 +72,13 @@ class Manager:
         state: NodeState,
         join_server: JoinServer,
         recovery: Recovery,
+        copies: PartitionCopies,
         new_id: Callable[[], int],
     ) -> None:
         self.state = state
         self.due = math.inf
+        self.hand_over = HandOver(state, join_server.changes, copies, self._ask_leader)
+        self._restarted_at = -math.inf
         self._join_server = join_server
         self._recovery = recovery
         self._new_id = new_id
@@ -86,12 +92,10 @@ class Manager:
         request = self._background.get(self.state.node_id)
         return request is not None and request.state == MemberState.UP
 
-    def stay_after_exit(self, stored: RingRecord) -> None:
-        """This member starts: take back a departure that its last exit has not finished."""
-        me = self.state.node_id
-        leaving = [m.node_id for m in stored.members if m.state is MemberState.LEAVING]
-        if self.state.settings.leave_on_exit and me in leaving:
-            self._background[me] = self._new_request(me, MemberState.UP)
+    def stay_after_exit(self) -> None:
+        """This member restarts: take back a departure that its last exit has not finished."""
+        if self.state.settings.leave_on_exit:
+            self._restarted_at = self.state.clock.monotonic()
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
         topology = self.state.topology
@@ -99,6 +103,8 @@ class Manager:
             return refused(origin, "this process has not joined a ring yet: wait until it is ready")
         if not self.state.is_member(self.state.node_id):
             return _not_here(origin)
+        if request.action in (Management.HAND_OVER, Management.STEP_ASIDE):
+            return self._hand_over(origin, request)
         if request.action == Management.RECOVER:
             return self._recovery.begin(origin, request)
         found: list[RingMember] = []
@@ -131,10 +137,20 @@ class Manager:
             )
             return refused(origin, text)
         self._end_background(member.node_id)
+        self._restarted_at = -math.inf
         if origin in self._waiting:
             self._end(origin)
         self._waiting[origin] = self._new_request(member.node_id, _STATES[request.action])
         return self.tick(self.state.clock.monotonic(), anyway=True)
+
+    def _hand_over(self, origin: Origin, request: ManageRequest) -> list[Effect]:
+        me, for_good = self.state.node_id, request.action == Management.HAND_OVER
+        if request.members not in ([me.hex()], [self.state.settings.address]):
+            return refused(origin, "only a member's own host can say that it stops: see leave()")
+        if for_good:
+            self._restarted_at = -math.inf
+            self._end_background(me)
+        return self.hand_over.begin(origin, for_good=for_good)
 
     def forget(self, ticket: int) -> list[Effect]:
         if (origin := Origin(LOCAL, ticket)) in self._waiting:
@@ -154,10 +170,16 @@ class Manager:
         self.due = now + limits.UPKEEP_SECONDS if is_busy else math.inf
         return effects
 
-    def on_topology_changed(self, _: frozenset[int]) -> None:
-        """A member may be gone now."""
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """A member may be gone now, or this one may learn that it is still leaving."""
+        state, now = self.state, self.state.clock.monotonic()
+        self.hand_over.on_topology_changed(changed)
+        mine = state.topology.member(state.node_id) if state.topology is not None else None
+        is_leaving = mine is not None and mine.state is MemberState.LEAVING
+        if is_leaving and now < self._restarted_at + LEARN_SECONDS and not self.stays:
+            self._background[state.node_id] = self._new_request(state.node_id, MemberState.UP)
         if self._waiting or self._background:
-            self.due = self.state.clock.monotonic()
+            self.due = now
 
     def _new_request(self, node_id: NodeId, state: int) -> ChangeRequest:
         request = ChangeRequest(self._new_id(), node_id, state)

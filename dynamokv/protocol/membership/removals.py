@@ -8,7 +8,8 @@ Rules:
       that was paused or cut off cannot tell who was away. It also restarts when the member returns.
     - A link to its address is no return if another process has answered there last.
     - The failure detector has declared the member down. So no other member reaches it either.
-    - ``n`` members that can be reached stay in the ring.
+    - ``n`` members that can be reached stay in the ring. A member that neither owns nor votes is
+      removed in any case, and a ring that has shrunk does not count it while it is away.
     - An acknowledged write is on a write quorum of members, some of which may hold it as a hint. So
       fewer owners than that may be missing, in the whole ring and in each partition.
     - An owner is missing if it is away, in doubt, has a full disk, or is lost and not replaced yet.
@@ -123,7 +124,7 @@ class Removals:
             return "this member does not reach most of the ring, and may be cut off itself"
         if undecided := why_undecidable(state):
             return undecided
-        if few := too_few_without(state, record, peer):
+        if peer in _needed(record) and (few := too_few_without(state, record, peer)):
             return few
         missing = self._missing(record, now)
         if peer in missing and not _is_survived(record, missing):
@@ -158,7 +159,9 @@ class Removals:
         return now - self._ticked_at > longest
 
     def _reaches_most(self, record: RingRecord) -> bool:
-        members = addresses_of(record).keys()
+        members = set(addresses_of(record))
+        if record.replicas < record.n:
+            members &= self.state.up | _needed(record)
         return 2 * len(members & self.state.up) > len(members)
 
     def _is_declared_down(self, peer: NodeId) -> bool:
@@ -174,6 +177,11 @@ class Removals:
         if state.doubt.partitions:
             sound.discard(state.node_id)
         return {owner for owners in record.owners for owner in owners} - sound
+
+
+def _needed(record: RingRecord) -> set[NodeId]:
+    """The members that vote, or own a partition."""
+    return set(record.voters).union(*record.owners)
 
 
 def _is_survived(record: RingRecord, missing: set[NodeId]) -> bool:

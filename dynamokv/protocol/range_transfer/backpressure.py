@@ -4,7 +4,8 @@ The receiver of a partition sets the pace of its copy, by its own background rat
 no requests yet, so by itself it would copy at full speed, whatever that costs the owners. The
 notice counts like slow requests of its own, as an explicit congestion notification does (RFC 3168).
 
-A copy that replaces a lost one yields too, but only down to a high floor (``Pace.URGENT``).
+A copy that is missing, or is that of a member that stops, yields too, but only down to a high floor
+(``Pace.URGENT``).
 """
 
 from __future__ import annotations
@@ -16,12 +17,15 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages import SlowDown
 
 
-def set_pace(state: NodeState, *, receives: bool, begins: bool) -> None:
+def set_pace(state: NodeState, *, receives: bool, begins: bool, is_hurried: bool = False) -> None:
     """Choose the pace for a new topology. ``receives``: partitions move to this node; ``begins``:
-    none did before, and they have yet to be copied."""
+    none did before, and they have yet to be copied; ``is_hurried``: a member is about to stop."""
     topology, background_rate = state.topology, state.load.background_rate
     assert topology is not None
-    if len(state.member_ids) < len(topology.members):  # one of them is lost
+    has_lost_member = len(state.member_ids) < len(topology.members)
+    if is_hurried and any(topology.moves):
+        background_rate.pace = Pace.URGENT
+    elif has_lost_member or topology.replicas < topology.n:
         background_rate.pace = Pace.URGENT if receives else Pace.USUAL
     else:
         background_rate.pace = Pace.PATIENT if any(topology.moves) else Pace.USUAL

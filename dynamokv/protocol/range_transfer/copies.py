@@ -12,7 +12,8 @@ Rules:
       acknowledged. A source that answers under this version acknowledges no write of an earlier
       one.
     - A new owner then compares with all owners that are up, unless one makes no progress for a
-      while. So also what one owner alone acknowledged is copied.
+      while. So also what one owner alone acknowledged is copied. In a move without a new owner, the
+      owners that stay do that.
     - Time in which a copy waits for its turn does not count against an owner. So each step of a
       first exchange is progress for all copies. Repeated exchanges are not, because they may fail
       forever.
@@ -88,6 +89,16 @@ class PartitionCopies:
         self._stored: dict[int, int] = {}
         self.steps = self._progress = 0
         self._report_at = 0.0
+        self._hurried_until = -math.inf
+
+    @property
+    def progress(self) -> int:
+        """Grows while rows arrive or comparisons advance."""
+        return self.steps + self.state.counters["repaired_by_exchange_fetched"]
+
+    def hurry(self) -> None:
+        """A member is about to stop, so moves that begin now are urgent."""
+        self._hurried_until = self.state.clock.monotonic() + limits.SOURCE_SILENT_SECONDS
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """Begin, continue or end copies, as the new topology says."""
@@ -115,7 +126,9 @@ class PartitionCopies:
             else:
                 self.leftovers.partitions[partition] = None
         begins = was_idle and not all(copy.joint for copy in self.moving.values())
-        set_pace(state, receives=bool(self.moving), begins=begins)
+        set_pace(
+            state, receives=bool(self.moving), begins=begins, is_hurried=now < self._hurried_until
+        )
 
     def on_equal(self, peer: NodeId, partition: int) -> bool:
         """This node has all that an owner holds. Returns whether it needs no other proof."""
@@ -183,9 +196,8 @@ class PartitionCopies:
 
     def _note_progress(self, now: float) -> None:
         """As long as rows arrive or exchanges go on, no owner is skipped."""
-        progress = self.steps + self.state.counters["repaired_by_exchange_fetched"]
-        if progress != self._progress:
-            self._progress = progress
+        if self.progress != self._progress:
+            self._progress = self.progress
             for copy in self.moving.values():
                 copy.since = now
 
@@ -227,9 +239,11 @@ class PartitionCopies:
         return copy.done
 
     def _needs_all(self, partition: int, copy: PartitionCopy) -> bool:
-        """Whether this copy is compared with all owners that are up. An owner that stays has taken
-        the writes of its time, at whatever level."""
-        return copy.joint and self.state.node_id not in self.state.owners[partition]
+        """Whether this copy is compared with all owners that are up. An owner that stays leaves
+        that to a new one, if there is one."""
+        owners = self.state.owners[partition]
+        is_shrinking = len(self.state.holders(partition)) == len(owners)
+        return copy.joint and (is_shrinking or self.state.node_id not in owners)
 
     def _is_proved(self, partition: int, copy: PartitionCopy) -> bool:
         """Whether this copy has equalled those of enough owners."""

@@ -10,6 +10,8 @@ A copy begins with nothing. Rows of an earlier time would bring back values that
 deleted. So a member that restarts continues its copies, and no others.
 
 Rules:
+    - Rows stay if a move to this node begins in the record that ends another move, in which it held
+      them. No tombstone was collected in between.
     - Nothing is deleted before the topology that took the partition away is on the disk. After a
       crash, this node could otherwise be an owner without its rows.
     - A partition is empty when the disk has deleted its rows, and no write of it is under way. The
@@ -35,6 +37,8 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.effects import NO_ROWS, DropRange, Effect, Write
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.background_rate import Pace
+from dynamokv.ring.record import RingRecord
 from dynamokv.wire import keys as row_keys
 
 COPY_VERSION: Final = 1
@@ -82,6 +86,19 @@ class Leftovers:
         known = {p: _COPY.pack(COPY_VERSION, copying.get(p, 0)) for p in self._left}
         return [(row_keys.copy_row(p), known.get(p)) for p in range(partitions)]
 
+    def carry_over(self, following: RingRecord) -> list[Effect]:
+        """This record is about to be adopted: count rows as the copy of the move that it begins."""
+        state, me, rows = self.state, self.state.node_id, list[Row]()
+        for partition, move in enumerate(following.moves) if state.topology is not None else ():
+            if move is None or move.began != state.epoch + 1 or not state.is_moving(partition):
+                continue
+            is_new = me in move.next_owners and me not in following.owners[partition]
+            if is_new and state.holds(partition):
+                state.copying[partition] = move.began
+                self._left.add(partition)
+                rows.append((row_keys.copy_row(partition), _COPY.pack(COPY_VERSION, move.began)))
+        return [Write(state.reader.stage(rows))] if rows else []
+
     def delete_some(self, began: dict[int, int]) -> list[Effect]:
         """Delete the next rows, and begin the copies of partitions that have none any more.
 
@@ -109,8 +126,9 @@ class Leftovers:
             if page:
                 deletions = self._delete(partition, page)
                 break
-            # In a partition that was here, the store has passed over many deleted rows.
-            left = 0 if partition in self._left else left - limits.TREE_BEGIN_ROWS
+            # In a partition that was here, the store may have passed over many deleted rows.
+            is_urgent = partition in began and state.load.background_rate.pace is Pace.URGENT
+            left = 0 if partition in self._left and not is_urgent else left - limits.TREE_BEGIN_ROWS
             del self.partitions[partition]
             self._dropped.discard(partition)
             if partition in began:

@@ -47,7 +47,7 @@ def test_a_member_with_a_full_disk_does_not_become_the_only_voter() -> None:
     full, other, leaving = in_order(ring)
     fill(ring, full)
     ring.cluster.run_until(lambda: full.state.node_id in other.state.full)
-    ring.call(leaving, Management.LEAVE, leaving.address)
+    ring.call(leaving, Management.HAND_OVER, leaving.address)
     ring.cluster.run_until(lambda: len(record_of(other).voters) == 1)
     assert record_of(other).voters == (other.state.node_id,)
 

@@ -161,11 +161,9 @@ def test_the_second_id_of_a_process_takes_the_place_of_the_first() -> None:
     assert wanted(lone) == {second.node_id}
 
 
-@pytest.mark.parametrize("state", [MemberState.LEAVING, MemberState.LOST])
-def test_a_member_that_leaves_votes_no_more(state: MemberState) -> None:
-    lone = leading()
-    if state is MemberState.LOST:
-        lone.step(e.PeerDown(OTHER_ID))
+def test_a_member_that_is_removed_votes_no_more() -> None:
+    lone, state = leading(), MemberState.LOST
+    lone.step(e.PeerDown(OTHER_ID))
     asker = next(peer for peer in lone.peers if peer != OTHER_ID)
     assert lone.receive(asker, m.ChangeRequest(4, OTHER_ID, state)) == []
     record = RING

@@ -1,0 +1,76 @@
+"""Attendance: which members have said that they stop, and which are expected back in a moment.
+
+This is soft state, and not part of the ring record. Every member keeps it, so that a new leader can
+go on at once.
+
+Rules:
+    - A notice ends when its sender returns, or runs on without repeating it. Otherwise a member
+      that has restarted would never get partitions again.
+    - The notice of a member that is down stays, and is urgent: that member was killed.
+    - A member that has closed without a notice is probably restarting, and is awaited for some
+      seconds. So is one that has not been reached yet. One that has crashed is awaited for one.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.ring.replanning import Presence
+from dynamokv.types import NodeId
+from dynamokv.wire.stops import StopNotice
+
+NOTICE_SECONDS: Final = 3.0
+"""A notice holds for this long, while its sender is up."""
+
+RESTART_SECONDS: Final = 6.0
+"""A web server replaces the worker that runs a member within this time."""
+
+
+class Attendance:
+    """The attendance as one member sees it. Times are monotonic seconds."""
+
+    def __init__(self, state: ProcessState) -> None:
+        self._state = state
+        self._notices: dict[NodeId, tuple[StopNotice, float]] = {}
+        self._awaited_until: dict[NodeId, float] = {}
+
+    def on_notice(self, member: NodeId, notice: StopNotice) -> None:
+        self._notices[member] = notice, self._state.clock.monotonic() + NOTICE_SECONDS
+
+    def on_peer_down(self, member: NodeId) -> None:
+        """Its connection broke."""
+        state = self._state
+        seconds = RESTART_SECONDS if member in state.stopping else limits.JOINT_SECONDS
+        if state.is_member(member):
+            self._awaited_until.setdefault(member, state.clock.monotonic() + seconds)
+
+    def on_return(self, member: NodeId) -> list[Effect]:
+        if self._awaited_until.pop(member, None) is not None:
+            self._notices.pop(member, None)
+        return []
+
+    def on_topology_changed(self, _: frozenset[int]) -> None:
+        """Await the members that are new to this one, and forget former ones."""
+        state, until = self._state, self._state.clock.monotonic() + RESTART_SECONDS
+        down = [member for member in state.member_ids if member not in state.up]
+        self._awaited_until = {member: self._awaited_until.get(member, until) for member in down}
+        self._notices = {m: it for m, it in self._notices.items() if state.is_member(m)}
+
+    def presence(self) -> Presence:
+        state, now = self._state, self._state.clock.monotonic()
+        self._notices = {
+            m: it for m, it in self._notices.items() if now < it[1] or m not in state.up
+        }
+        notices = {member: notice for member, (notice, _) in self._notices.items()}
+        awaited = {member for member, until in self._awaited_until.items() if now < until}
+        return Presence(
+            up=frozenset(state.up.intersection(state.member_ids)),
+            full=frozenset(state.full),
+            awaited=frozenset(awaited - notices.keys()),
+            exiting=frozenset(m for m, notice in notices.items() if notice.for_good),
+            pausing=frozenset(m for m, notice in notices.items() if not notice.for_good),
+            urgent=frozenset(m for m, it in notices.items() if it.is_urgent or m not in state.up),
+        )

@@ -1,0 +1,188 @@
+"""Replanning: which moves begin or are replaced, given which members are down or about to stop.
+
+``planner`` knows only the record. This module is as pure, and decides only *where* partitions go.
+Each change is an ordinary move by joint consensus, so a wrong belief about a member loses no write
+that a quorum has acknowledged.
+
+Rules:
+    - No move is planned onto a member that is down or stops.
+    - A partition that loses an owner, or lacks copies, goes to the members that are there. Its move
+      is replaced if it waits for an absent member. It gets fewer than ``n`` owners that way only
+      if no member is awaited.
+    - Members that stop for good are replaced all at once, and nothing is rebalanced meanwhile.
+    - When their time is short, a partition *shrinks* to the owners that stay, which copies nothing.
+      Without such an owner it moves to a single member. Other copies wait until that is done.
+    - Two owners need each other for a quorum, and each has every write. So a partition of two
+      shrinks if one steps aside, or if one is absent from a larger ring.
+    - In a ring of two, the member that steps aside becomes a next owner in the same record. So no
+      tombstone is collected while it is away, and it can keep its rows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from dataclasses import replace
+from typing import TypeAlias
+
+from dynamokv.classes import NamedTuple
+from dynamokv.ring.planner import PlannedState
+from dynamokv.ring.record import MemberState, MovePhase, RingRecord
+from dynamokv.ring.record_plan import plan_moves, voters_of
+from dynamokv.types import NodeId
+
+Owners: TypeAlias = tuple[NodeId, ...]
+
+
+class Presence(NamedTuple):
+    """What a member believes about the others. One that is neither up nor awaited is *absent*.
+
+    Attributes:
+        up: those that can be reached.
+        full: those whose disks refuse writes.
+        awaited: those that are down, and expected back in a moment.
+        exiting: those that have said that they stop for good.
+        pausing: those that have said that they step aside, and will return with their disks.
+        urgent: those of both kinds whose time is short, or over.
+    """
+
+    up: frozenset[NodeId]
+    full: frozenset[NodeId] = frozenset()
+    awaited: frozenset[NodeId] = frozenset()
+    exiting: frozenset[NodeId] = frozenset()
+    pausing: frozenset[NodeId] = frozenset()
+    urgent: frozenset[NodeId] = frozenset()
+
+    def available(self, record: RingRecord) -> set[NodeId]:
+        """The members that can take partitions now."""
+        staying = {m.node_id for m in record.members if m.state is MemberState.UP}
+        return (staying & self.up) - self.full - self.exiting - self.pausing
+
+    def heirs(self, record: RingRecord) -> set[NodeId]:
+        """Those of them to which the only copy may be left: no visitors."""
+        return self.available(record).intersection(voters_of(record))
+
+
+def replan(record: RingRecord, presence: Presence) -> dict[int, Owners]:
+    """The next owners of partitions that should begin a move, also in place of a copying one."""
+    return Replanning(record, presence).moves()
+
+
+class Replanning:
+    """One run of ``replan``."""
+
+    def __init__(self, record: RingRecord, presence: Presence) -> None:
+        self.record, self.presence = record, presence
+        self.available, self.heirs = presence.available(record), presence.heirs(record)
+        self.present = presence.up | presence.awaited
+        self.residents = voters_of(record)
+        self.departing = {m.node_id for m in record.members if m.state is not MemberState.UP}
+        self.exiting = self.departing & presence.exiting
+        self.hurried = self.exiting & presence.urgent
+
+    def moves(self) -> dict[int, Owners]:
+        record, found = self.record, dict[int, Owners]()
+        planned = self._most_pressing(self._usual() | self._detours())
+        for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
+            if move is not None and move.phase is MovePhase.JOINT:
+                continue
+            before = owners if move is None else move.next_owners
+            following = planned.get(partition, before)
+            following = self._shrunk(partition, following) or self._way_back(owners, following)
+            if set(following) != set(before):
+                found[partition] = following
+        return found
+
+    def _usual(self) -> dict[int, Owners]:
+        """The planner's moves, as far as their new owners are available."""
+        record, working = self.record, self.presence.up - self.presence.full
+        planned = plan_moves(record, working, dict.fromkeys(self.exiting, PlannedState.LOST))
+        return {
+            partition: following
+            for partition, following in planned.items()
+            if self.available.issuperset(set(following) - set(record.owners[partition]))
+        }
+
+    def _detours(self) -> dict[int, Owners]:
+        """Moves around the members that are not available, for partitions that cannot wait."""
+        record = self.record
+        avoided = {m.node_id for m in record.members} - self.available - self.departing
+        if not avoided or not any(map(self._needs_move, set(record.owners))):
+            return {}
+        moves = [None if self._is_stuck(p) else move for p, move in enumerate(record.moves)]
+        states = dict.fromkeys(avoided, PlannedState.LEAVING)
+        states |= dict.fromkeys(self.departing, PlannedState.LOST)
+        planned = plan_moves(replace(record, moves=tuple(moves)), self.available, states)
+        is_patient = not avoided.isdisjoint(self.presence.awaited | self.presence.full)
+        found = {}
+        for partition, chosen in planned.items():
+            owners = record.owners[partition]
+            # An owner that is away keeps its place, if the others are a quorum without it.
+            others = [owner for owner in owners if owner in avoided and owner not in chosen]
+            following = (*chosen, *others)[: record.n]
+            if not _has_quorum(following, self.presence.up):
+                following = tuple([owner for owner in chosen if owner not in avoided])
+            loses_owner = not self.departing.isdisjoint(owners)
+            is_enough = len(following) == len(owners) or not is_patient
+            helps = len(following) > len(owners) or (loses_owner and is_enough)
+            if helps and self._has_sources(owners):
+                found[partition] = following
+        return found
+
+    def _most_pressing(self, planned: dict[int, Owners]) -> dict[int, Owners]:
+        """Without the moves that would take bandwidth from a hand-over."""
+        owners = self.record.owners
+        handing_over = (self.exiting & self.presence.up) & set[NodeId]().union(*owners)
+        if handing_over & self.hurried:
+            return {p: it for p, it in planned.items() if handing_over.intersection(owners[p])}
+        if handing_over:
+            return {p: it for p, it in planned.items() if self._needs_move(owners[p])}
+        return planned
+
+    def _shrunk(self, partition: int, following: Owners) -> Owners:
+        """The fewer owners that a partition gets in place of the planned ones; () if it can keep
+        to the plan."""
+        owners = self.record.owners[partition]
+        if not self._has_sources(owners) or self.presence.awaited.intersection(owners):
+            return ()
+        kept = tuple([owner for owner in owners if owner in self.heirs])
+        if self.hurried.intersection(owners):
+            takers = [owner for owner in following if owner in self.heirs]
+            return kept or tuple(takers[:1])
+        if len(owners) != 2 or len(kept) != 1:
+            return ()
+        (other,) = set(owners) - set(kept)
+        is_pair = len(self.residents) == 2
+        if other in self.presence.pausing and (is_pair or self.record.n > 2):
+            return kept if len(following) < 3 or other in self.presence.urgent else ()
+        return (
+            kept
+            if other not in self.present and min(self.record.n, len(self.residents)) > 2
+            else ()
+        )
+
+    def _way_back(self, owners: Owners, following: Owners) -> Owners:
+        """The planned owners, or the move by which the other member of two will return."""
+        pausing = (self.presence.pausing & self.presence.up) - self.departing - set(owners)
+        is_alone = len(owners) == 1 < self.record.n and following == owners
+        if is_alone and len(self.residents) == 2:
+            return (*owners, *pausing.intersection(self.residents))
+        return following
+
+    def _needs_move(self, owners: Owners) -> bool:
+        return len(owners) < self.record.n or not self.departing.isdisjoint(owners)
+
+    def _is_stuck(self, partition: int) -> bool:
+        """Whether its copying move waits for a member that is absent, full, or about to stop."""
+        move, owners = self.record.moves[partition], self.record.owners[partition]
+        if move is None or move.phase is MovePhase.JOINT or not self._needs_move(owners):
+            return False
+        missing = set(move.next_owners) - set(owners) - self.available - self.presence.awaited
+        return bool(missing) or not _has_quorum(move.next_owners, self.present)
+
+    def _has_sources(self, owners: Owners) -> bool:
+        """Whether the owners that are up have every acknowledged write among them."""
+        return 2 * len(self.presence.up.intersection(owners)) >= len(owners)
+
+
+def _has_quorum(owners: Owners, among: Set[NodeId]) -> bool:
+    return 2 * sum(owner in among for owner in owners) > len(owners)
