@@ -4,7 +4,6 @@ cannot run here."""
 from __future__ import annotations
 
 import argparse
-import os
 import random
 import shutil
 import sys
@@ -43,11 +42,7 @@ def parse(arguments):
 def main(arguments):
     options = parse(arguments)
     if not options.inside:
-        if obstacle := machines.obstacle():
-            print(f"nemesis cannot run here: {obstacle}", file=sys.stderr)
-            return 2
-        again = [sys.executable, "-m", "tests.nemesis", "--inside", *arguments]
-        os.execvp(machines.UNSHARE[0], [*machines.UNSHARE, *again])
+        return machines.run_inside("tests.nemesis", arguments)
     hosts = machines.in_namespaces(MACHINES)
     chosen = tuple(FAULTS[name] for name in options.faults)
     members = 3 + options.seed % 2

@@ -56,18 +56,27 @@ def on_loopback(names, folder):
         yield machines
 
 
-def obstacle():
+def obstacle(tools=tuple(TOOLS)):
     """Why namespaces cannot be made here, or None."""
     if sys.platform != "linux":
         return "it needs the network namespaces of Linux"
     if os.geteuid() != 0:
         return "it needs root, to make network namespaces and disks: run it with sudo"
-    if missing := [package for tool, package in TOOLS.items() if not shutil.which(tool)]:
+    if missing := [TOOLS[tool] for tool in tools if not shutil.which(tool)]:
         return f"tools are missing: install {' and '.join(missing)}"
     trial = subprocess.run([*UNSHARE, "true"], capture_output=True, text=True)
     if trial.returncode:
         return f"{trial.stderr.strip()}; a container needs CAP_SYS_ADMIN and CAP_NET_ADMIN"
     return None
+
+
+def run_inside(module, arguments, tools=tuple(TOOLS)):
+    """Replace this process by the module, in namespaces of its own and with ``--inside``. If that
+    is impossible, say why, and return the exit status."""
+    if reason := obstacle(tools):
+        sys.stderr.write(f"nemesis cannot run here: {reason}\n")
+        return 2
+    return os.execvp(UNSHARE[0], [*UNSHARE, sys.executable, "-m", module, *arguments, "--inside"])
 
 
 def in_namespaces(names, network="10.77.0"):
@@ -81,9 +90,14 @@ def in_namespaces(names, network="10.77.0"):
 
 
 def _machine(name, host):
-    machine = Machine(name, host, PORT, Path("/run/disks", name), ("ip", "netns", "exec", name))
-    machine.disk.mkdir(parents=True)
-    _run("mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", name, machine.disk)
+    disk = Path("/run/disks", name)
+    disk.mkdir(parents=True)
+    _run("mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", name, disk)
+    return add(name, host, disk)
+
+
+def add(name, host, disk):
+    """One more machine on the bridge of ``in_namespaces``."""
     for command in (
         f"netns add {name}",
         f"link add name to-{name} type veth peer name eth0 netns {name}",
@@ -93,7 +107,18 @@ def _machine(name, host):
         f"-netns {name} link set dev lo up",
     ):
         _run("ip", *command.split())
-    return machine
+    return Machine(name, host, PORT, disk, ("ip", "netns", "exec", name))
+
+
+def remove(machine):
+    _run("ip", "link", "delete", f"to-{machine.name}")
+    _run("ip", "netns", "delete", machine.name)
+    _run("ip", "neighbour", "flush", "to", machine.host)
+
+
+def set_link(machine, state):
+    """Plug its cable in (``up``), or pull it (``down``)."""
+    _run("ip", "link", "set", f"to-{machine.name}", state)
 
 
 @contextmanager

@@ -1,0 +1,218 @@
+"""Hosts as containers: gunicorn is the first process of its namespaces, and all others end with it.
+
+Each host has its own address, ``/dev/shm`` and volume. Volumes are on a real disk. The name of the
+seeds is in ``/etc/hosts``, in a copy of ``/etc`` that only the run sees.
+"""
+
+from __future__ import annotations
+
+import http.client
+import os
+import shutil
+import signal
+import subprocess
+import threading
+import time
+from collections import deque
+from contextlib import closing, suppress
+from pathlib import Path
+from urllib.parse import urlencode
+
+from tests.documents import run_python
+from tests.nemesis import machines
+from tests.nemesis.platform.settings import FILES
+from tests.recipe import sites
+from tests.waiting import pass_time
+
+TOOLS = ("unshare", "mount", "ip")
+NETWORK = "10.77.0"
+PORT = 8000
+REQUEST_SECONDS = 30.0
+"""After this time, gunicorn kills the worker too."""
+POLL_SECONDS = 0.05
+
+
+def set_up_network():
+    """Once, in a process that was started by ``machines.UNSHARE``."""
+    machines.in_namespaces([])
+    script = f"""ip link set bridge0 address 02:00:00:00:00:01  # or it changes with its ports
+        ip address add {NETWORK}.254/24 dev bridge0
+        cp -a /etc /run/etc
+        mount --bind /run/etc /etc
+        rm -f /etc/nsswitch.conf /etc/host.conf
+        echo 'hosts: files' > /etc/nsswitch.conf
+        echo 'multi on' > /etc/host.conf"""
+    subprocess.run(["sh", "-ec", script], check=True)
+
+
+class Container:
+    """One run of a host's server. ``requests``: the threads that wait for its answer."""
+
+    def __init__(self, machine, folder, environment):
+        self.machine, self.requests = machine, set()
+        self._folder, self._environment = folder, environment
+        script = f"""mount --bind "$0" /var/lib
+            mount -t tmpfs -o size=64m shm /dev/shm
+            hostname {machine.name}
+            exec gunicorn wsgi"""
+        unshare = ("unshare", "--uts", "--pid", "--mount-proc", "--kill-child")
+        self._process = self._spawn(*machine.enter, *unshare, "sh", "-ec", script, machine.disk)
+
+    def runs(self):
+        return self._process.poll() is None
+
+    def stop(self, hook):
+        """Run the hook, and send SIGTERM. That waits for the requests under way, because gunicorn
+        drops those that it has not accepted yet."""
+        if hook and (server := self._server()):
+            enter = ("nsenter", f"--target={server}", "--net", "--mount", "--uts", "--pid", "--wd")
+            self._spawn(*enter, *hook).wait()
+        pass_time(POLL_SECONDS)
+        while self.requests:
+            pass_time(POLL_SECONDS)
+        self.send(signal.SIGTERM)
+
+    def send(self, number):
+        if server := self._server():
+            with suppress(ProcessLookupError):
+                os.kill(server, number)
+
+    def kill(self):
+        if self.runs():
+            os.killpg(self._process.pid, signal.SIGKILL)
+            self._process.wait()
+            with suppress(ChildProcessError):  # the orphaned server, after all of its workers
+                os.waitpid(-self._process.pid, 0)
+
+    def _server(self):
+        """gunicorn's process id, once it handles signals: until then, a first process ignores
+        them. None if it has ended."""
+        while self.runs():
+            for path in Path("/proc").glob("[0-9]*"):
+                with suppress(OSError):
+                    lines = (path / "status").read_text().splitlines()
+                    status = dict(line.split(":", 1) for line in lines)
+                    handles = int(status["SigCgt"], 16) >> (signal.SIGTERM - 1) & 1
+                    if handles and int(status["PPid"]) == self._process.pid:
+                        return int(path.name)
+            pass_time(POLL_SECONDS)
+        return None
+
+    def _spawn(self, *command):
+        with (self._folder / f"{self.machine.name}.log").open("a") as log:
+            return subprocess.Popen(
+                command,
+                cwd=self._folder,
+                env=self._environment,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+
+
+class Containers:
+    """The ``Hosts`` of one site, whose files and logs are in ``folder``."""
+
+    now = staticmethod(time.monotonic)
+    wait = staticmethod(pass_time)
+
+    def __init__(self, manifest, folder, random, log):
+        self._manifest, self._folder, self._random, self._log = manifest, folder, random, log
+        self._machines, self._containers = {}, {}
+        self._addresses = deque(f"{NETWORK}.{number}" for number in range(1, 254))
+        (folder / "history").mkdir(parents=True)
+        for name, text in FILES.items():
+            (folder / name).write_text(text, "utf-8")
+        secret = folder / "secret"
+        secret.touch(0o600)
+        secret.write_text(run_python("-m", "dynamokv", "keygen", cwd=folder).stdout, "utf-8")
+        query = urlencode(manifest.options | {"secret_file": secret})
+        self._environment = sites.environment() | {
+            "CACHE_URL": f"dynamokv:///var/lib/app/ring?{query}"
+        }
+
+    def start(self, name):
+        if name not in self._machines:
+            disk = self._folder / "disks" / name
+            (disk / "app").mkdir(parents=True)
+            self._machines[name] = machines.add(name, self._addresses.popleft(), disk)
+            self._publish()
+        machines.set_link(self._machines[name], "up")
+        self._containers[name] = Container(self._machines[name], self._folder, self._environment)
+
+    def terminate(self, name):
+        _in_background(self._containers[name].stop, self._manifest.pre_stop)
+
+    def kill(self, name):
+        """Half of the time the node has failed, and no peer is told that its connections ended."""
+        if self._random.random() < 0.5:
+            self._log(f"{name}: its network is gone too")
+            machines.set_link(self._machines[name], "down")
+        self._containers[name].kill()
+
+    def runs(self, name):
+        return self._containers[name].runs()
+
+    def discard(self, name):
+        if machine := self._machines.pop(name, None):
+            self._publish()
+            machines.remove(machine)
+            self._addresses.append(machine.host)
+            shutil.rmtree(machine.disk)
+
+    def probe(self, name, probe):
+        try:
+            self.get(name, probe.path, timeout=probe.timeout)
+        except OSError as error:
+            with (self._folder / f"{name}.log").open("a") as log:
+                log.write(f"{time.strftime('%F %T')} the probe {probe.path} fails: {error}\n")
+            return False
+        return True
+
+    def recycle(self, name):
+        """One worker has served its ``max_requests``, or both have, as under an even load."""
+
+        def use_up(workers):
+            with suppress(OSError):
+                for _ in range(workers):
+                    self.get(name, "/recycle")
+
+        _in_background(use_up, self._random.choice((1, 2, 2)))
+
+    def reload(self, name):
+        self._containers[name].send(signal.SIGHUP)
+
+    def get(self, name, path, cookie="", timeout=REQUEST_SECONDS):
+        """The text and the cookie of an answer. Raises ``OSError`` for all failures."""
+        container = self._containers[name]
+        connection = http.client.HTTPConnection(container.machine.host, PORT, timeout=timeout)
+        container.requests.add(threading.current_thread())
+        try:
+            with closing(connection):
+                connection.request("GET", path, headers={"Cookie": cookie})
+                response = connection.getresponse()
+                text = response.read().decode()
+        except http.client.HTTPException as error:
+            raise OSError(repr(error)) from None
+        finally:
+            container.requests.remove(threading.current_thread())
+        if response.status != 200:
+            raise OSError(f"status {response.status}: {' '.join(text.split()):.400}")
+        return text, response.headers.get("Set-Cookie", cookie).partition(";")[0]
+
+    def close(self):
+        for container in self._containers.values():
+            container.kill()
+        for name in list(self._machines):
+            self.discard(name)
+
+    def _publish(self):
+        seeds = self._manifest.options["seeds"]
+        lines = [f"{machine.host} {seeds}\n" for machine in self._machines.values()]
+        draft = Path("/run/etc/hosts.new")
+        draft.write_text("".join(["127.0.0.1 localhost\n", *lines]), "utf-8")
+        draft.replace(draft.with_name("hosts"))
+
+
+def _in_background(function, *arguments):
+    threading.Thread(target=function, args=arguments, daemon=True).start()

@@ -1,0 +1,27 @@
+"""The settings of the site: the README's, and a log."""
+
+from tests.recipe.sites import DJANGO_SETTINGS
+
+SETTINGS = f"""{DJANGO_SETTINGS}
+import logging
+
+logging.basicConfig(level="INFO", format="%(asctime)s [%(process)d] %(levelname)s %(message)s")
+MIDDLEWARE.insert(0, "dynamokv.contrib.django.probes")
+ROOT_URLCONF, DEBUG_PROPAGATE_EXCEPTIONS, TIME_ZONE = "tests.nemesis.platform.views", False, None
+"""
+
+WSGI = """
+from django.core.wsgi import get_wsgi_application
+
+application = get_wsgi_application()
+"""
+
+GUNICORN = """
+bind, workers, control_socket_disable = "0.0.0.0:8000", 2, True
+
+def pre_request(worker, request):
+    if request.path == "/recycle":
+        worker.max_requests = worker.nr + 1
+"""
+
+FILES = {"settings.py": SETTINGS, "wsgi.py": WSGI, "gunicorn.conf.py": GUNICORN}
