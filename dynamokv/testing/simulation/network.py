@@ -112,6 +112,7 @@ class Network:
     Attributes:
         latency: of a frame. ``latencies`` has those of single directions, by source and target
             address.
+        bytes_per_second: bandwidth of each direction of a connection; 0 for no limit.
         drop, duplicate: probability of each fault for a frame.
         reorder: probability that a frame overtakes earlier ones.
         late, lateness: probability that a frame arrives long after all others, and its delay.
@@ -131,6 +132,7 @@ class Network:
         self.schedule = schedule
         self.latency = Delay(stream("latency"), LATENCY_NS, LATENCY_NS)
         self.latencies: dict[tuple[str, str], Delay] = {}
+        self.bytes_per_second = 0
         self.drop = Chance(stream("drop"))
         self.duplicate = Chance(stream("duplicate"))
         self.reorder = Chance(stream("reorder"))
@@ -262,6 +264,8 @@ class Network:
             late = True
         elif not (self.reorder.share and self.reorder.strikes()):
             due_ns = max(due_ns, link.arrives_ns[way] + 1)
+            if self.bytes_per_second:
+                due_ns += len(frame) * SECOND // self.bytes_per_second
             link.arrives_ns[way] = due_ns
         route = link.route
         link.under_way[way] += 1

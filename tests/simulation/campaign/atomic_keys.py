@@ -149,7 +149,7 @@ class AtomicUsers:
         scope = Scope(prefix=atomic_name(b"", b""), clock=user.clock)
         token = dated_token(user.clock.wall_ms(), self._count.to_bytes(UNIQUE_BYTES))
         call = atomic_calls.increment(scope, key, 1, 0, timeout=self.world.plan.budget_ms / 1_000)
-        self._run(shared, key, _with_token(call, token), _increment, "incr")
+        self._run(shared, key, with_token(call, token), _increment, "incr")
 
     def _user(self) -> Process | None:
         users = self.world.callers()
@@ -324,7 +324,7 @@ def _alike(calls: list[Call]) -> list[Call]:
     ]
 
 
-def _with_token(call: ApiCall[Any], token: bytes) -> ApiCall[Any]:
+def with_token(call: ApiCall[Any], token: bytes) -> ApiCall[Any]:
     """The call, with a token that the seed decides in place of a random one."""
     request = next(call)
     while True:

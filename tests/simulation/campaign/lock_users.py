@@ -6,7 +6,7 @@ waiting then. ``checkers/locks.py`` judges every grant. After healing, every nam
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from functools import partial
 from random import Random
@@ -16,6 +16,7 @@ from dynamokv.api.calls import Scope
 from dynamokv.api.locks.lease import Candidacy, Lease, terms_of
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.testing.session import LockedCluster, SimulatedScheduler
+from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from tests.simulation.campaign.checkers.locks import OneHolder, Tenure
 from tests.simulation.campaign.findings import Rule
@@ -39,8 +40,8 @@ DRIFT_STRENGTH_MAX: Final = 3.0
 class _Scheduler(SimulatedScheduler):
     """A scheduler that knows whether its process is late."""
 
-    def __init__(self, world: World, process: Process) -> None:
-        super().__init__(LockedCluster(world.cluster), process)
+    def __init__(self, cluster: Cluster, process: Process) -> None:
+        super().__init__(LockedCluster(cluster), process)
         self.process = process
         self._due: list[float] = []
 
@@ -71,15 +72,20 @@ class _Candidate(_Lock, Candidacy):
     pass
 
 
-class _Visit:
+class Visit:
     """One user at one process, from asking to releasing."""
 
-    def __init__(self, users: LockUsers, process: Process, name: str, kind: type[_Lock]) -> None:
-        world = users.world
-        self._happened, self._checker = world.happened, users.checkers[name]
-        self._scheduler = _Scheduler(world, process)
-        scope = Scope(budget_ms=world.plan.budget_ms, clock=process.clock)
-        terms = terms_of(scope, name, users.random.choice(TTLS))
+    def __init__(
+        self,
+        cluster: Cluster,
+        process: Process,
+        terms: Any,
+        checker: OneHolder,
+        happened: Counter[str],
+        kind: type[_Lock] = _Lock,
+    ) -> None:
+        self._happened, self._checker = happened, checker
+        self._scheduler = _Scheduler(cluster, process)
         self.lease = kind(self._scheduler, terms, deque(), self._on_lost)
         self.lease.on_grant = self._on_grant
         self.result = ThreadFuture()
@@ -120,7 +126,7 @@ class LockUsers:
         self.checkers = {name: OneHolder(name, self._report) for name in NAMES}
         drift = dict(world.plan.families).get("clock drift", 0.0)
         self._promised = world.plan.durable and drift <= DRIFT_STRENGTH_MAX
-        self._visits: list[_Visit] = []
+        self._visits: list[Visit] = []
 
     def begin(self) -> None:
         """Take and release locks until the chaos ends."""
@@ -138,7 +144,7 @@ class LockUsers:
         if not self.world.plan.lock_users or not self._promised:
             return
         for name in NAMES:
-            visit = _Visit(self, self.random.choice(self.world.users()), name, _Lock)
+            visit = self._visit(self.random.choice(self.world.users()), name, _Lock)
             visit.lease.acquire(FREE_SECONDS, visit.result)
             self.world.cluster.run_until(visit.result.done, 2 * FREE_SECONDS)
             if (result := visit.result.wait()) is not True:
@@ -147,6 +153,12 @@ class LockUsers:
             released = ThreadFuture()
             visit.lease.release(released)
             self.world.cluster.run_until(released.done, FREE_SECONDS)
+
+    def _visit(self, process: Process, name: str, kind: type[_Lock]) -> Visit:
+        world = self.world
+        scope = Scope(budget_ms=world.plan.budget_ms, clock=process.clock)
+        terms = terms_of(scope, name, self.random.choice(TTLS))
+        return Visit(world.cluster, process, terms, self.checkers[name], world.happened, kind)
 
     def _report(self, text: str) -> None:
         if self._promised:
@@ -163,12 +175,12 @@ class LockUsers:
             return
         name = random.choice(NAMES)
         kind = _Candidate if name == "leader" else _Lock
-        visit = _Visit(self, random.choice(processes), name, kind)
+        visit = self._visit(random.choice(processes), name, kind)
         visit.lease.acquire(random.choice(TIMEOUTS) if kind is _Lock else None, visit.result)
         self._visits.append(visit)
         self.world.during_chaos(random.choice(STAYS), partial(self._leave, visit))
 
-    def _leave(self, visit: _Visit) -> None:
+    def _leave(self, visit: Visit) -> None:
         self._visits.remove(visit)
         visit.release()
         self._rest()

@@ -30,7 +30,7 @@ class TooLongError(BaseException):
 def play_within(plan: Plan, seconds: float) -> Outcome:
     """Run a plan; one that takes longer than this fails for that, and says where it was."""
     try:
-        with _limited(seconds):
+        with limited(seconds):
             return play(plan)
     except TooLongError as late:
         return Outcome(plan, [Finding(Rule.HUNG, 0, b"", str(late))])
@@ -46,7 +46,7 @@ def _where(frame: FrameType | None) -> str:
 
 
 @contextmanager
-def _limited(seconds: float) -> Iterator[None]:
+def limited(seconds: float) -> Iterator[None]:
     """``TooLongError`` comes out when what is inside takes longer."""
     here = threading.current_thread() is threading.main_thread()
     if not here or not hasattr(signal, "setitimer"):

@@ -1,0 +1,1 @@
+"""The careless platform (``tests/platform``) over simulated hosts: ``make platform``."""

@@ -1,0 +1,132 @@
+"""Simulated hosts for the platform: machines, their servers, and one DNS name for all of them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from random import Random
+from typing import Any
+
+from dynamokv import limits
+from dynamokv.config import parsing
+from dynamokv.runtime.startup.seeds import SeedLookUps
+from dynamokv.testing.simulation.cluster import Cluster
+from dynamokv.testing.simulation.machine import Machine
+from dynamokv.testing.simulation.process import Process
+from dynamokv.testing.simulation.schedule import MILLISECOND, SECOND, nanoseconds
+from tests.platform.manifest import Manifest, Probe
+from tests.simulation.platform.plan import Plan
+from tests.simulation.platform.server import Server
+from tests.simulation.platform.trace import Trace
+
+PORT = 7401
+TAKEOVER_SECONDS = 0.25
+"""A worker that runs opens the member within this time."""
+
+
+class SimulatedHosts:
+    """``tests.platform.controller.Hosts`` in virtual time."""
+
+    def __init__(self, plan: Plan, manifest: Manifest) -> None:
+        self.plan, self.manifest = plan, manifest
+        self.cluster = Cluster(plan.seed, memory=not plan.files)
+        self.cluster.network.latency.set(MILLISECOND // 10, 5 * MILLISECOND, tail=3)
+        self.cluster.network.connect_ns = 50 * MILLISECOND
+        self.trace = Trace(self.cluster)
+        self.random = Random(f"{plan.seed} hosts")
+        self.happened: Counter[str] = Counter()
+        self.servers: dict[str, Server] = {}
+        self._why_not_ready: dict[str, str] = {}
+        self._free_numbers = self.random.sample(range(1, 255), 254)
+        self._former_rings: dict[Machine, tuple[str, ...]] = {}
+
+    def now(self) -> float:
+        return self.cluster.now_ns / SECOND
+
+    def wait(self, seconds: float) -> None:
+        self.cluster.run(seconds)
+
+    def start(self, name: str) -> None:
+        if (machine := self.cluster.machines.get(name)) is None:
+            address = f"10.0.0.{self._free_numbers.pop()}:{PORT}"
+            machine = self.cluster.machine(name, address=address)
+            machine.commit_latency.set(MILLISECOND // 5, 10 * MILLISECOND, tail=3)
+        self.servers[name] = Server(self, machine)
+
+    def terminate(self, name: str) -> None:
+        self.servers[name].terminate()
+
+    def kill(self, name: str) -> None:
+        self.servers[name].kill()
+
+    def runs(self, name: str) -> bool:
+        return self.servers[name].runs
+
+    def discard(self, name: str) -> None:
+        self.servers[name].machine.wipe()
+
+    def probe(self, name: str, probe: Probe) -> bool:
+        if probe is not self.manifest.readiness:
+            return self.runs(name)
+        why = self.servers[name].why_not_ready().split(". ")[0]
+        if why and why != self._why_not_ready.get(name):
+            self.trace.note(f"{name}: fails {probe.path}: {why}")
+        self._why_not_ready[name] = why
+        return not why
+
+    def recycle(self, name: str) -> None:
+        if self.plan.one_worker:
+            self.reload(name)
+        else:
+            self.servers[name].replace_worker(TAKEOVER_SECONDS * self.random.random())
+
+    def reload(self, name: str) -> None:
+        self.servers[name].replace_worker(self.plan.load_seconds)
+
+    # --- for servers ------------------------------------------------------------------------------
+
+    def open_member(self, machine: Machine) -> Process:
+        """Start a member with the example's URL."""
+        options, former = self.manifest.options, self._former_rings.pop(machine, ())
+        member = self.cluster.start(
+            machine,
+            seeds=(f"{options['seeds']}:{PORT}", *former),
+            wait=not former,
+            finds_address=True,
+            remove_after=parsing.seconds(options["remove_after"]),
+            leave_on_exit=self.plan.leaves,
+            read_lease=limits.READ_LEASE_SECONDS,
+            partitions=self.plan.partitions,
+            stream_rows_min=1,
+        )
+        resolver: Any = _Resolver(self, member)
+        SeedLookUps(member.state, resolver, member.feed).start(resolver)
+        return member
+
+    def set_aside(self, machine: Machine, former_ring: Iterable[str]) -> None:
+        self.happened["members that joined again"] += 1
+        machine.wipe()
+        self._former_rings[machine] = tuple(former_ring)
+
+
+class _Resolver:
+    """What ``SeedLookUps`` needs of a runtime. The name lists all hosts that run, ready or not."""
+
+    def __init__(self, hosts: SimulatedHosts, member: Process) -> None:
+        self._hosts, self._member = hosts, member
+
+    @property
+    def known(self) -> dict[str, tuple[str, ...]]:
+        running = [each.machine.address for each in self._hosts.servers.values() if each.runs]
+        numbers = tuple(address.removesuffix(f":{PORT}") for address in running)
+        return {self._hosts.manifest.options["seeds"]: numbers}
+
+    def ask(self, name: str, then: Callable[[], None]) -> None:
+        self._member.later(MILLISECOND, then)
+
+    def every(self, name: str, seconds: float, action: Callable[[], None]) -> None:
+        def repeat() -> None:
+            action()
+            self.every(name, seconds, action)
+
+        self._member.later(nanoseconds(seconds), repeat)

@@ -1,0 +1,63 @@
+"""What a seed decides before its run: the site's set-up, and the operations."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from random import Random
+
+from tests.platform import operations
+from tests.platform.operations import Kind, Operation
+
+OPERATIONS = 3
+
+
+@dataclass(frozen=True)
+class Plan:
+    """One run.
+
+    Attributes:
+        hosts: how many the site begins with.
+        leaves: its URL has ``leave_on_exit``.
+        load_seconds: the time in which a worker loads the application.
+        one_worker: no other worker takes the member over at a recycle.
+        guesses_wrong: some workers take their recycle or reload for the end of the application.
+            That is the fault of such a run, which has no crash beside it.
+        heavy: the cache is large, and the links are slow.
+        files: members have the LSM engine, and so copy partitions as streams.
+    """
+
+    seed: int
+    operations: tuple[Operation, ...]
+    hosts: int = 3
+    leaves: bool = True
+    partitions: int = 8
+    load_seconds: float = 1.0
+    one_worker: bool = False
+    guesses_wrong: bool = False
+    heavy: bool = False
+    files: bool = False
+
+
+def draw(seed: int) -> Plan:
+    random = Random(f"{seed} plan")
+    leaves = random.random() < 0.75
+    guesses_wrong = random.random() < 0.2
+    first = hosts = random.choice((2, 3, 3, 3, 4, 6) if leaves else (1, 2, 2, 2, 3, 3, 5))
+    drawn = []
+    for _ in range(OPERATIONS):
+        operation = operations.draw(random, hosts, leaves=leaves)
+        drawn.append(replace(operation, crash=None) if guesses_wrong else operation)
+        if operation.kind is Kind.SCALE:
+            hosts = operation.hosts
+    return Plan(
+        seed,
+        tuple(drawn),
+        hosts=first,
+        leaves=leaves,
+        partitions=random.choice((8, 8, 16)),
+        load_seconds=random.choice((0.3, 1.0, 3.0)),
+        one_worker=random.random() < 0.5,
+        guesses_wrong=guesses_wrong,
+        heavy=random.random() < 0.12,
+        files=random.random() < 0.15,
+    )

@@ -1,0 +1,115 @@
+"""One run: deploy the site, operate it while it has visitors, and see that the ring ends whole."""
+
+from __future__ import annotations
+
+import traceback
+from collections import Counter
+from dataclasses import dataclass
+from random import Random
+from typing import Any
+
+from dynamokv.ring.record import VOTERS_MAX, MemberState
+from tests.platform.controller import PROGRESS_DEADLINE_SECONDS, Platform, Stuck
+from tests.platform.excuses import Excuse
+from tests.platform.manifest import read_manifest
+from tests.platform.operations import Operation
+from tests.simulation.campaign.findings import Finding, Rule
+from tests.simulation.campaign.trees import differing_owners
+from tests.simulation.campaign.watchdog import TooLongError, limited
+from tests.simulation.mutants.patch import Trial
+from tests.simulation.platform.hosts import SimulatedHosts
+from tests.simulation.platform.plan import Plan, draw
+from tests.simulation.platform.trace import LEGEND
+from tests.simulation.platform.visitors import Visitors
+
+MANIFEST = read_manifest()
+
+SLOW_BYTES_PER_SECOND = 1_000_000
+REAL_SECONDS_MAX = 600.0
+
+
+@dataclass
+class Result:
+    plan: Plan
+    findings: list[Finding]
+    happened: Counter[str]
+    excused: Counter[str]
+    trace: str
+
+
+def play(plan: Plan) -> Result:
+    hosts = SimulatedHosts(plan, MANIFEST)
+    trace, random = hosts.trace, Random(f"{plan.seed} platform")
+    platform = Platform(hosts, MANIFEST, random, leaves=plan.leaves, log=trace.log)
+    visitors = Visitors(hosts, platform)
+    try:
+        _operate(platform, hosts, visitors)
+    except Stuck as stuck:
+        trace.report(Rule.LIVENESS, str(stuck))
+    except TooLongError as late:
+        trace.report(Rule.HUNG, str(late))
+    except Exception as error:
+        trace.report(Rule.CRASH, f"{error!r}\n{traceback.format_exc()}")
+    visitors.check()
+    hosts.happened["simulated seconds"] = round(hosts.now())
+    text = "\n".join([repr(plan), LEGEND, *trace.lines, ""])
+    happened = platform.counts + hosts.happened
+    return Result(plan, trace.findings, happened, platform.excuses.counts, text)
+
+
+def play_seed(seed: int) -> Result:
+    """``play``, with a limit in real time."""
+    with limited(REAL_SECONDS_MAX):
+        return play(draw(seed))
+
+
+def on_the_platform(*operations: Operation, **set_up: Any) -> Trial:
+    """A trial for a mutant: these operations, with these fields of ``Plan``. Without any, it plays
+    the seeds of ``make platform``."""
+
+    def trial(seed: int) -> tuple[str, list[str]]:
+        result = play(Plan(seed, operations, **set_up) if operations else draw(seed))
+        return f"{result.happened['requests']} requests", [*map(str, result.findings)]
+
+    return trial
+
+
+def _operate(platform: Platform, hosts: SimulatedHosts, visitors: Visitors) -> None:
+    platform.deploy(hosts.plan.hosts)
+    visitors.begin()
+    if hosts.plan.heavy:
+        hosts.cluster.network.bytes_per_second = SLOW_BYTES_PER_SECOND
+    for operation in hosts.plan.operations:
+        platform.play(operation)
+        if platform.excuses.fatal:
+            platform.excuses.counts[f"runs that ended at {Excuse.DISK_OF_TWO}"] += 1
+            return
+        platform.idle(platform.random.choice((0, 1, 10)) * platform.random.random())
+    platform.settle()
+    deadline = hosts.now() + PROGRESS_DEADLINE_SECONDS
+    while flaw := _why_not_whole(hosts):
+        if hosts.now() > deadline:
+            raise Stuck(f"the ring does not become whole: {flaw}")
+        platform.idle(1)
+    visitors.end()
+    platform.idle(1)
+    platform.settle()
+    hosts.trace.note("== the ring is whole; all keys are read")
+    hosts.cluster.network.bytes_per_second = 0
+    visitors.read_all()
+
+
+def _why_not_whole(hosts: SimulatedHosts) -> str:
+    servers, record = [each for each in hosts.servers.values() if each.runs], hosts.trace.latest
+    members = [each.member for each in servers if each.member and not each.why_not_ready()]
+    assert record is not None
+    if len(members) < len(servers) or any(each.state.epoch < record.epoch for each in members):
+        return "a host is not ready, or has an old record"
+    wanted = {(member.state.node_id, MemberState.UP) for member in members}
+    if wanted != {(member.node_id, member.state) for member in record.members}:
+        return "its members are not those of the hosts"
+    if any(record.moves) or record.replicas < min(record.n, len(members)):
+        return "partitions move, or lack owners"
+    if len(record.voters) < min(VOTERS_MAX, (len(members) - 1) | 1):
+        return "it has too few voters"
+    return next(differing_owners(members), "")

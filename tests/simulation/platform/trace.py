@@ -1,0 +1,101 @@
+"""The story of a run: operations, ring records, the members' log lines, and findings."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+
+from dynamokv.protocol.effects import Effect, Event
+from dynamokv.ring.record import MemberState, MovePhase, RingRecord
+from dynamokv.testing.simulation.cluster import Cluster
+from dynamokv.testing.simulation.process import Process
+from dynamokv.testing.simulation.schedule import SECOND
+from tests.simulation.campaign.findings import Finding, Rule
+
+LEGEND = (
+    "In a record, * marks a voter, and 2' is the second member of host h2. A partition is shown as "
+    "number:owners, with >next owners while they copy, and =next owners while it is joint."
+)
+
+_ADDRESS_OR_ID = re.compile(r"[\d.]+:\d{4}|\b[0-9a-f]{8}\b")
+_OF_DETECTOR = re.compile(r" is (up|down|slow): ")
+
+
+class Trace:
+    """It also checks that there is one ring, with one record for each epoch.
+
+    Attributes:
+        latest: the newest record that any member has had.
+        on_event: called for each line.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.lines: list[str] = []
+        self.findings: list[Finding] = []
+        self.latest: RingRecord | None = None
+        self.on_event: Callable[[], None] = lambda: None
+        self._cluster = cluster
+        self._names: dict[bytes, str] = {}
+        self._hosts: dict[str, str] = {}
+        self._held: dict[Process, RingRecord | None] = {}
+        self._records: dict[int, RingRecord] = {}
+        cluster.watchers.append(self._watch)
+
+    def log(self, text: str) -> None:
+        self.note(text)
+        self.on_event()
+
+    def note(self, text: str) -> None:
+        """A line about a consequence, which is no event."""
+        text = _ADDRESS_OR_ID.sub(lambda found: self._hosts.get(found[0], found[0]), text)
+        self.lines.append(f"{self._cluster.now_ns / SECOND:8.3f}  {text}")
+
+    def report(self, rule: Rule, text: str) -> None:
+        self.findings.append(Finding(rule, self._cluster.now_ns, b"", text))
+        self.note(f"FINDING: {text}")
+
+    def _watch(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
+        if process.committer is None:
+            return
+        if event is None and process.state.node_id not in self._names:
+            name = process.name.removeprefix("h")
+            while name in self._names.values():
+                name += "'"
+            self._names[process.state.node_id] = name
+            self._hosts[process.address] = process.name
+            self._hosts[process.state.node_id.hex()[:8]] = f"h{name}"
+        while process.reports:
+            if not _OF_DETECTOR.search(text := process.reports.pop(0)):
+                self.note(f"{process.name} logs: {text}")
+        record = process.state.topology
+        if record is not None and record is not self._held.get(process):
+            self._held[process] = record
+            self._compare(process, record)
+
+    def _compare(self, process: Process, record: RingRecord) -> None:
+        if self.latest is not None and record.cluster_id != self.latest.cluster_id:
+            self.report(Rule.MEMBERSHIP, f"{process.name} is in a second ring")
+        elif record.epoch not in self._records:
+            self._records[record.epoch] = record
+            self.latest = self._records[max(self._records)]
+            self.log(f"epoch {record.epoch} at {process.name}: {self._text(record)}")
+        elif (text := self._text(record)) != self._text(self._records[record.epoch]):
+            self.report(Rule.MEMBERSHIP, f"{process.name} has another epoch {record.epoch}: {text}")
+
+    def _text(self, record: RingRecord) -> str:
+        words = [
+            self._names[member.node_id]
+            + "*" * (member.node_id in record.voters)
+            + f"({member.state.name.lower()})" * (member.state is not MemberState.UP)
+            for member in record.members
+        ]
+        alike: dict[str, list[str]] = {}
+        for number, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
+            text = self._group(owners)
+            if move is not None:
+                text += ">="[move.phase is MovePhase.JOINT] + self._group(move.next_owners)
+            alike.setdefault(text, []).append(str(number))
+        return " ".join([*words, "|", *(f"{'+'.join(at)}:{text}" for text, at in alike.items())])
+
+    def _group(self, members: Iterable[bytes]) -> str:
+        return ",".join(sorted(self._names[member] for member in members))
