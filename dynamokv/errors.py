@@ -11,6 +11,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+RECOVER_ADVICE = (
+    'if the missing members are gone for good, run `python -m dynamokv recover "$CACHE_URL" '
+    "--accept-loss`, which loses the writes that only they hold"
+)
+"""The one cure for a lost majority, in all errors and checks."""
+
 
 def one_line(text: str) -> str:
     """The text with line breaks and other control characters escaped. Messages quote keys and

@@ -41,6 +41,7 @@ from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.feed_server import FeedServer
 from dynamokv.protocol.hinted_handoff.delivery import HintDelivery, serve_hint
 from dynamokv.protocol.membership import readiness, shutdown
+from dynamokv.protocol.membership.health_log import HealthLog
 from dynamokv.protocol.membership.joining import on_seed_resolved
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.paxos import AcceptorState
@@ -112,6 +113,7 @@ class MemberNode:
         greet = collector.gossip.greet
         self.life = life = Lifecycle(state, stored_topology, votes, new_id, reach, greet)
         self.why_not_ready: Callable[[], str] = lambda: readiness.why_not_ready(life)
+        self.health_log = HealthLog(life)
         self.builder = TreeBuilder(state)
         self.scans = Scans(state, new_id)
         self.anti_entropy = anti_entropy = AntiEntropyScheduler(
@@ -218,6 +220,7 @@ class MemberNode:
             ),
             stops.StopNotice: life.hand_over.on_notice,
             stops.CopyProgress: life.hand_over.on_progress,
+            **self.reach.vitals.handlers,
             m.RecoverRequest: life.recovery.on_request,
             m.RecoverState: life.recovery.on_state,
             **dict.fromkeys((*_OPERATIONS, *REQUESTS), serve(self._coordinate_for)),
@@ -434,6 +437,8 @@ class MemberNode:
             return effects
         self._next_upkeep = now + (limits.UPKEEP_SECONDS if self.ready else limits.SEEK_SECONDS)
         self.gate.expire(now)
+        if self.ready:
+            effects += self.reach.vitals.tick(now) + self.health_log.tick(now)
         return effects + self.life.tick(now) + self.witnesses.tick() + self.eviction.upkeep(now)
 
     # --- requests of the application and of clients -----------------------------------------------

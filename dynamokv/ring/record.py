@@ -36,6 +36,7 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.classes import ByFields
+from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.types import CLUSTER_ID_BYTES, NODE_ID_BYTES, ClusterId, NodeId
 
 U64_MAX: Final = 2**64 - 1
@@ -170,8 +171,8 @@ def undecidable(down: Collection[str], voters: int, full: Collection[str] = ()) 
             f"at {', '.join(sorted(full))}; free space there{start}"
         )
     return (
-        f"{len(down)} of the {voters} voters are down: start {', '.join(sorted(down))}, or call "
-        "recover() to permanently remove members that cannot return"
+        f"{len(down)} of the {voters} voters are down: start {', '.join(sorted(down))}; "
+        f"{RECOVER_ADVICE}"
     )
 
 

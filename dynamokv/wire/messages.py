@@ -49,6 +49,7 @@ from dynamokv.wire.read_leases import LeaseMessage
 from dynamokv.wire.rounds import Agreed, BusyRound, Horizons, Round
 from dynamokv.wire.stops import CopyProgress, StopNotice
 from dynamokv.wire.uses import AskUses, Uses
+from dynamokv.wire.vitals import ClockLead, Vitals
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
 
 VACANT: Final = "vacant:"
@@ -554,6 +555,8 @@ Message: TypeAlias = (
     | SlowDown
     | StopNotice
     | CopyProgress
+    | Vitals
+    | ClockLead
     | ChangeRequest
     | RecoverRequest
     | RecoverState

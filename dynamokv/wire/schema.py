@@ -47,6 +47,7 @@ from dynamokv.wire.probes import Probe, ProbeFor
 from dynamokv.wire.rounds import BusyRound, Round
 from dynamokv.wire.stops import CopyProgress, StopNotice
 from dynamokv.wire.uses import AskUses, Uses
+from dynamokv.wire.vitals import ClockLead, Vitals
 from dynamokv.wire.votes import Accept, Prepare
 
 U64_MAX = (1 << 64) - 1
@@ -305,6 +306,8 @@ _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
     (95, Uses, (NUMBER, NUMBERS)),
     (96, StopNotice, (FLAG, FLAG)),
     (97, CopyProgress, (NUMBER,)),
+    (98, Vitals, (NUMBER, FLAG)),
+    (99, ClockLead, (NUMBER,)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}

@@ -124,7 +124,7 @@ def test_what_cannot_be_decided_says_so(ring: list[dynamokv.Node]) -> None:
     for node in others:
         node.close()
     until(lambda: {members(a)[address] for address in lost} == {"down"}, "both are missed")
-    with pytest.raises(dynamokv.ChangeTimeout, match=r"2 of the 3 .* are down.*recover\(\)"):
+    with pytest.raises(dynamokv.ChangeTimeout, match=r"2 of the 3 .* are down.*dynamokv recover"):
         a.remove(lost[0], timeout=0.3)
     with pytest.raises(dynamokv.ChangeRefused, match="accept_loss=True"):
         a.recover(lost)

@@ -22,6 +22,7 @@ from dynamokv.wire import (
     rounds,
     stops,
     uses,
+    vitals,
     votes,
 )
 from dynamokv.wire import messages as m
@@ -149,6 +150,8 @@ MESSAGES: tuple[Message, ...] = (
     uses.Uses(174, [0, 175]),
     stops.StopNotice(True, True),
     stops.CopyProgress(176),
+    vitals.Vitals(177, True),
+    vitals.ClockLead(178),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -146,6 +146,8 @@ TAGS = [
     (95, "Uses", "id ages_ms"),
     (96, "StopNotice", "for_good is_urgent"),
     (97, "CopyProgress", "steps"),
+    (98, "Vitals", "time_ms full"),
+    (99, "ClockLead", "ahead_ms"),
 ]
 
 

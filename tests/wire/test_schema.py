@@ -434,6 +434,7 @@ OTHER_ANSWERS = {
 NOTICES = {
     *("Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons", "Mark"),
     *("LeaseRequest", "LeaseReturned", "WritesSettled", "StopNotice", "CopyProgress"),
+    *("Vitals", "ClockLead"),
 }
 
 LOCK = atomic_name(LEASE_BUCKET.encode(), b"job")

@@ -28,6 +28,7 @@ from dynamokv.protocol.effects import Effect, Report, Send
 from dynamokv.protocol.failure_detector.detector import FailureDetector, Outgoing
 from dynamokv.protocol.failure_detector.gossip import Incarnation
 from dynamokv.protocol.failure_detector.members import MemberStatus, MemberVerdict
+from dynamokv.protocol.failure_detector.vitals import VitalSigns
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire.probes import BOOT_MS_MAX, LivenessMessage, Probe
@@ -115,6 +116,7 @@ class Reachability:
         )
         self.on_return: list[Callable[[NodeId], list[Effect]]] = []
         self.speaks = False
+        self.vitals = VitalSigns(state)
         self.missing_since: dict[NodeId, float] = {}
         self._slow_since: dict[NodeId, float] = {}
         self._full_until = -inf

@@ -18,7 +18,7 @@ from typing import Final
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.doubt.catching_up import why_in_doubt
 from dynamokv.protocol.failure_detector.reachability import answering, levels_in_reach
-from dynamokv.protocol.membership.alerts import why_unavailable
+from dynamokv.protocol.membership.alerts import why_unavailable, with_cure
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.progress import blocked_by
 from dynamokv.protocol.membership.readiness import why_not_ready
@@ -77,7 +77,8 @@ def _why_unfit(life: Lifecycle) -> str:
         return "this member has left the ring" if life.left else life.replaced
     if not life.ready:
         return f"joining: {why_not_ready(life)}"
-    return why_in_doubt(life.state) or _why_no_owner(life)
+    reason = why_in_doubt(life.state) or life.reach.vitals.why_ahead() or _why_no_owner(life)
+    return reason and with_cure(life.state, reason)
 
 
 def _why_no_owner(life: Lifecycle) -> str:

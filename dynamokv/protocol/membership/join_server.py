@@ -30,9 +30,10 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
+from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.protocol.effects import Connect, Effect, Origin, Report, Send, answer
 from dynamokv.protocol.membership.address_check import AddressChecks
-from dynamokv.protocol.membership.alerts import why_undecidable
+from dynamokv.protocol.membership.alerts import why_undecidable, with_cure
 from dynamokv.protocol.membership.changes import Changes, Wanted, voting_without
 from dynamokv.protocol.membership.lost_owners import removed
 from dynamokv.protocol.membership.removals import too_few_without
@@ -210,7 +211,7 @@ class JoinServer:
             return why_undecidable(self.state) or choosing
         return (
             f"{len(down)} of the {len(voters)} voters are down: start {', '.join(down)} with "
-            "their data, or see recover()"
+            f"their data; {RECOVER_ADVICE}"
         )
 
     def _not_leading(self, origin: Origin, topology: RingRecord) -> list[Effect]:
@@ -224,8 +225,7 @@ class JoinServer:
         if leader is None or leader == self.state.node_id:
             voters = [m.address for m in topology.members if m.node_id in topology.voters]
             text = f"all voters are down: start at least one of {', '.join(voters)}"
-            advice = "" if topology.durable else "; if they cannot return, see recover()"
-            return no(origin, JoinReason.BUSY, text + advice)
+            return no(origin, JoinReason.BUSY, f"{text}; {RECOVER_ADVICE}")
         return no(origin, JoinReason.ASK, self.state.address_of(leader))
 
     def _change(self, origin: Origin, known: RingMember, request: JoinRequest) -> list[Effect]:
@@ -295,12 +295,12 @@ class JoinServer:
                 f"{taken(holder)}; this process replaces that member if it stays down for "
                 f"{left:.0f} s more"
             )
-            return no(origin, JoinReason.BUSY, text) + effects
+            return no(origin, JoinReason.BUSY, with_cure(self.state, text)) + effects
         assert self.state.topology is not None
         lost_before = [m for m in self.state.topology.members if m.state is MemberState.LOST]
         if self._successor in self.changes.wanted or any(m.durable for m in lost_before):
             text = "another member is being replaced: waiting until its partitions are copied"
-            return no(origin, JoinReason.BUSY, text) + effects
+            return no(origin, JoinReason.BUSY, with_cure(self.state, text)) + effects
         if unchecked := self.checks.hold_back(origin, request):
             return unchecked
         topology, lost = self.state.topology, holder.node_id

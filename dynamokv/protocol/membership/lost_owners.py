@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from dataclasses import replace
 
+from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.types import Consistency, NodeId, replicas_needed
 
@@ -56,7 +57,7 @@ def removed(record: RingRecord, node_id: NodeId) -> RingRecord:
     if incomplete := without_quorum(record, lost_members(record) | {node_id}):
         raise ValueError(
             f"cannot remove the member: {len(incomplete)} partitions would have too few owners "
-            "left to copy from; start another lost member first, or see recover()"
+            f"left to copy from; start another lost member first; {RECOVER_ADVICE}"
         )
     return record.marked(node_id, MemberState.LOST)
 
@@ -66,7 +67,7 @@ def too_few(partitions: list[int]) -> str:
     return (
         f"{len(partitions)} partitions, such as {partitions[0]}, have too few owners left, so "
         "acknowledged writes may be lost: start one of the lost members, or pass "
-        "accept_loss=True to continue with the remaining copies"
+        "accept_loss=True (--accept-loss) to continue with the remaining copies"
     )
 
 

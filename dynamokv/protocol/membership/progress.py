@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any, Final
 
+from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.protocol.membership.alerts import why_undecidable
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.lost_owners import copies_needed, lost_members, without_quorum
@@ -65,10 +66,7 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
         return undecided
     lost = lost_members(topology)
     if incomplete := without_quorum(topology, lost):
-        return (
-            f"{len(incomplete)} partitions have too few owners left to copy from: call recover() "
-            "with accept_loss=True to continue with the remaining copies"
-        )
+        return f"{len(incomplete)} partitions have too few owners to copy from: {RECOVER_ADVICE}"
     if (bound := state.memory_full) and node_id == state.node_id and not leaves:
         return bound.text
     needed: set[NodeId] = set()

@@ -28,6 +28,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
+from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.protocol.effects import Effect, Origin, Report, Send
 from dynamokv.protocol.membership.alerts import why_undecidable
 from dynamokv.protocol.membership.changes import Changes, Wanted
@@ -178,6 +179,7 @@ class Recovery:
         self._new_id = new_id
         self._adopt = adopt
         self._departures = changes.departures
+        self._is_displaced = changes.removals.is_displaced
         self._voted = VotedRecovery(state, changes, new_id)
         self._attempt: _Attempt | None = None
         self._majority_at = state.clock.monotonic()
@@ -195,7 +197,7 @@ class Recovery:
                 return refused(
                     origin, f"no member has the address or id {name!r}: status() lists the members"
                 )
-            if member.node_id in state.up:
+            if member.node_id in state.up and not self._is_displaced(member.node_id):
                 if member.address in taken_over:
                     continue  # the lost member is meant, and not its successor at that address
                 return refused(
@@ -251,7 +253,7 @@ class Recovery:
         text = (
             f"the ring waits for a majority of its voters: {', '.join(m.address for m in down)} "
             "cannot be reached, and may only be cut off; if these processes have exited, restart "
-            "them at their addresses, or remove them with recover()"
+            f"them at their addresses; {RECOVER_ADVICE}"
         )
         return [Report("ring", "WARNING", text)]
 

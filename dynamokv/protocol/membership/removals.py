@@ -23,6 +23,7 @@ import math
 from collections.abc import Collection
 from typing import Final
 
+from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.protocol.effects import Effect, Report
 from dynamokv.protocol.membership.alerts import why_undecidable
 from dynamokv.protocol.membership.lost_owners import without_quorum
@@ -59,6 +60,10 @@ class Removals:
         elif peer in self._displaced:
             self._displaced.remove(peer)
             self.on_return(peer)
+
+    def is_displaced(self, peer: NodeId) -> bool:
+        """Whether another process has answered last at the address of this member."""
+        return peer in self._displaced
 
     def on_return(self, peer: NodeId) -> list[Effect]:
         """A member is up again, perhaps only between two ticks."""
@@ -130,7 +135,7 @@ class Removals:
         if peer in missing and not _is_survived(record, missing):
             others = sorted(m.address for m in record.members if m.node_id in missing - {peer})
             if not others:
-                return "it holds the only copy of some keys: start it, or see recover()"
+                return f"it holds the only copy of some keys: start it; {RECOVER_ADVICE}"
             return (
                 "it may hold the last copy of acknowledged writes, while other members are away, "
                 f"in doubt, out of space or being replaced: {', '.join(others)}"

@@ -114,7 +114,7 @@ def test_a_member_that_is_cut_off_does_not_go_on_with_newcomers() -> None:
     newcomers = [ring.start(name) for name in ("n4", "n5")]
     ring.cluster.run(LONG)
     assert not any(newcomer.ready for newcomer in newcomers)
-    assert "recover()" in core_of(newcomers[0]).why_not_ready()
+    assert "dynamokv recover" in core_of(newcomers[0]).why_not_ready()
     assert not serves(ring, lonely)
 
 
@@ -146,7 +146,7 @@ def test_only_the_voter_goes_on_in_a_cut_ring_of_two() -> None:
     ring.cluster.run(LONG)
     assert [decides(ring, voter), decides(ring, other)] == [True, False]
     assert logged(other, "may only be cut off") == 1
-    assert "recover()" in why_undecidable(other.state)
+    assert "dynamokv recover" in why_undecidable(other.state)
     ring.cluster.network.heal()
     ring.cluster.run_until(lambda: bool(other.refused))
     assert "was replaced or removed" in other.refused[0], "so its process joins again"

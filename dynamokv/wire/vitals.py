@@ -1,0 +1,23 @@
+"""Messages by which members learn of faults that probes do not show
+(``protocol/failure_detector/vitals.py``).
+
+Rules: those of ``wire.messages``. They are sent only to members with ``Feature.VITALS``.
+"""
+
+from __future__ import annotations
+
+from dynamokv.classes import NamedTuple
+
+
+class Vitals(NamedTuple):
+    """The time that a write of the sender would have, and whether its store has reached its bound.
+    Answered by ``ClockLead``."""
+
+    time_ms: int
+    full: bool
+
+
+class ClockLead(NamedTuple):
+    """How far that time is ahead of the sender's clock; 0 if the sender would accept the write."""
+
+    ahead_ms: int

@@ -1,0 +1,44 @@
+"""A site could be one failure away from an outage, with nothing in any log."""
+
+from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.protocol.membership.health import judge
+from dynamokv.protocol.membership.health_log import WARN_SECONDS
+from tests.protocol.membership.changing_ring import ChangingRing, core_of
+
+
+def warnings(ring, seconds=WARN_SECONDS + 3):
+    """What the first member logs in this time."""
+    found = []
+
+    def note(process, _, effects):
+        if process is ring.members[0]:
+            found.extend(it.text for it in effects if getattr(it, "level", "") == "WARNING")
+
+    ring.cluster.watchers.append(note)
+    ring.cluster.run(seconds)
+    ring.cluster.watchers.remove(note)
+    return found
+
+
+def test_a_dead_member_is_one_warning_and_a_restart_is_none():
+    ring = ChangingRing()
+    ring.kill(third := ring.members[2])
+    assert warnings(ring, 4) == []
+    third = ring.back(third)
+    assert warnings(ring) == []
+    ring.kill(third)
+    assert warnings(ring, 30) == ["member n3:1 does not answer: a write gets 2 of 3 copies"]
+
+
+def test_a_lost_majority_is_logged_with_its_cure():
+    ring = ChangingRing()
+    ring.kill(*ring.members[1:])
+    assert sum(RECOVER_ADVICE in text for text in warnings(ring)) == 1
+    assert RECOVER_ADVICE in judge(core_of(ring.members[0]).life).reason
+
+
+def test_a_ring_of_two_is_degraded_only_if_it_should_have_three():
+    assert warnings(ChangingRing(2)) == []
+    ring = ChangingRing()
+    ring.leave(ring.members[2])
+    assert warnings(ring) == ["the ring is degraded: a write gets 2 of 3 copies"]
