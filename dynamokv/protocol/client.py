@@ -305,6 +305,7 @@ class ClientNode:
         if self.state.is_member(event.peer):
             self.state.linked.add(NodeId(event.peer))
             self.state.up.add(NodeId(event.peer))
+            self.state.changed_at[NodeId(event.peer)] = self.state.clock.monotonic()
             if self.state.connecting.pop(NodeId(event.peer), None):
                 for id, request in self.pending.operations.items():
                     if isinstance(request, ForwardOp) and request.waits_for_link:
@@ -313,6 +314,8 @@ class ClientNode:
         return []
 
     def _on_peer_down(self, event: e.PeerDown) -> list[Effect]:
+        if event.peer in self.state.up:
+            self.state.changed_at[NodeId(event.peer)] = self.state.clock.monotonic()
         self.state.linked.discard(NodeId(event.peer))
         self.state.up.discard(NodeId(event.peer))
         if self.state.is_member(event.peer):

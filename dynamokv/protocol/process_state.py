@@ -45,6 +45,7 @@ class Settings(NamedTuple):
     expect_members: int | None = None
     hedge_after: float = 0.03
     request_timeout: float = 5.0
+    restart_seconds: float = 10.0  # a longer absence is an outage, for which calls do not wait
     read_lease: float = 0.0
     lease_reads_min: int = 16  # the surplus of reads over writes at which a member asks for leases
     lease_time_scale: float = 1.0  # shortens the pauses and the idle time of leases, in simulations
@@ -89,6 +90,7 @@ class ProcessState(Ownership):
         far: members outside this process's zone, if another member is inside it.
         full: members whose disks refuse writes, this one included. Others count them as slow.
         stopping: members that have said that they stop, and until when they should have.
+        changed_at: when each member last went or came, or got a new topology while it was up.
         seen_up: members that have been up before.
         greeted_by: members whose own connection to this process has worked.
         features: what is known of the members' releases.
@@ -114,6 +116,7 @@ class ProcessState(Ownership):
         self.far: frozenset[NodeId] = frozenset()
         self.full: set[NodeId] = set()
         self.stopping: dict[NodeId, float] = {}
+        self.changed_at: dict[NodeId, float] = {}
         self.seen_up: set[NodeId] = set()
         self.greeted_by: set[NodeId] = set()
         self.features = PeerFeatures(settings.cluster)
@@ -135,7 +138,10 @@ class ProcessState(Ownership):
         zones = {one.node_id: one.zone for one in topology.members if one.node_id != self.node_id}
         has_neighbour = zone and zone in zones.values()
         self.far = frozenset([peer for peer in zones if has_neighbour and zones[peer] != zone])
-        return super().set_topology(topology)
+        changed, now = super().set_topology(topology), self.clock.monotonic()
+        away = {peer: at for peer, at in self.changed_at.items() if peer not in self.up}
+        self.changed_at = {peer: away.get(peer, now) for peer in self.member_ids}
+        return changed
 
     def read_order(self, peers: Sequence[NodeId], turn: int, now: float) -> list[NodeId]:
         """The order in which a read asks these peers: lagging ones last, and among equally fast

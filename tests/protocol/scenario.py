@@ -72,7 +72,7 @@ class _Processes:
     # --- processes --------------------------------------------------------------------------------
 
     def do_ring(self, count: str, n: str = "3") -> None:
-        members = self.cluster.ring(int(count), n=int(n), has_witnesses=False)
+        members = self.cluster.ring(int(count), n=int(n), has_witnesses=False, restart_seconds=0)
         self.processes.update({member.name: member for member in members})
         for member in members:
             # Should it come back, it finds its way by what is on its disk.
@@ -87,7 +87,7 @@ class _Processes:
         self._start(machine, **given, has_witnesses=False, seeds=listed, expect_members=int(expect))
 
     def do_client(self, name: str, *seeds: str) -> None:
-        self.processes[name] = self.cluster.client(name, *seeds)
+        self.processes[name] = self.cluster.client(name, *seeds, restart_seconds=0)
 
     def do_restart(self, name: str, at: str = "") -> None:
         self._start(self.cluster.machines[name], address=at or f"{name}:1")
@@ -108,7 +108,7 @@ class _Processes:
             state.load.background_rate.spend(state.clock.monotonic(), 1 << 40)
 
     def _start(self, machine: Machine, **settings: Any) -> None:
-        self.processes[machine.name] = self.cluster.start(machine, **settings)
+        self.processes[machine.name] = self.cluster.start(machine, restart_seconds=0, **settings)
 
     def do_members(self) -> None:
         for name, process in sorted(self.cluster.running.items()):

@@ -32,6 +32,7 @@ class Asking:
     def __init__(self, *, known: bool = True, **settings: Any) -> None:
         self.schedule = Schedule()
         seeds = (SEED.decode(), OTHER_SEED.decode())
+        settings.setdefault("restart_seconds", 0.0)
         given = Settings(cluster="test", seeds=seeds, hedge_after=5.0, **settings)
         state = ProcessState(given, NodeClock(self.schedule), Random(0))
         self.client = ClientNode(state)

@@ -75,6 +75,8 @@ class Bench:
         self.store = store or Store()
         # Most tests play the peers by hand, and have no use for their marks.
         settings.setdefault("has_witnesses", False)
+        # They are about one attempt, too.
+        settings.setdefault("restart_seconds", 0.0)
         clock = NodeClock(self.schedule)
         self.state = NodeState(
             node_id=node_id,

@@ -314,11 +314,11 @@ def test_only_a_member_is_believed_to_stop() -> None:
     assert asking.client.state.stopping == {}
 
 
-def test_members_that_all_stop_are_still_asked() -> None:
+def test_members_that_all_stop_are_not_asked() -> None:
     asking = Asking()
     for member in MEMBERS:
         asking.receive(member, m.Refused(0, 3, "closing"))
-    assert sent(m.PutRequest, asking.step(e.Request(6, put_request())))
+    assert reply(asking.step(e.Request(6, put_request()))).code == m.FailedCode.UNAVAILABLE
 
 
 def test_a_stale_request_is_sent_again_under_the_new_epoch() -> None:

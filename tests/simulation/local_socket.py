@@ -6,12 +6,14 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, cast
 
+from dynamokv.protocol.coordinator.retries import NOT_SERVED
 from dynamokv.protocol.node import MemberNode
 from dynamokv.runtime.shared.server import Answer
 from dynamokv.testing.simulation.network import Network
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
+from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 
 
 class LocalSocket:
@@ -41,12 +43,16 @@ class LocalSocket:
         self._closing = True
         for route in self._greeted:
             self._send(route, m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING))
+        member, retries = self._member, cast(MemberNode, self._member.core).pending.retries
+        member.do(lambda: member.executor.perform(retries.close()))
 
     def _serve(self, route: bytes, message: Any) -> None:
         member, send = self._member, partial(self._send, route)
         if type(message) is m.Identify:
             self._greeted.append(route)
             send(m.Identified(message.id, member.state.node_id, member.state.epoch))
+        elif type(message) is m.TopologyRequest and message.id == ASKS_FEATURES:
+            send(m.Features(FEATURE_LEVEL))
         elif type(message) is m.TopologyRequest:
             if not self._closing:
                 topology = cast(MemberNode, member.core).life.gossip.topology_for(route)
@@ -57,4 +63,6 @@ class LocalSocket:
             member.calls.submit(message, Answer(send, message.id))
 
     def _send(self, route: bytes, message: Any) -> None:
+        if self._closing and type(message) is m.Failed and message.code in NOT_SERVED:
+            message = m.Refused(message.id, m.RefusedReason.NOT_READY, m.CLOSING)
         self.endpoint.send(route, frames.encode_frame(self._head, [message]))

@@ -19,6 +19,7 @@ from dynamokv.protocol.atomic.decision import Outcome, Uncertain, decide, may_be
 from dynamokv.protocol.atomic.replica import awaits_repair, promised_for, serve_claim
 from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, lacks_copy, quorum_of
+from dynamokv.protocol.coordinator.retries import MAYBE_APPLIED
 from dynamokv.protocol.effects import (
     Effect,
     Origin,
@@ -72,6 +73,7 @@ class AtomicSteps:
     """
 
     is_light = True
+    has_failed = False
 
     def __init__(
         self, origin: Origin, request: Any, now: float, new_id: Callable[[], int], surveys: Surveys
@@ -153,11 +155,6 @@ class AtomicSteps:
 
 RIVAL_SECONDS: Final = 0.02
 """Two coordinators that outbid each other wait for a random part of this time."""
-
-MAYBE_APPLIED: Final = (
-    "cannot tell whether the first attempt of this write was applied, because the key has had "
-    "too many writes since: read the key to find out"
-)
 
 
 def first_up(state: NodeState, name: bytes) -> NodeId | None:
@@ -453,7 +450,7 @@ class AtomicOp(AtomicSteps):
         return self._end(FailedCode.READ_FAILED if reads else FailedCode.UNAVAILABLE, reason)
 
     def _end(self, code: FailedCode, detail: str) -> list[Effect]:
-        self.done = True
+        self.done = self.has_failed = True
         if is_repeated_write(self.request._replace(again=self.request.again or self.proposed)):
             code = code.if_uncertain
         failed: Failed = self.quorum.failed_as(

@@ -18,6 +18,7 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
+from dynamokv.protocol.coordinator.retries import next_attempt
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.features import unsupported
 from dynamokv.protocol.process_state import ProcessState
@@ -146,7 +147,7 @@ class ChannelPublisher:
     def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
         """Send a call, fail it, or leave it waiting."""
         state = self._state
-        if call.epoch > state.epoch:
+        if call.epoch > state.epoch or now < call.pause:
             return []
         for owner in owners_in_order(state, call.request.names[0]):
             if owner in call.tried:
@@ -155,6 +156,10 @@ class ChannelPublisher:
                 return self._send(call, owner, now)
             if state.connecting.get(owner, 0) > now:
                 return []
+        if turn := next_attempt(state, call.request, call.deadline, has_waited=call.pause > -inf):
+            call.tried.clear()
+            call.pause = turn
+            return []
         return self._fail(call, "no owner of the channel has taken the message")
 
     def _send(self, call: PendingPublish, member: bytes, now: float) -> list[Effect]:

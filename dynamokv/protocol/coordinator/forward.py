@@ -10,8 +10,8 @@ Rules:
       quorum has acknowledged (``put.py``).
     - Owners that are slow, or whose answers are long overdue, are tried last. A client has no
       failure detector, so only this steers it around a stalled member.
-    - So is an owner that has said that it stops: a write on its way when the connection ends could
-      not be told from one that took effect.
+    - An owner that has said that it stops is not asked: a write on its way when the connection ends
+      could not be told from one that took effect.
     - If a read is late, it is also sent to the next owner. A healthy coordinator would have hedged
       the read by now, so the coordinator itself is what does not answer. A get that asks a lagging
       owner is hedged early.
@@ -43,6 +43,7 @@ from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.messages import (
+    CLOSING,
     AtomicBatch,
     AtomicRequest,
     CallRequest,
@@ -99,7 +100,7 @@ class ForwardOp:
 
     refusal: Failed | None = None
     starts = 0
-    waits_for_link = has_lost_attempt = False
+    waits_for_link = has_lost_attempt = has_failed = False
 
     def __init__(self, id: int, origin: Origin, request: CallRequest, deadline: float) -> None:
         self.id = id
@@ -229,20 +230,15 @@ class ForwardOp:
 
     def _next(self, state: ProcessState, now: float) -> list[Effect]:
         credit, left = state.load.credit, self.deadline - now
-        stopping = state.stopping
-        if self.untried and (state.slow or stopping or credit.is_silent(self.untried[0], now)):
-            self.untried.sort(
-                key=lambda owner: (
-                    credit.is_silent(owner, now),
-                    stopping.get(owner, 0) > now,
-                    owner in state.slow,
-                )
-            )
+        if self.untried and (state.slow or credit.is_silent(self.untried[0], now)):
+            self.untried.sort(key=lambda owner: (credit.is_silent(owner, now), owner in state.slow))
         while self.untried and left > 0:
             owner = self.untried.pop(0)
             if owner == state.node_id or owner not in state.up:
                 continue
-            if credit.short and (why_not := state.why_not(owner)):
+            if state.stopping and state.stopping.get(owner, 0) > now:
+                self.failures.append(f"{owner.hex()[:8]} ({CLOSING})")
+            elif credit.short and (why_not := state.why_not(owner)):
                 self.failures.append(f"{owner.hex()[:8]} ({why_not.value})")
                 self.short.append(owner)
             else:
@@ -264,7 +260,7 @@ class ForwardOp:
         return self._end(FailedCode.UNAVAILABLE, "no owner of this key accepted the request")
 
     def _end(self, code: FailedCode, detail: str, refusal: Failed | None = None) -> list[Effect]:
-        self.done = True
+        self.done = self.has_failed = True
         request = self.request
         if is_repeated_write(request) or (self.has_lost_attempt and is_write(request)):
             code = code_if_applied(request, code)

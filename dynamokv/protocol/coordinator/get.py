@@ -73,7 +73,7 @@ class GetOp:
         is_early: it waits for the end of the grace period.
     """
 
-    is_light = is_early = False
+    is_light = is_early = has_failed = False
 
     def __init__(
         self,
@@ -348,5 +348,5 @@ class GetOp:
         return repair(state, self.keys, self._joined(), self.answers)
 
     def _end(self, code: FailedCode, detail: str) -> list[Effect]:
-        self.done = True
+        self.done = self.has_failed = True
         return [answer(self.origin, self.quorum.failed_as(self.origin.id, code, detail))]

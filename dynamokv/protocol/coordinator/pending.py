@@ -9,6 +9,7 @@ Rules:
     - Requests pass admission control here (``overload/admission.py``).
     - Each message that a request sends to a peer takes credit (``overload/credit.py``). Without
       credit it fails at once, as if the peer were unreachable.
+    - A request of the application that fails may wait for another attempt (``retries.py``).
 """
 
 from __future__ import annotations
@@ -16,12 +17,12 @@ from __future__ import annotations
 import heapq
 from abc import abstractmethod
 from collections.abc import Callable, Collection
-from math import inf
 from typing import Any, Generic, Protocol, TypeVar
 
 from dynamokv import limits
 from dynamokv.protocol.coordinator.forward import ForwardOp
-from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
+from dynamokv.protocol.coordinator.retries import FailedCall, Retries
+from dynamokv.protocol.effects import LOCAL, Effect, Origin, Reply, Send, answer
 from dynamokv.protocol.overload.admission import BEHIND, Refusal
 from dynamokv.protocol.process_state import NotAsked, ProcessState
 from dynamokv.types import NodeId
@@ -44,6 +45,7 @@ class PendingOperation(Protocol[OperationState]):
         is_light: its steps change nothing that background work depends on.
         replied: the client has its answer; what is left runs in the background.
         done: nothing is left to do.
+        has_failed: its answer is a ``Failed``, which another attempt might avoid.
     """
 
     id: int
@@ -54,6 +56,7 @@ class PendingOperation(Protocol[OperationState]):
     is_light: bool
     replied: bool
     done: bool
+    has_failed: bool
 
     @property
     def request(self) -> Message: ...
@@ -117,6 +120,7 @@ class PendingRequests(Generic[State]):
         self.state = state
         self.operations: dict[int, PendingOperation[State] | FastOperation] = {}
         self.by_ticket: dict[int, int] = {}
+        self.retries = Retries(state)
         self._timers: list[tuple[float, int]] = []
         self.outdated: dict[int, int] = {}
         self._members: frozenset[NodeId] = frozenset()
@@ -160,7 +164,7 @@ class PendingRequests(Generic[State]):
             return [answer(origin, m.Failed.because(origin.id, code, text))]
         effects = operation.start(state)
         if operation.done:
-            return effects
+            return self._retry(operation, effects) if operation.has_failed else effects
         id = operation.id
         self.operations[id] = operation
         admission.enter(id, now, size, reads=reads)
@@ -197,9 +201,13 @@ class PendingRequests(Generic[State]):
         self.state.load.credit.give_back(peer, id, now)
         if reason == m.CLOSING and self.state.is_member(peer):
             self.state.stopping[NodeId(peer)] = now + limits.CLOSE_SECONDS_MAX
+            self.state.changed_at[NodeId(peer)] = now
         operation = self._full_operation(id)
         if operation is None:
             return []
+        if isinstance(operation, ForwardOp) and operation.asked == [peer]:
+            # It goes to the next owner. A restart beside that could apply a write twice.
+            self.outdated.pop(id, None)
         effects = operation.on_failure(self.state, peer, reason, untouched=untouched)
         return self._account(id, operation, effects, now)
 
@@ -257,10 +265,12 @@ class PendingRequests(Generic[State]):
         self.state.load.credit.forget(peer)
         self.state.load.answer_times.forget(peer)
         self.state.stopping.pop(NodeId(peer), None)
+        self.state.changed_at[NodeId(peer)] = self.state.clock.monotonic()
         effects: list[Effect] = []
         for operation in self._all():
             if operation.waits_for(peer):
-                effects += self.fail(operation.id, peer, "connection lost", untouched=False)
+                refused = operation.id in self.outdated
+                effects += self.fail(operation.id, peer, "connection lost", untouched=refused)
         return effects
 
     def give_up_reads(self) -> list[Effect]:
@@ -272,8 +282,9 @@ class PendingRequests(Generic[State]):
         effects: list[Effect] = []
         for operation in self._all():
             if type(operation.request) is m.GetRequest:
-                effects += operation.on_timer(self.state, operation.deadline)
+                failed = operation.on_timer(self.state, operation.deadline)
                 self.end(operation.id, self.state.clock.monotonic())
+                effects += self._retry(operation, failed)
         return effects
 
     def partitions_read(self, partitions: Collection[int], before: int) -> set[int]:
@@ -300,13 +311,14 @@ class PendingRequests(Generic[State]):
 
     def forget(self, ticket: int) -> list[Effect]:
         """Drop the request that the application no longer waits for."""
+        self.retries.forget(ticket)
         id = self.by_ticket.get(ticket)
         if id is not None:
             self.end(id, self.state.clock.monotonic())
         return []
 
     def expire(self, now: float) -> list[Effect]:
-        effects: list[Effect] = []
+        effects = self.retries.release(now) if now >= self.retries.due else []
         timers = self._timers
         while timers and timers[0][0] <= now:
             id = heapq.heappop(timers)[1]
@@ -324,7 +336,8 @@ class PendingRequests(Generic[State]):
         timers = self._timers
         while timers and timers[0][1] not in self.operations:
             heapq.heappop(timers)
-        return timers[0][0] if timers else inf
+        due = self.retries.due
+        return timers[0][0] if timers and timers[0][0] < due else due
 
     def _account(
         self, id: int, operation: PendingOperation[State], effects: list[Effect], now: float
@@ -342,12 +355,27 @@ class PendingRequests(Generic[State]):
             heapq.heappush(self._timers, (min(operation.turn, operation.deadline), operation.id))
         if operation.done:
             self.end(operation.id, now)
+            if operation.has_failed:
+                return self._retry(operation, effects)
         elif operation.replied and operation.id not in self.state.load.admission.trailing:
             admission, background_rate = self.state.load.admission, self.state.load.background_rate
             background_rate.answered(now - admission.trail(operation.id))
             if admission.too_many_trail:
                 self._shed(now)
         return effects
+
+    def _retry(self, operation: PendingOperation[State], effects: list[Effect]) -> list[Effect]:
+        """The last effects of a request, without its failure if the call waits for a retry."""
+        passed: list[Effect] = []
+        for effect in effects:
+            if type(effect) is Reply and type(effect.message) is m.Failed:
+                call = FailedCall(
+                    operation.id, operation.request, operation.deadline, effect.message
+                )
+                passed += self.retries.on_failed(effect.ticket, call)
+            else:
+                passed.append(effect)
+        return passed
 
     def _full_operation(self, id: int) -> PendingOperation[State] | None:
         """The operation with this id; a fast one is first converted into the full one."""

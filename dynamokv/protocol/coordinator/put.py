@@ -6,7 +6,8 @@ Rules:
       durable local write and for the level. Otherwise a crash could lose a dot that a client has
       seen.
     - A write that misses its level ends as ``INDETERMINATE``: some owner may hold it, and it is not
-      rolled back. ``UNAVAILABLE`` means that nothing was sent.
+      rolled back. ``UNAVAILABLE`` means that nothing was sent. But while the owners that it lacks
+      are expected back (``retries.py``), it pauses, and restarts when enough of them are up.
     - Hinted handoff: for an unreachable owner, this node stores a hint in the same batch as the
       record. A fallback replica, if there is one, stores the record itself
       (``hinted_handoff/delivery.py``).
@@ -44,7 +45,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from dynamokv import limits
 from dynamokv.causality.vector_clock import (
     Context,
     join_contexts,
@@ -59,6 +59,7 @@ from dynamokv.protocol.coordinator.quorum import (
     meets_quorum_reads,
     quorum_of,
 )
+from dynamokv.protocol.coordinator.retries import next_attempt
 from dynamokv.protocol.effects import (
     Effect,
     Origin,
@@ -105,9 +106,10 @@ class PutOp:
         spare: hints for lost owners, which are not sent as long as the others answer.
         hinted: unreachable owners for which a hint is stored, for the receipt.
         parts: by owner, which records are for it, if the keys have different owners.
+        is_paused: an attempt has missed the level, and the next one is due at ``turn``.
     """
 
-    is_light = abstains = has_siblings = False
+    is_light = abstains = has_siblings = has_failed = is_paused = has_waited = False
 
     def __init__(
         self,
@@ -186,10 +188,7 @@ class PutOp:
                 text = "the put was sent to a member that does not own its keys: retry the call"
                 return self._end(FailedCode.UNAVAILABLE, text)
             return self._replicate(state, keys, (owners,), None)
-        if self.starts > limits.RESTARTS_MAX:
-            return self._end(
-                FailedCode.INDETERMINATE, "the ring's topology changed too often during the request"
-            )
+        self.is_paused = False
         self.abstains = state.doubt.covers(map(partition_of, self.keys))
         # This node's own copy counts as that of any other owner: for the attempt that asked for it.
         rows: list[Row] = []
@@ -340,6 +339,10 @@ class PutOp:
         At the deadline: fail."""
         if now < self.deadline:
             self.turn = self.deadline
+            if self.is_paused:
+                down = set(self.quorum.owners) - state.up
+                may_win = self.epoch != state.epoch or self.quorum.can_spare(down)
+                return self.start(state) if may_win else self._pause(state)
             self.quorum.prefer_owners = False
             return self._ask_spare() + self._settle(state)
         for owner in self.quorum.owners:
@@ -435,11 +438,20 @@ class PutOp:
     def _settle(self, state: NodeState) -> list[Effect]:
         verdict = self.quorum.verdict
         if verdict is Verdict.LOST:
-            return self._end(FailedCode.INDETERMINATE, "")
+            return self._pause(state)
         if verdict is Verdict.WON and self.stored:
             if self.missed and not self.made_again and not self.quorum.sloppy:
                 return self._make_again(state)
             return self._finish(state)
+        return []
+
+    def _pause(self, state: NodeState) -> list[Effect]:
+        """The level is out of reach: wait for a restart, or fail."""
+        turn = next_attempt(state, self.request, self.deadline, has_waited=self.has_waited)
+        if not turn or not state.writable:
+            return self._end(FailedCode.INDETERMINATE, "")
+        self.id, self.turn = self._new_id(), turn
+        self.is_paused = self.has_waited = True
         return []
 
     def _finish(self, state: NodeState) -> list[Effect]:
@@ -475,5 +487,5 @@ class PutOp:
         return Shown(self.keys, self.records, stored, asked, is_new=is_new)
 
     def _end(self, code: FailedCode, detail: str) -> list[Effect]:
-        self.done = True
+        self.done = self.has_failed = True
         return [answer(self.origin, self.quorum.failed_as(self.origin.id, code, detail))]

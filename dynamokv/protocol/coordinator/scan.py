@@ -33,6 +33,7 @@ from dynamokv.merkle.messages import SameRoots
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.agreed_pages import Comparison
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
+from dynamokv.protocol.coordinator.retries import next_attempt
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.admission import Refusal
@@ -85,6 +86,7 @@ class _Page:
         self.scan = scan
         self.content = content
         self.may_compare = True
+        self.has_waited = False
         self.comparison: Comparison | None = None
         self.deadline = deadline
         self.id = self.version = 0
@@ -167,13 +169,22 @@ class Scans:
         page.quorum = quorum = quorum_of(Consistency.QUORUM, *state.owner_sets(firsts))
         reachable = self._reachable(page)
         if quorum.verdict is Verdict.LOST:
-            return self._fail(page, *quorum.why_not(state))
+            return self._pause(page)
         asked = reachable[: quorum.missing((), reachable)]
         page.waiting, page.answers = asked, {}
         page.due = min(now + page.timeout, page.deadline)
         page.timeout *= 2
         state.calls[page.id] = partial(self._on_answer, page)
         return self._questions(page, now) or self._finish(page)
+
+    def _pause(self, page: _Page) -> list[Effect]:
+        """Too few owners can be asked: wait for them (``retries.py``), or fail."""
+        self._settle(0)
+        page.due = next_attempt(self._state, page.scan, page.deadline, has_waited=page.has_waited)
+        if not page.due or page.origin.peer != LOCAL or page.quorum.short:
+            return self._fail(page, *page.quorum.why_not(self._state))
+        page.has_waited = True
+        return []
 
     def _has_turn(self, page: _Page, now: float) -> bool:
         """Whether the background rate allows an attempt now. If so, the attempt is paid for."""

@@ -31,7 +31,7 @@ _HERE: Final = Origin(LOCAL, 0)
 class TouchOp:
     """One ``Touch``. It has the id and the timers of its read, then those of its write."""
 
-    is_light = replied = done = False
+    is_light = replied = done = has_failed = False
 
     def __init__(
         self, id: int, origin: Origin, request: Touch, now: float, new_id: Callable[[], int]
@@ -105,5 +105,5 @@ class TouchOp:
         return self._end(GetDone(0, epoch, needed, replicas, shown, []))
 
     def _end(self, message: GetDone | Failed) -> list[Effect]:
-        self.done = True
+        self.done, self.has_failed = True, type(message) is Failed
         return [answer(self.origin, message._replace(id=self.origin.id))]

@@ -26,6 +26,7 @@ from dynamokv.ports import Row
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
 from dynamokv.protocol.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.eviction.candidates import Candidate
 from dynamokv.protocol.eviction.sampling import is_unchanged
@@ -47,9 +48,6 @@ BUDGET_MS: Final = 1000
 
 POLL_SECONDS: Final = 0.002
 """Time between two checks whether a removal has ended."""
-
-_TICKETS: Final = -(1 << 62)
-"""The tickets of these requests are below this, where no call of the application has any."""
 
 
 class Remover:
@@ -121,7 +119,7 @@ class Remover:
 
     def _origin(self, now: float) -> Origin:
         self._deadline = now + BUDGET_MS / 1000
-        self._tickets.append(_TICKETS - self._pending.new_id())
+        self._tickets.append(BACKGROUND_TICKETS - self._pending.new_id())
         return Origin(LOCAL, self._tickets[-1])
 
     def _delete(self, victim: Candidate) -> AtomicRequest:

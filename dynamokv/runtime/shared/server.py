@@ -18,6 +18,7 @@ import zmq
 
 from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
+from dynamokv.protocol.coordinator.retries import NOT_SERVED
 from dynamokv.runtime.rate_limits import apply_limits, changed
 from dynamokv.runtime.shared.direct_server import DirectServer
 from dynamokv.runtime.shared.directory import SharedDirectory
@@ -180,6 +181,8 @@ class Workers(Watched):
 
     def _answer(self, send: Callable[[Any], None], reply: Any) -> None:
         self.waiting -= 1
+        if self._closing and type(reply) is m.Failed and reply.code in NOT_SERVED:
+            reply = m.Refused(reply.id, m.RefusedReason.NOT_READY, m.CLOSING)
         send(reply)
 
     def _send(self, route: bytes, message: Any) -> None:
@@ -214,6 +217,7 @@ class Workers(Watched):
         self._closing = True
         for route in self._routes:
             self._send(route, m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING))
+        self._runtime.executor.perform(self._runtime.member.pending.retries.close())
         for _ in range(POLLS_MAX):
             await asyncio.sleep(QUIET_SECONDS)
             if not self.waiting and self.loop.time() - self._heard_at >= QUIET_SECONDS:

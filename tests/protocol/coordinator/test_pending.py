@@ -49,7 +49,7 @@ class Slow:
         self.deadline = deadline
         self.turn = 0.5
         self.epoch = 0
-        self.replied = self.done = False
+        self.replied = self.done = self.has_failed = False
         self.asked_of: list[bytes] = []
         self.ends_at_timer = False
         self.log: list[str] = []

@@ -117,14 +117,14 @@ def test_a_refresh_that_was_followed_already_starts_nothing_again() -> None:
     assert lone.refresh(lone.peers[0], id, topology) == []
 
 
-def test_two_members_that_are_never_of_one_mind_do_not_play_for_ever() -> None:
+def test_a_write_follows_any_number_of_topologies_until_its_deadline() -> None:
     lone = SingleNode()
-    effects, topology, restarts = lone.put(), lone.topology, 0
-    while no_reply(effects):
+    effects, topology = lone.put(), lone.topology
+    for _ in range(2 * limits.RESTARTS_MAX):
         topology = renewed(topology)
         effects = lone.refresh(lone.peers[0], request_id(effects), topology)
-        restarts += 1
-    assert (failed(effects), restarts) == (FailedCode.INDETERMINATE, limits.RESTARTS_MAX)
+        assert no_reply(effects)
+    assert failed(lone.after(5)) == FailedCode.INDETERMINATE
 
 
 def test_a_write_that_moved_away_from_its_coordinator_goes_on() -> None:

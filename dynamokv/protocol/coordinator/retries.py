@@ -1,0 +1,161 @@
+"""Retries: a call that finds too few owners waits for them, unless their outage has lasted.
+
+Members restart, and partitions change their owners, in a few seconds. ``may_recover`` tells that
+from an outage, for calls of every kind.
+
+Rules:
+    - A call begins to wait only within ``restart_seconds`` after one of its owners has gone or
+      come, or the topology has changed. Later it fails at once, so that callers do not pile up.
+    - Nor does it wait if it needs an owner that has been away for longer, whatever the others do.
+    - A call that has begun to wait is retried until shortly before its deadline. An attempt that
+      timed out would turn "not applied" into "perhaps applied".
+    - Only the process that took the call from the application retries it, from the beginning,
+      because the coordinator may be another by then. A shared member does so for its workers.
+    - A write of an atomic key that may have been applied goes back to its caller as ``REPEAT``.
+      It is recognised by its token, and the caller knows that no later refusal is "not applied".
+    - A put that may have been applied never begins again: it could undo a later write. Its
+      coordinator sends the same version again instead (``put.py``).
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterable
+from math import inf
+from typing import Any, Final
+
+from dynamokv.classes import NamedTuple
+from dynamokv.protocol.effects import Effect, Reply, Request, Requeue
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.types import Consistency, replicas_needed
+from dynamokv.wire import messages as m
+from dynamokv.wire.keys import partition_of
+from dynamokv.wire.message_size import message_bytes
+
+PAUSE_SECONDS: Final = 0.05
+"""Time between two attempts. One that finds its owners down sends nothing."""
+
+LAST_ATTEMPT_SECONDS: Final = 0.25
+"""No retry begins with less time than this."""
+
+BACKGROUND_TICKETS: Final = -(1 << 62)
+"""The tickets of the core's own requests are below this. They are not retried."""
+
+MAYBE_APPLIED: Final = (
+    "cannot tell whether the first attempt of this write was applied, because the key has had "
+    "too many writes since: read the key to find out"
+)
+
+NOT_SERVED: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
+"""Too few owners have answered, and nothing was changed."""
+
+_WITH_LEVEL: Final = (m.GetRequest, m.PutRequest, m.Touch)
+
+
+def is_recent(state: ProcessState, since: float) -> bool:
+    """Whether an absence that began at this time may still be a restart."""
+    return state.clock.monotonic() < since + state.settings.restart_seconds
+
+
+def may_recover(state: ProcessState, request: Any) -> bool:
+    """Whether the owners that this request lacks are expected to serve it soon."""
+    changed = {peer for peer, at in state.changed_at.items() if is_recent(state, at)}
+    expected = (state.up | changed) - state.full
+    groups = {group for at in _partitions_of(state, request) for group in state.groups(at)}
+    level = request.level if type(request) in _WITH_LEVEL else Consistency.QUORUM
+    return any(map(changed.intersection, groups)) and all(
+        len(expected.intersection(group)) >= replicas_needed(level, len(group)) for group in groups
+    )
+
+
+def next_attempt(state: ProcessState, request: Any, deadline: float, *, has_waited: bool) -> float:
+    """When to retry a request that has found too few owners; 0 if it has to fail."""
+    turn = state.clock.monotonic() + PAUSE_SECONDS
+    has_time = turn + LAST_ATTEMPT_SECONDS <= deadline
+    return turn if has_time and (has_waited or may_recover(state, request)) else 0
+
+
+def _partitions_of(state: ProcessState, request: Any) -> Iterable[int]:
+    if type(request) in (m.Scan, m.ReadPage):
+        return range(partition_of(request.start), min(request.until, len(state.owners)))
+    names = [request.name] if type(request) is m.Touch else getattr(request, "names", ())
+    return [partition_of(state.locate(name)[0]) for name in names]
+
+
+class FailedCall(NamedTuple):
+    """A call, with the id and the outcome of its last attempt."""
+
+    id: int
+    request: Any
+    deadline: float
+    failure: m.Failed
+
+
+class Retries:
+    """The calls of one process that are between two attempts. They count for admission control.
+
+    Attributes:
+        waiting: by ticket. They are retried together, in this order.
+        due: when that is, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: ProcessState) -> None:
+        self.waiting: dict[int, FailedCall] = {}
+        self.due = inf
+        self._state = state
+        self._is_closed = False
+        # By ticket, of the calls that have begun to wait.
+        self._deadlines: OrderedDict[int, float] = OrderedDict()
+
+    def on_failed(self, ticket: int, call: FailedCall) -> list[Effect]:
+        """Let a call wait, or answer it."""
+        state, failure, deadlines = self._state, call.failure, self._deadlines
+        now = state.clock.monotonic()
+        while deadlines and next(iter(deadlines.values())) < now:
+            deadlines.popitem(last=False)
+        if _is_repeatable(call):
+            call = call._replace(failure=failure._replace(code=m.FailedCode.REPEAT))
+        elif failure.code not in NOT_SERVED:
+            return [Reply(ticket, failure)]
+        turn = next_attempt(state, call.request, call.deadline, has_waited=ticket in deadlines)
+        if not turn or ticket < BACKGROUND_TICKETS:
+            return [Reply(ticket, failure)]
+        if self._is_closed:
+            return [Reply(ticket, call.failure)]
+        self.waiting[ticket] = call._replace(deadline=deadlines.setdefault(ticket, call.deadline))
+        self.due = min(self.due, turn)
+        state.load.admission.enter(call.id, now, message_bytes(call.request), reads=False)
+        return []
+
+    def release(self, now: float) -> list[Effect]:
+        """Begin the next attempt of each call."""
+        effects: list[Effect] = []
+        for ticket, (_, request, deadline, failure) in [*self.waiting.items()]:
+            self.forget(ticket)
+            left = deadline - now
+            if failure.code in NOT_SERVED and left >= LAST_ATTEMPT_SECONDS:
+                again = request._replace(budget_ms=round(left * 1000))
+                effects.append(Requeue(Request(ticket, again)))
+            else:
+                effects.append(Reply(ticket, failure))
+        self.due = inf
+        return effects
+
+    def forget(self, ticket: int) -> None:
+        """Drop a call, if it waits."""
+        if call := self.waiting.pop(ticket, None):
+            self._state.load.admission.leave(call.id)
+
+    def close(self) -> list[Effect]:
+        """Let no call wait here any more: workers take theirs to the next shared member."""
+        self._is_closed = True
+        return self.release(inf)
+
+
+def _is_repeatable(call: FailedCall) -> bool:
+    """Whether the call may have been applied, and a repetition would find that out."""
+    return (
+        type(call.request) is m.AtomicRequest
+        and call.failure.code == m.FailedCode.INDETERMINATE
+        and call.failure.detail != MAYBE_APPLIED
+    )

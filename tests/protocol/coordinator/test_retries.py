@@ -1,0 +1,172 @@
+"""Calls wait for owners that will be back, and fail at once when an outage has lasted."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS, MAYBE_APPLIED
+from dynamokv.testing.simulation.process import Process
+from dynamokv.testing.simulation.schedule import SECOND
+from dynamokv.types import Consistency
+from dynamokv.wire import messages as m
+from dynamokv.wire.keys import partition_range
+from dynamokv.wire.messages import FailedCode
+from tests.protocol.atomic.requests import increment, read
+from tests.protocol.cluster import plain_cluster
+from tests.protocol.single_client import RING, Asking
+from tests.protocol.single_node import (
+    NAME,
+    SingleNode,
+    failed,
+    get_request,
+    no_reply,
+    only,
+    put_request,
+    reply,
+    request_id,
+    sent,
+)
+from tests.ring.records import renewed
+from tests.simulation.local_socket import LocalSocket
+
+REQUESTS = (
+    get_request(),
+    put_request(),
+    m.Touch(0, 0, 5000, Consistency.QUORUM, 1000, NAME),
+    increment(1),
+    read(again=True),
+    m.Scan(0, 0, 5000, False, partition_range(0)[0], 8, b""),
+    m.Publish(0, 0, 5000, [NAME], b"news", 0, 0, 0),
+)
+
+
+class Outage:
+    """Two of three members have just stopped. The third has a worker, and the ring a client."""
+
+    def __init__(self) -> None:
+        self.cluster = cluster = plain_cluster()
+        self.member, *others = cluster.ring(3)
+        LocalSocket(cluster.local, self.member)
+        worker = cluster.worker("worker", self.member.machine)
+        self.callers = self.member, worker, cluster.client("client", self.member.address)
+        cluster.run(11)
+        self.stopped = [*map(cluster.stop, others)]
+        cluster.run(0.1)
+        self._calls: list[tuple[Process, int]] = []
+
+    def call(self, budget_ms: int = 5000) -> None:
+        """Each process makes a call of each kind."""
+        requests = [request._replace(budget_ms=budget_ms) for request in REQUESTS]
+        self._calls = [(it, it.request(request)) for it in self.callers for request in requests]
+
+    def replies_after(self, seconds: float) -> list[Any]:
+        self.cluster.run(seconds)
+        return [it.replies[ticket] for it, ticket in self._calls if ticket in it.replies]
+
+    def codes_after(self, seconds: float) -> set[int | None]:
+        """The errors of the calls, which must all have ended; None for a success."""
+        replies = self.replies_after(seconds)
+        assert len(replies) == len(self._calls)
+        return {getattr(it, "code", None) for it in replies}
+
+
+def member(**settings: Any) -> SingleNode:
+    return SingleNode(restart_seconds=10.0, **settings)
+
+
+def test_calls_of_every_kind_and_process_wait_for_a_restart() -> None:
+    outage = Outage()
+    outage.call()
+    assert outage.replies_after(3) == []
+    outage.cluster.start(outage.stopped[0])
+    assert outage.codes_after(1.5) == {None}
+
+
+def test_calls_wait_within_their_timeout_and_not_at_all_once_the_outage_has_lasted() -> None:
+    outage = Outage()
+    outage.cluster.run(9.5)
+    outage.call(budget_ms=2000)
+    assert outage.replies_after(1.6) == []
+    assert outage.codes_after(0.4) == {FailedCode.UNAVAILABLE}
+    outage.call()
+    assert outage.codes_after(0.1) == {FailedCode.UNAVAILABLE}
+
+
+def test_no_call_waits_for_an_owner_that_is_long_gone_because_another_comes() -> None:
+    outage = Outage()
+    cluster = outage.cluster
+    cluster.run(10)
+    cluster.start(outage.stopped[0])
+    cluster.run(2)
+    began = cluster.now_ns
+    assert type(cluster.ask(outage.member, get_request(level=Consistency.ALL))) is m.Failed
+    assert cluster.now_ns - began < SECOND / 100
+
+
+def test_a_read_under_way_is_retried() -> None:
+    lone = member(up=[0])
+    lone.get()
+    assert no_reply(lone.step(e.PeerDown(lone.peers[0])))
+    lone.step(e.PeerUp(lone.peers[1]))
+    assert only(m.Fetch, lone.after(0.1)).budget_ms == 4900
+
+
+def test_a_put_under_way_sends_the_same_version_to_the_owner_that_returns() -> None:
+    lone = member(up=[0])
+    first = only(m.Replicate, lone.put())
+    assert no_reply(lone.durable() + lone.step(e.PeerDown(lone.peers[0])) + lone.after(0.1))
+    lone.step(e.PeerUp(lone.peers[1]))
+    second = only(m.Replicate, lone.after(0.1))
+    assert second.records == first.records
+    lone.durable()
+    assert type(reply(lone.receive(lone.peers[1], m.Replicated(second.id)))) is m.PutDone
+
+
+def test_a_put_that_may_have_been_applied_does_not_begin_again() -> None:
+    client = Asking(restart_seconds=10.0)
+    [owner] = sent(m.PutRequest, client.step(e.Request(1, put_request())))
+    assert failed(client.step(e.PeerDown(owner))) == FailedCode.INDETERMINATE
+
+
+def test_a_put_that_a_former_owner_has_refused_before_it_closed_goes_on_once() -> None:
+    client, later = Asking(), renewed(RING)
+    effects = client.step(e.Request(1, put_request()))
+    [owner] = sent(m.PutRequest, effects)
+    client.receive(owner, m.Refresh(request_id(effects), later.epoch))
+    assert sent(m.PutRequest, client.step(e.PeerDown(owner)))
+    assert not sent(m.PutRequest, client.learn(later))
+
+
+@pytest.mark.parametrize("detail", ["", MAYBE_APPLIED])
+def test_an_atomic_write_under_way_is_repeated_if_that_can_tell_its_outcome(detail: str) -> None:
+    client = Asking(restart_seconds=10.0)
+    [(owner, request)] = sent(m.AtomicRequest, client.step(e.Request(1, increment(1)))).items()
+    effects = client.receive(owner, m.Failed.because(request.id, FailedCode.INDETERMINATE, detail))
+    if detail:
+        assert failed(effects) == FailedCode.INDETERMINATE
+    else:
+        assert failed(client.after(0.1)) == FailedCode.REPEAT
+
+
+def test_a_waiting_call_holds_its_place_until_it_is_cancelled() -> None:
+    lone = member(up=[], in_flight_max=1)
+    assert no_reply(lone.put())
+    assert failed(lone.put(ticket=2)) == FailedCode.OVERLOADED
+    lone.step(e.Forget(1))
+    lone.step(e.PeerUp(lone.peers[0]))
+    assert not sent(m.Replicate, lone.after(0.1))
+    assert sent(m.Replicate, lone.put(ticket=3))
+
+
+def test_background_work_does_not_wait() -> None:
+    assert failed(member(up=[]).put(ticket=BACKGROUND_TICKETS - 1)) == FailedCode.UNAVAILABLE
+
+
+def test_a_shared_member_that_closes_gives_the_calls_back() -> None:
+    lone = member(up=[])
+    lone.put()
+    assert failed(lone.node.pending.retries.close()) == FailedCode.UNAVAILABLE
+    assert failed(lone.put(ticket=2)) == FailedCode.UNAVAILABLE
