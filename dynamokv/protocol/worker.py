@@ -4,7 +4,8 @@ The member coordinates the worker's requests as if they were its own. So a worke
 guarantees, and needs neither keys nor connections to the other members.
 
 Rules:
-    - While no member runs, requests wait for the next one, until their time is over.
+    - While no member runs, requests wait for the next one, until their time is over. Once the
+      outage has lasted (``coordinator/retries.py``), new calls for keys fail at once.
     - A request that was under way when the member was lost is sent again. Reads, and requests for
       atomic keys, can be repeated as they are.
     - A put may have been applied. The worker looks it up (``lost_write.py``), and repeats only the
@@ -27,6 +28,7 @@ from typing import Any, Final
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.channels.publisher import WorkerPublisher
+from dynamokv.protocol.coordinator.retries import NOT_SERVED, is_recent
 from dynamokv.protocol.effects import Effect, Event, Send
 from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.feeds.page_forward import understood
@@ -51,8 +53,6 @@ _LATE: Final = "the shared member did not answer in time"
 _LOST: Final = "the connection to the shared member was lost during the request"
 _UNKNOWN: Final = f"{_LOST}, and the key does not show whether the write was applied"
 
-_NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
-
 
 class LostRequest(NamedTuple):
     """A request that a member may have applied, and has not answered. Its budget is the time that
@@ -61,6 +61,9 @@ class LostRequest(NamedTuple):
     request: Any
     began: float
     began_ms: int
+
+
+_ALWAYS_WAIT: Final = (LostRequest, m.ManageRequest, m.StatusRequest, m.Poll)
 
 
 class _Call:
@@ -120,6 +123,7 @@ class WorkerNode:
         self.ready = False
         self._address = address
         self.linked = False
+        self._unlinked_at = inf
         self._last_id = 0
         # The member may not have read the requests up to this id, and nobody waits for some.
         self._unread_id = 0
@@ -172,6 +176,10 @@ class WorkerNode:
 
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """``step`` for a ``Request``, without the event object."""
+        is_expected = self.linked or is_recent(self.state, self._unlinked_at)
+        if not is_expected and type(message) not in _ALWAYS_WAIT:
+            failed = m.Failed(ticket, m.FailedCode.UNAVAILABLE, 1, 0, [], self._why_absent())
+            return [e.Reply(ticket, failed)]
         if type(message) in FEED_REQUESTS:
             return self._feeds.begin(ticket, message)
         is_lost, now = type(message) is LostRequest, self._now()
@@ -198,7 +206,7 @@ class WorkerNode:
         if type(message) is m.Identified:
             self.member = NodeId(message.node_id)
         elif type(message) is m.Refused and message.detail == m.CLOSING:
-            self.linked = False
+            self._unlink()
             if message.id in self._calls:
                 self._calls[message.id].sent = False
             self._on_lost()
@@ -243,7 +251,7 @@ class WorkerNode:
             return []
         if call.lookup is not None:
             return self._on_looked_up(call, call.lookup, message)
-        if call.lost and type(message) is m.Failed and message.code in _NOT_YET:
+        if call.lost and type(message) is m.Failed and message.code in NOT_SERVED:
             # A member that has just begun may not reach the others yet.
             return self._pause(call)
         if type(message) is m.PutDone:
@@ -306,8 +314,12 @@ class WorkerNode:
                     effects += self._send(id, call)
         return effects
 
+    def _unlink(self) -> None:
+        if self.linked:
+            self.linked, self._unlinked_at = False, self._now()
+
     def _on_member_lost(self) -> list[Effect]:
-        self.linked = False
+        self._unlink()
         for call in self._calls.values():
             call.lost = call.lost or call.sent
             call.is_uncertain |= call.lost and is_write(call.request)

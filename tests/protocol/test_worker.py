@@ -84,6 +84,17 @@ def found(id: int, *held: bytes) -> m.GetDone:
     return m.GetDone(id, 1, 2, [b"x" * 16], list(held), [SEAL] * len(held))
 
 
+def test_calls_wait_for_the_next_member_only_until_the_outage_has_lasted() -> None:
+    worker = Worker()
+    worker.lose()
+    worker.after(9.9)
+    assert no_reply(worker.ask(get_request()))
+    worker.lose()
+    worker.after(0.2)
+    assert reply(worker.ask(put_request(), ticket=8)).code == FailedCode.UNAVAILABLE
+    assert type(sent(worker.link())) is m.GetRequest
+
+
 def test_it_greets_the_member_and_serves_once_it_knows_the_ring() -> None:
     worker = Worker(linked=False)
     assert worker.links == [e.Connect(MEMBER, "ipc:/place")]

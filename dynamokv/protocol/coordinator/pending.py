@@ -265,7 +265,6 @@ class PendingRequests(Generic[State]):
         self.state.load.credit.forget(peer)
         self.state.load.answer_times.forget(peer)
         self.state.stopping.pop(NodeId(peer), None)
-        self.state.changed_at[NodeId(peer)] = self.state.clock.monotonic()
         effects: list[Effect] = []
         for operation in self._all():
             if operation.waits_for(peer):

@@ -224,6 +224,8 @@ class Reachability:
         else:
             state.slow.discard(peer)
             slow_since = self._slow_since.pop(peer, now)
+        if (verdict is MemberVerdict.DOWN) == (peer in state.up):
+            state.changed_at[peer] = now
         if verdict is MemberVerdict.DOWN:
             state.up.discard(peer)
             return []
