@@ -87,12 +87,3 @@ def _rings_are_small() -> Iterator[None]:
         patch.setenv("DYNAMOKV_PARTITIONS", PARTITIONS)
         patch.setenv("BENCHMARK_PARTITIONS", PARTITIONS)
         yield
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _this_is_no_web_server() -> Iterator[None]:
-    """Some tests import uvicorn or Celery. The first member without seeds would then open a file
-    for the life of the process, in whichever test, and warn of the other test processes."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("dynamokv.runtime.shared.unshared_warning.SERVERS", ())
-        yield

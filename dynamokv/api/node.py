@@ -19,9 +19,10 @@ from dynamokv.config import NodeConfig
 from dynamokv.config.parsing import rate_limit
 from dynamokv.config.url import load_member
 from dynamokv.durations import Duration
-from dynamokv.runtime import metrics, status, uwsgi
+from dynamokv.runtime import metrics, status
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.rate_limits import apply_limits, changed
+from dynamokv.runtime.servers import uwsgi
 from dynamokv.runtime.startup.member import open_node
 from dynamokv.runtime.startup.rejoin import rejoin
 from dynamokv.types import RateLimit

@@ -5,7 +5,8 @@ Rules:
       that has no value, 1 for other errors.
     - Results go to stdout, which may be a pipe that the reader closes early.
     - Commands act on a ring only through public names of the library, so that an application can do
-      the same. The exceptions are ``inspect`` and ``abandon``, which open a member's files.
+      the same. The exceptions are ``inspect`` and ``abandon``, which open a member's files, and
+      ``drain``, which does what a close would do.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from dynamokv.cli import (
     backups,
     data_files,
     demo,
+    drain,
     export_import,
     keygen,
     keys,
@@ -77,6 +79,8 @@ COMMANDS: Final = (
             "serve a live status page of a ring on localhost, until Ctrl-C", add_json=False),
     Command("plan", members.plan_arguments, members.plan,
             "dry run: show how many copies of partitions would move if members left or joined"),
+    Command("drain", drain.add_arguments, drain.run,
+            "let this host's member hand over before the host stops, as in preStop or ExecStop"),
     Command("leave", members.leave_arguments, members.leave,
             "move a running member's data to the other members, then remove it from the ring"),
     Command("remove", members.remove_arguments, members.remove,

@@ -26,6 +26,7 @@ from dynamokv.cli.http import serving
 from dynamokv.cli.text import printable
 from dynamokv.config import setting
 from dynamokv.config.url import load_member
+from dynamokv.limits import CLOSE_SECONDS_MAX
 from dynamokv.logs import get_logger
 
 log = get_logger("dynamokv.cli")
@@ -178,6 +179,8 @@ async def _serve(arguments: argparse.Namespace) -> int:
 
     def stop() -> None:
         on_signal(lambda: None)  # a second Ctrl-C must not interrupt the clean stop
+        # What lasts longer is a hand-over, which keeps what it has achieved.
+        loop.call_later(CLOSE_SECONDS_MAX, loop.add_signal_handler, signal.SIGINT, stop)
         this_task.cancel()
 
     on_signal(stop)

@@ -48,6 +48,7 @@ from dynamokv.config.parsing import (
     seconds,
     secrets,
     serializer,
+    server,
     sharing,
     within,
     zero_or,
@@ -254,6 +255,12 @@ class NodeConfig(CommonConfig):
     """Seconds between the signal to stop and the kill, as the platform or web server has set them.
     Under ``leave_on_exit``, a hand-over that would not end in time leaves fewer copies, and then
     evicts cache entries. It goes on beyond this time while it makes progress."""
+
+    server: str | None = None
+    """The program that runs this process, if it is detected wrongly: ``gunicorn``, ``uvicorn``,
+    ``uwsgi``, ``granian``, ``hypercorn`` or ``celery``; ``other`` for a server that ends with its
+    last process; ``manual`` for one that hands over only at the command ``drain``; ``command`` for
+    a shell or a script. Default: detected."""
 
     sibling_cap: int = limits.SIBLINGS_MAX
     """Maximum number of siblings (concurrent values) of one key. A put with an outdated context
@@ -481,6 +488,7 @@ _NODE_PARSERS: Final[dict[str, Parser]] = {
     "remove_after": or_off(within(seconds, 1.0, 1_000_000_000.0)),
     "leave_on_exit": flag,
     "grace_period": within(seconds, 1.0, 1_000_000_000.0),
+    "server": optional(server),
     "sibling_cap": within(integer, 1, 10_000),
     "tree_check_interval": within(seconds, 0.001, 1_000_000.0),
     "tombstone_grace": within(seconds, 0.1, 1_000_000_000.0),

@@ -62,6 +62,7 @@ class NodeOverrides(_Common, total=False):
     remove_after: _Seconds | None
     leave_on_exit: bool
     grace_period: _Seconds
+    server: str | None
     sibling_cap: int
     max_clock_drift: _Seconds
     rate_limit: _Rate | None

@@ -237,6 +237,13 @@ def sharing(value: Any) -> bool | str:
     raise ValueError(f"must be true, false or 'attach', not {value!r}")
 
 
+def server(value: Any) -> str:
+    known = "celery, granian, gunicorn, hypercorn, uvicorn, uwsgi, other, manual, command"
+    if (found := unquoted(text(value)).lower()) not in known.split(", "):
+        raise ValueError(f"must be one of {known}, not {value!r}")
+    return found
+
+
 def durability(value: Any) -> Durability:
     if isinstance(value, Durability):
         return value

@@ -1,7 +1,7 @@
 """Adapters start the member of their host when the application boots.
 
 Otherwise a host that gets no request would be missing from the ring. But commands and scripts load
-the application too, and should be guests (``api.host``). The program's name tells them apart:
+the application too, and should be guests (``api.host``). ``runtime.servers`` tells them apart:
 
 =========  ===========================================  =======================================
 role       programs                                     starts the member
@@ -14,10 +14,7 @@ unknown    all others                                   at once, or after ``UNKN
 
 from __future__ import annotations
 
-import sys
 import threading
-from enum import Enum, auto
-from pathlib import PurePath
 from typing import Any, Final
 
 import dynamokv
@@ -27,48 +24,12 @@ from dynamokv.config import NodeConfig
 from dynamokv.config.url import load
 from dynamokv.errors import DynamoKVError
 from dynamokv.interrupts import ignoring
-from dynamokv.runtime import uwsgi
+from dynamokv.runtime.servers import uwsgi
+from dynamokv.runtime.servers.base import Role
+from dynamokv.runtime.servers.detection import detect, is_web_server
 
 UNKNOWN_SECONDS: Final = 5.0
 """An unknown program that runs for longer is taken for a server."""
-
-WEB_SERVERS: Final = frozenset(
-    {"daphne", "fastapi", "granian", "gunicorn", "hypercorn", "uvicorn", "waitress-serve"}
-)
-
-COMMANDS: Final[dict[str, tuple[str, ...]]] = {
-    "celery": ("worker",),
-    **dict.fromkeys(("flask", "quart"), ("run",)),
-    **dict.fromkeys(("django", "django-admin", "manage"), ("run", "runserver")),
-    **dict.fromkeys(("alembic", "ipython"), ()),
-}
-"""Programs that run commands, and those of their commands that serve."""
-
-
-class Role(Enum):
-    """What a process is there for."""
-
-    SERVER = auto()
-    COMMAND = auto()
-    UNKNOWN = auto()
-
-
-def _program() -> str:
-    path = PurePath(sys.argv[0] if sys.argv else "")
-    return path.parent.name if path.name == "__main__.py" else path.stem
-
-
-def is_web_server() -> bool:
-    """Whether this process belongs to a known WSGI or ASGI server."""
-    return _program() in WEB_SERVERS or "uwsgi" in sys.modules or "mod_wsgi" in sys.modules
-
-
-def role() -> Role:
-    """The role of this process."""
-    serving = COMMANDS.get(_program())
-    if is_web_server() or any(command in sys.argv[1:] for command in serving or ()):
-        return Role.SERVER
-    return Role.UNKNOWN if serving is None and not hasattr(sys, "ps1") else Role.COMMAND
 
 
 def store_of(url: str, **settings: Any) -> dynamokv.Client | dynamokv.Node:
@@ -87,12 +48,17 @@ def store_of(url: str, **settings: Any) -> dynamokv.Client | dynamokv.Node:
 def start(store: Any) -> None:
     """If this is a shared member, start it in the background when the role says so."""
     session = _lazy_session(store)
-    if session is None or session.opened or not _may_run_member(store) or role() is Role.COMMAND:
+    if (
+        session is None
+        or session.opened
+        or not _may_run_member(store)
+        or _role(store) is Role.COMMAND
+    ):
         return
     from dynamokv.api.host import HostSession, is_missed  # as above
 
     with ignoring(DynamoKVError):  # the first call reports it
-        if role() is Role.SERVER or is_missed(store.config):
+        if _role(store) is Role.SERVER or is_missed(store.config):
             serve(store)
             return
         timer = threading.Timer(UNKNOWN_SECONDS, _serve_if_possible, [store])
@@ -105,7 +71,7 @@ def start(store: Any) -> None:
 def serve(store: Any) -> None:
     """This process is a server: open a handle in the background. A member retries until it runs."""
     if (session := _lazy_session(store)) is not None:
-        if _may_run_member(store):
+        if _may_run_member(store) and store.config.server != "command":
             session.keep_open()
         else:
             uwsgi.in_workers(session.open_soon)
@@ -124,6 +90,10 @@ def _serve_if_possible(store: Any) -> None:
 def _lazy_session(store: object) -> LazySession | None:
     session = getattr(store, "_session", None)
     return session if isinstance(session, LazySession) else None
+
+
+def _role(store: Any) -> Role:
+    return detect(store.config.server).role
 
 
 def _may_run_member(store: Any) -> bool:

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from dynamokv import limits
 from dynamokv.logs import get_logger
@@ -31,7 +31,6 @@ from dynamokv.wire.messages import JoinReason
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
     from dynamokv.runtime.committer import Committer
-    from dynamokv.runtime.leaving import Exit
     from dynamokv.runtime.read_table.files import MemberCopyTable
 
 log = get_logger("dynamokv.runtime")
@@ -39,6 +38,16 @@ log = get_logger("dynamokv.runtime")
 HANDOVER_POLLS: Final = 200
 HANDOVER_POLL_SECONDS: Final = 0.005
 """On close, poll for unfinished requests this many times, at this interval."""
+
+
+class BeforeClose(Protocol):
+    """What a process does for its member before it closes."""
+
+    def takes_long(self) -> bool:
+        """Whether the close may exceed its time limit for a hand-over. Any thread may ask."""
+
+    async def run(self) -> None:
+        """Hand over if the application ends."""
 
 
 class Runtime:
@@ -75,7 +84,7 @@ class Runtime:
         self.on_place_lost: Callable[[], None] | None = None
         self.on_ring_lost: Callable[[], None] = lambda: None
         self.has_lost_place = False
-        self.before_close: Exit | None = None
+        self.before_close: BeforeClose | None = None
         self.keys_error = ""
         self.client: Runtime | None = None
         self._describe = describe

@@ -30,6 +30,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.servers.detection import detect
 from dynamokv.types import NodeId
 from dynamokv.version import VERSION
 from dynamokv.wire.features import FEATURE_LEVEL
@@ -172,7 +173,7 @@ def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[dict[str, A
         disk_error=runtime.committer.last_error,
         storage=runtime.committer.engine.stats(),
     )
-    return {**found, "keys_error": runtime.keys_error}, levels
+    return {**found, "keys_error": runtime.keys_error, "server": detect(config.server).name}, levels
 
 
 def phase_of(core: MemberNode) -> str:

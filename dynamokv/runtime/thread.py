@@ -31,8 +31,8 @@ from dynamokv import forks, limits, resources
 from dynamokv.errors import ClosedError
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.logs import get_logger
-from dynamokv.runtime import uwsgi
 from dynamokv.runtime.greenlets import new_event_loop
+from dynamokv.runtime.servers import uwsgi
 from dynamokv.threads import OwnThread, check_may_wait, on_own_thread
 
 T = TypeVar("T")
@@ -40,6 +40,7 @@ T = TypeVar("T")
 log = get_logger("dynamokv.runtime")
 
 CLOSED = "this handle was closed: open a new one"
+BLOCKED = "closing continues in the background: the event loop or GIL is blocked"
 
 TIDY_SECONDS = 0.1
 """Time for a thread to exit once its work is done."""
@@ -172,11 +173,14 @@ class LoopThread:
         return result
 
     def end(
-        self, last: Callable[[], Coroutine[Any, Any, None]] | None = None, *, patient: bool = False
+        self,
+        last: Callable[[], Coroutine[Any, Any, None]] | None = None,
+        *,
+        patient: Callable[[], bool] = bool,
     ) -> None:
         """Run a last coroutine on the loop, cancel all other tasks, and end the thread. Every
-        caller waits for that, for at most ``CLOSE_SECONDS_MAX`` unless ``patient``. On a thread
-        of this library the call returns at once."""
+        caller waits for that, for at most ``CLOSE_SECONDS_MAX`` unless it is ``patient`` by then.
+        On a thread of this library the call returns at once."""
         with contextlib.suppress(ClosedError):  # it ends already
             self.post(self._finish, last)
         if on_own_thread():
@@ -185,11 +189,13 @@ class LoopThread:
         self._enders.append(end)
         if not self._closed:
             try:
-                end.wait(None if patient else limits.CLOSE_SECONDS_MAX)
+                end.wait(limits.CLOSE_SECONDS_MAX)
             except TimeoutError as error:
                 raise_interrupt(error)
-                log.warning("closing continues in the background: the event loop or GIL is blocked")
-                return
+                if not patient():
+                    log.warning(BLOCKED)
+                    return
+                end.wait()
         self._thread.join(TIDY_SECONDS)
         if self._failure is not None:
             raise self._failure

@@ -164,7 +164,7 @@ class _SimulatedMember(Participant, MemberRole):
             disk_error=committer.last_error,
             storage=committer.engine.stats(),
         )
-        return {**found, "keys_error": ""}, levels
+        return {**found, "keys_error": "", "server": "unknown"}, levels
 
     def metrics(self) -> dict[str, Any]:
         """Return the same metrics as ``Node.metrics``. Durations are in virtual time."""

@@ -16,12 +16,13 @@ from celery import Celery
 import dynamokv
 from dynamokv.api.host import HostSession, member_of_host
 from dynamokv.contrib import boot
-from dynamokv.contrib.boot import Role
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.flask import Sessions
 from dynamokv.contrib.key_value import DynamoKVStore
 from dynamokv.contrib.limits import DynamoKVStorage
 from dynamokv.contrib.socketio import DynamoManager
+from dynamokv.runtime.servers.base import Role
+from dynamokv.runtime.servers.detection import detect
 from tests.documents import clean_environment
 from tests.support.ports import free_addresses
 from tests.waiting import SECONDS, until
@@ -108,7 +109,7 @@ def test_a_guest_that_may_not_run_the_member_says_so(stays, tmp_path):
 )
 def test_the_command_line_tells_the_role(program, line, role):
     program(line)
-    assert boot.role() is role
+    assert detect().role is role
 
 
 def flask_cache(url):

@@ -14,7 +14,7 @@ import pytest
 
 import dynamokv
 from dynamokv import NodeConfig, limits
-from dynamokv.runtime import hand_over, leaving
+from dynamokv.runtime import hand_over
 from dynamokv.runtime.shared.directory import SharedDirectory
 from tests.support.ports import free_addresses
 from tests.support.small_rings import small_environment
@@ -61,28 +61,6 @@ def test_of_processes_that_close_at_once_one_is_the_last(tmp_path):
     assert not late.close_as_last()
 
 
-@pytest.mark.parametrize(
-    ("parent", "is_worker"),
-    [
-        (["/venv/bin/python3.11", "/venv/bin/gunicorn", "web:app"], True),
-        (["python", "-u", "-W", "ignore", "-m", "gunicorn", "web:app"], True),
-        (["gunicorn: master [web:app]"], True),
-        (["python", "-m", "pytest", "test_gunicorn.py"], False),
-        (["/srv/gunicorn/bin/python", "job.py"], False),
-        (["sh", "-c", "python job.py; gunicorn web:app"], False),
-        ([], False),
-    ],
-)
-def test_only_the_program_of_the_parent_makes_a_worker(parent, is_worker, monkeypatch):
-    """A member stayed, because an argument of its parent had the name of a server in it."""
-    monkeypatch.setitem(sys.modules, "gunicorn", sys)
-    monkeypatch.setattr(leaving, "_command", lambda _: "\0".join([*parent, ""]))
-    monkeypatch.setattr(leaving, "_other_workers", lambda: [1])
-    if is_worker:
-        monkeypatch.setattr(leaving, "OUTLIVE_SECONDS", 0.01)
-    assert asyncio.run(leaving._application_goes_on(None)) == is_worker
-
-
 @pytest.mark.slow
 def test_it_hands_over_its_data_and_joins_again_at_its_next_start(first, tmp_path):
     with embedded(first, tmp_path / "host") as kv:
@@ -124,8 +102,7 @@ def test_a_close_waits_for_a_long_hand_over(shared, tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_process_without_the_setting_keeps_the_shared_member(first, tmp_path, monkeypatch):
-    monkeypatch.setattr(leaving, "OUTLIVE_SECONDS", 0.3)
+def test_a_process_without_the_setting_keeps_the_shared_member(first, tmp_path):
     settings = {"seeds": [first.address], "data_dir": tmp_path / "host", "shared": True}
     with dynamokv.join(**settings, **SETTINGS) as application:
         dynamokv.join(**settings, **SETTINGS, leave_on_exit=True).close()
@@ -165,3 +142,36 @@ def test_gunicorn_recycles_and_reloads_its_worker_and_then_shuts_down(first, tmp
         until(lambda: not Path("/proc", recycled).exists(), "the old worker has ended", 60)
         assert ask()[1] == member
     until(lambda: members(first) == [first.node_id], "it has left")
+
+
+@pytest.mark.slow
+def test_a_manual_server_hands_nothing_over_at_its_exit(first, tmp_path):
+    embedded(first, tmp_path / "host", server="manual").close()
+    assert len(members(first)) == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("guest", ["command", None])
+def test_a_shell_or_script_gives_the_member_up_to_a_server(guest, tmp_path):
+    """It kept the member, so the site stopped when it was suspended."""
+    settings = {"data_dir": tmp_path, "shared": True, **SETTINGS}
+    with dynamokv.join(**settings, server=guest) as shell:
+        shell["key"] = 1
+        with dynamokv.join(**settings, server="other") as site:
+            until(lambda: site.status()["server"] == "other", "the server runs the member")
+            assert site["key"] == shell["key"] == 1
+        assert shell["key"] == 1
+
+
+@pytest.mark.slow
+def test_an_idle_process_that_is_the_last_knows_that_the_ring_has_grown(tmp_path):
+    [address] = free_addresses(1)
+    settings = {"data_dir": tmp_path / "host", "shared": True, "leave_on_exit": True, **SETTINGS}
+    with (
+        dynamokv.join(address, **settings) as runner,
+        dynamokv.join(address, **settings) as idle,
+        dynamokv.join(seeds=[address], data_dir=tmp_path / "other", **SETTINGS) as other,
+    ):
+        runner.close()
+        idle.close()
+        until(lambda: members(other) == [other.node_id], "it has left")

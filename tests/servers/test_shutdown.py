@@ -1,16 +1,20 @@
-"""Under ``leave_on_exit``, a member leaves also where workers end without ``atexit``."""
+"""Under ``leave_on_exit``, a member leaves when its server shuts down, and only then."""
+
+import os
+import signal
+from contextlib import contextmanager
 
 import pytest
 
 import dynamokv
-from tests.servers.server import SECONDS, serving
+from tests.servers.server import SECONDS, has_ended, serving
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
 pytestmark = pytest.mark.program
 
 WEB = """
-import os
+import asyncio, os
 import dynamokv
 
 kv = dynamokv.from_url({url!r})
@@ -20,18 +24,55 @@ async def app(scope, receive, send):
     assert scope["type"] == "http"  # as Django, it has no lifespan that could close the store
     await send(dict(type="http.response.start", status=200, headers=[]))
     await send(dict(type="http.response.body", body=str(os.getpid()).encode()))
+    if scope["path"] == "/stuck":
+        await asyncio.Event().wait()
 """
 
 
-@pytest.mark.parametrize("command", ["uvicorn --lifespan=off", "granian --interface=asginl"])
+GUNICORN = "gunicorn --worker-class=uvicorn.workers.UvicornWorker"
+
+
+@contextmanager
+def leaving_at_the_end(folder, command):
+    """The server, and a function that returns the members."""
+    [address] = free_addresses(1)
+    with dynamokv.join(data_dir=folder / "first", durability="os", n=1) as first:
+        url = f"dynamokv://{folder}/host?address={address}&seeds={first.address}&n=1"
+        with serving(folder, WEB.format(url=f"{url}&leave_on_exit=on"), command) as server:
+            until(server.get, "the server answers", SECONDS)
+            assert len(first.status()["members"]) == 2
+            yield server, lambda: set(first.status()["members"])
+            until(lambda: list(first.status()["members"]) == [first.node_id], "it left", SECONDS)
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["uvicorn --lifespan=off", "granian --interface=asginl", "hypercorn", f"{GUNICORN} --preload"],
+)
 def test_the_member_leaves_at_sigterm(command, tmp_path):
     """It stayed, and counted as away: no worker closed its store."""
-    [address] = free_addresses(1)
-    with dynamokv.join(data_dir=tmp_path / "first", durability="os", n=1) as first:
-        url = f"dynamokv://{tmp_path}/host?address={address}&seeds={first.address}&n=1"
-        with serving(tmp_path, WEB.format(url=f"{url}&leave_on_exit=on"), command) as server:
-            server.answers_of(2)
-            assert len(first.status()["members"]) == 2
-            server.process.terminate()
-            server.process.wait(SECONDS)
-        until(lambda: list(first.status()["members"]) == [first.node_id], "it has left")
+    with leaving_at_the_end(tmp_path, command) as (server, _):
+        server.answers_of(2)
+        server.process.terminate()
+        server.process.wait(SECONDS)
+
+
+def test_the_member_stays_when_the_only_worker_is_replaced(tmp_path):
+    """It left when a watchdog or the limit of requests ended that worker."""
+    with leaving_at_the_end(tmp_path, f"{GUNICORN} --workers=1 --max-requests=4") as found:
+        server, members = found
+        before, [killed] = members(), server.get()
+        os.kill(int(killed), signal.SIGTERM)
+        until(lambda: has_ended(killed), "the worker ends", SECONDS)
+        [recycled] = {server.get()[0] for _ in range(4)}
+        until(lambda: has_ended(recycled), "the next one ends", SECONDS)
+        assert server.get()
+        assert members() == before
+        os.killpg(server.process.pid, signal.SIGTERM)  # as systemd does
+
+
+def test_a_worker_that_is_stuck_in_a_request_does_not_keep_the_member(tmp_path):
+    with leaving_at_the_end(tmp_path, f"{GUNICORN} --graceful-timeout=600") as (server, _):
+        server.answers_of(2)
+        server.get("/stuck")
+        server.process.terminate()

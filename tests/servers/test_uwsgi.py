@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from dynamokv.runtime.uwsgi import _handles
+from dynamokv.runtime.servers.processes import handles
 from tests.servers.server import serving
 from tests.waiting import until
 
@@ -56,7 +56,7 @@ def test_only_the_main_thread_of_a_worker_takes_signals(tmp_path):
 
     def takers(number):
         threads = Path(f"/proc/{worker}/task").iterdir()
-        return [it.name for it in threads if not _handles(f"{worker}/task/{it.name}", number)]
+        return [it.name for it in threads if not handles(f"{worker}/task/{it.name}", number)]
 
     with serving(tmp_path, BUSY_AT_IMPORT, "uwsgi --master") as server:
         worker = server.answers_of(1)[0][0]

@@ -26,8 +26,8 @@ from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.errors import ClosedError, DynamoKVError
 from dynamokv.interrupts import ignoring
-from dynamokv.runtime import uwsgi
 from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.servers import uwsgi
 from dynamokv.runtime.thread import CLOSED, LoopThread
 from dynamokv.threads import check_may_wait
 

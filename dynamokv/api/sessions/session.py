@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import atexit
 import contextlib
+import time
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -33,9 +34,10 @@ from dynamokv.api.sessions.requests import (
 from dynamokv.api.sessions.scheduler import LoopScheduler, Scheduler
 from dynamokv.errors import ClosedError, DynamoKVError, ForkedError, ReadFailed, UsageError
 from dynamokv.interrupts import raise_interrupt
-from dynamokv.runtime import switch_interval, worker_exit
+from dynamokv.runtime import switch_interval
 from dynamokv.runtime.greenlets import is_patched
 from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.servers.detection import at_exit, is_web_server
 from dynamokv.runtime.thread import CLOSED, LoopThread
 from dynamokv.threads import check_may_wait
 from dynamokv.wire import messages as m
@@ -45,6 +47,10 @@ T = TypeVar("T")
 HITS_IN_A_ROW: Final = 32
 """After so many reads of the table, a task or a greenlet lets the others run. One of them may be
 the member, which has to renew its leases."""
+
+OPEN_SECONDS: Final = 5.0
+"""A worker that is stopped while it boots lets an opening last this long. It may have replaced the
+only other worker, and so be the last one that can hand the member over."""
 
 
 class ProcessSession(BlockingAccess):
@@ -156,7 +162,7 @@ class ProcessSession(BlockingAccess):
         thread = self.thread
         if thread is not None and thread.alive:
             first = runtime.before_close if (runtime := self._runtime) else None
-            thread.end(self.close, patient=first is not None and first.may_hand_over)
+            thread.end(self.close, patient=lambda: first is not None and first.takes_long())
         if thread is None or not thread.alive:
             # Otherwise it is still closing, and the end of the interpreter waits for that.
             _started.discard(self)
@@ -277,7 +283,7 @@ class ProcessSession(BlockingAccess):
             if self._again is not None:
                 runtime.when_place_is_lost(self._on_place_lost)
             if runtime.before_close is not None:
-                worker_exit.register(_end_started)
+                at_exit(_end_started)
         finally:
             self._opener_task = None
 
@@ -421,6 +427,10 @@ and nothing else."""
 @atexit.register
 def _end_started() -> None:
     for session in list(_started):
+        if session.life is Life.OPENING and session.opener.persists and is_web_server():
+            with contextlib.suppress(DynamoKVError):
+                left = session.opener.made_at + OPEN_SECONDS - time.monotonic()
+                session.opener.wait(max(0.0, left))
         session.note_exit()
         # A session that fails to close must not keep the others open.
         with contextlib.suppress(DynamoKVError):

@@ -20,9 +20,9 @@ from django.core.handlers.asgi import ASGIHandler
 from django.core.handlers.wsgi import WSGIHandler
 from django.utils.module_loading import import_string
 
-from dynamokv.contrib import boot
 from dynamokv.contrib.django.cache import DynamoCache
 from dynamokv.contrib.django.sources import Lent, Source
+from dynamokv.runtime.servers.detection import is_web_server
 
 
 def start() -> None:
@@ -75,5 +75,5 @@ class DynamoKVConfig(AppConfig):  # type: ignore[misc]  # Django has no annotati
     def ready(self) -> None:
         """Django calls this in every process, including those that must not run the member."""
         start_with_the_application()
-        if boot.is_web_server():
+        if is_web_server():
             _start(lent=False)  # a site of Channels may build no handler of Django

@@ -2,28 +2,15 @@
 
 from __future__ import annotations
 
-import os
 import sys
-from functools import cache
-from pathlib import PurePath
 from traceback import walk_stack
-from typing import Final
 
 from django.apps import apps
 from django.conf import settings
 
-COMMAND_LINES: Final = frozenset({"manage.py", "manage", "django-admin", "django-admin.py"})
-
-
-def command() -> str | None:
-    """The management command that this process was started for, if any."""
-    return sys.argv[1] if len(sys.argv) > 1 and _runs_commands(sys.argv[0]) else None
-
-
-@cache  # every call of a cache asks
-def _runs_commands(program: str) -> bool:
-    path = PurePath(program)
-    return path.name in COMMAND_LINES or path.parts[-2:] == ("django", "__main__.py")
+from dynamokv.runtime.servers.base import Role
+from dynamokv.runtime.servers.detection import detect
+from dynamokv.runtime.servers.django import command, is_reloader
 
 
 def runs_tests() -> bool:
@@ -42,13 +29,13 @@ def migrates() -> bool:
     return command() == "migrate" or _is_within("django.core.management.commands.migrate")
 
 
-def may_run_member() -> bool:
-    """Whether a use of the cache starts the member, although ``start`` was not called yet."""
-    if command() == "runserver":
-        # Its first process only restarts the second one, which serves.
-        return os.environ.get("RUN_MAIN") == "true" or "--noreload" in sys.argv
+def may_run_member(server: str | None) -> bool:
+    """Whether a use of the cache starts the member, although ``start`` was not called yet.
+    ``server``: that setting."""
+    if server is not None:
+        return detect(server).role is Role.SERVER
     if command() is not None:
-        return False
+        return command() == "runserver" and not is_reloader()
     # Without the entry in INSTALLED_APPS, nothing calls ``start``. With it, a server may use the
     # cache earlier, while its applications are loaded.
     return "dynamokv" not in apps.app_configs or _is_within("django.core.wsgi", "django.core.asgi")

@@ -163,7 +163,7 @@ class Configured(Source):
 
     def _store(self, hurried: Callable[[], bool]) -> BlockingStore:
         if not self._session.opened:
-            if process.may_run_member():
+            if process.may_run_member(getattr(self.handle.config, "server", None)):
                 self._start()
             since = self._began.get() if hurried() else time.monotonic()
             left = max(0.0, since + self._timeout + GRACE_SECONDS - time.monotonic())

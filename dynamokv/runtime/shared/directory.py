@@ -8,10 +8,12 @@ Rules:
       process ends.
     - Processes with a fixed address go first. Otherwise a shell that names only the directory would
       keep the member at a random port, where no peer or client looks for it.
+    - Among equals in that, a server goes before a script, and a script before a shell, which may be
+      suspended at any time. Each process claims its rank with a shared lock.
     - Without a data directory, the data is in memory, in a folder of a file system that has no
       disk. It outlives single processes, and is deleted by the first one that finds no other.
-    - Each process that may run it holds a shared lock. Of those that close at the same
-      time, exactly one finds that it is the last.
+    - Each process that may run it holds a shared lock on the file of its application. Of those that
+      close at the same time, exactly one finds that it is the last.
     - A file says that the member has left, so that the process that runs it next forwards calls.
       Those that have seen the file lock it. A process that starts and finds no lock deletes it.
     - A process that attaches creates nothing and locks nothing. So it may be of another user, such
@@ -25,8 +27,10 @@ from __future__ import annotations
 import fcntl
 import os
 import shutil
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -36,6 +40,9 @@ from dynamokv.classes import NamedTuple
 from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig
 from dynamokv.errors import ConfigError, DiskFull, StorageError
 from dynamokv.runtime.read_table.files import STAMP
+from dynamokv.runtime.servers.base import Role
+from dynamokv.runtime.servers.detection import detect
+from dynamokv.runtime.shared.drained import DrainMark
 from dynamokv.runtime.shared.settings import is_fixed
 from dynamokv.storage.files import FULL, open_private, owner_of, whose
 from dynamokv.types import Durability
@@ -47,7 +54,8 @@ DIRECT_SOCKET: Final = "CALLS.sock"
 LOCK: Final = "MEMBER.lock"
 PRESENCE: Final = "WORKERS.lock"
 CLAIM: Final = "ADDRESS.lock"
-USERS: Final = "USERS.lock"
+RANK: Final = "RANK-{}.lock"
+USERS: Final = "USERS{}.lock"
 LAST: Final = "LAST.lock"
 LEFT: Final = "LEFT.lock"
 
@@ -78,6 +86,8 @@ class SharedDirectory:
         direct_socket: the path of the socket for direct calls, in the same folder.
         in_memory: the data is lost with the host.
         attaches: this process never runs the member.
+        program: what runs this process.
+        drained: says that the member has handed over, and its host is about to stop.
 
     Raises:
         ConfigError: the settings name neither a directory nor a fixed address, or they bound the
@@ -105,15 +115,23 @@ class SharedDirectory:
         self._folder = folder
         self._lock: _Lock | None = None
         self._left: _Lock | None = None
-        self._claim: _Lock | None = None
+        self._claims: list[_Lock | None] = []
+        self._last: _Lock | None = None
         self._use: _Lock | None = None
         self._is_exiting = False
+        self.program = detect(config.server)
+        self.program.observe()
+        application = self.program.application()
+        self.drained = DrainMark(folder, application, config.grace_period)
+        self._users = folder / USERS.format(f"-{application}")
+        self._rank = len(Role) * is_fixed(config.address) + self.program.role
         if not self.attaches:
             self._create(folder)
             _delete_unless_locked(folder / LEFT)
-            self._use = _locked(folder / USERS, fcntl.LOCK_SH)
+            self._begin_use()
+            self._claims.append(_locked(folder / RANK.format(self._rank), fcntl.LOCK_SH))
             if is_fixed(config.address) and not self.in_memory:
-                self._claim = _locked(folder / CLAIM, fcntl.LOCK_SH)
+                self._claims.append(_locked(folder / CLAIM, fcntl.LOCK_SH))
         self.socket = self.find_socket()
         name = DIRECT_SOCKET if self.socket.name == SOCKET else f"{self.socket.name}.calls"
         self.direct_socket = self.socket.with_name(name)
@@ -158,11 +176,14 @@ class SharedDirectory:
         return self._lock is not None
 
     def must_yield(self) -> bool:
-        """Whether this process has the lock and no fixed address, and another process has one."""
-        if self._lock is None or is_fixed(self.config.address):
+        """Whether this process has the lock, and another process goes first."""
+        if self._lock is None:
             return False
+        claims = [RANK.format(rank) for rank in range(self._rank + 1, 2 * len(Role))]
+        if not is_fixed(self.config.address):
+            claims.append(CLAIM)  # the only one that release 0.2 knows
         # Only the holder of the lock asks, so two that ask never take each other for a claim.
-        return _is_locked(self._folder / CLAIM, fcntl.LOCK_EX)
+        return any(_is_locked(self._folder / claim, fcntl.LOCK_EX) for claim in claims)
 
     def give_back(self) -> None:
         """Let another process run the member."""
@@ -222,24 +243,41 @@ class SharedDirectory:
         self._presence = alone
         return True
 
+    def _begin_use(self) -> None:
+        for path in self._folder.glob(USERS.format("-*")):
+            _delete_unless_locked(path)
+        # Another process may delete the file before it is locked.
+        while self._use is None or self._use.is_deleted():
+            self._use = _locked(self._users, fcntl.LOCK_SH)
+
+    @contextmanager
+    def reserving_last(self) -> Iterator[None]:
+        """This process closes. No other one becomes the last meanwhile."""
+        self._last = _locked(self._folder / LAST, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        _release(self._use)
+        yield
+        if not self._is_exiting:
+            _release(self._last)
+            self._last = None
+
     def close_as_last(self) -> bool:
         """This process closes. Returns whether it is the last one."""
-        if self._use is None:
-            return False
-        self._use.release()
-        if not self.is_used():
-            self._use = _locked(self._folder / LAST, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            self._is_exiting = self._use is not None
+        _release(self._use)
+        if not self.attaches and not self.is_used():
+            self._last = self._last or _locked(self._folder / LAST, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            self._is_exiting = self._last is not None
         return self._is_exiting
 
-    def is_used(self) -> bool:
-        """Whether a process that may run the member has it open, and is not closing."""
-        return _is_locked(self._folder / USERS, fcntl.LOCK_EX)
+    def is_used(self, *, by_others: bool = False) -> bool:
+        """Whether a process that may run the member has it open, and is not closing.
+        ``by_others``: only those of other applications count."""
+        with suppress(OSError):
+            paths = set(self._folder.glob(USERS.format("*")))
+            return any(map(_has_users, paths - {self._users} if by_others else paths))
+        return False
 
     def leave(self) -> None:
-        for lock in (self._claim, self._use):
-            if lock is not None:
-                lock.release()
+        _release(*self._claims, self._use, self._last)
         self.give_back()
         if self._left is not None:
             self._left.release()
@@ -255,7 +293,8 @@ class SharedDirectory:
     def wipe(self) -> None:
         """Delete the data of a member in memory that has lost its place in the ring."""
         for path in self._folder.iterdir():
-            if path.name not in (LOCK, PRESENCE, USERS, LAST, STAMP) and not path.is_dir():
+            stays = path.name == STAMP or (path.suffix == ".lock" and path.name != LEFT)
+            if not stays and not path.is_dir():
                 path.unlink()
 
     def _create(self, folder: Path) -> None:
@@ -324,6 +363,9 @@ class _Lock:
         with suppress(OSError):
             os.ftruncate(self._descriptor, os.pwrite(self._descriptor, text, 0))
 
+    def is_deleted(self) -> bool:
+        return not os.fstat(self._descriptor).st_nlink
+
     def release(self) -> None:
         if self._descriptor >= 0:
             descriptors.discard(self._descriptor)
@@ -331,6 +373,18 @@ class _Lock:
             self._descriptor = -1
 
     __del__ = release
+
+
+def _release(*locks: _Lock | None) -> None:
+    for lock in locks:
+        if lock is not None:
+            lock.release()
+
+
+def _has_users(path: Path) -> bool:
+    """Whether a file has shared locks. An exclusive one is only that of another who asks."""
+    taken = partial(_is_locked, path, fcntl.LOCK_EX)
+    return taken() and not _is_locked(path, fcntl.LOCK_SH) and taken()
 
 
 def _locked(path: Path, kind: int) -> _Lock | None:

@@ -24,11 +24,11 @@ from dynamokv.config import NodeConfig
 from dynamokv.errors import DataDirLocked, DynamoKVError, JoinTimeout, StorageError
 from dynamokv.logs import get_logger
 from dynamokv.protocol.worker import WorkerNode
-from dynamokv.runtime import forked
-from dynamokv.runtime.leaving import Exit
+from dynamokv.runtime import forked, hand_over
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.shared.direct_worker import DirectWorker
 from dynamokv.runtime.shared.directory import DATA_DIR_BYTES_MAX, SOCKET, SharedDirectory, Start
+from dynamokv.runtime.shared.leaving import SharedExit
 from dynamokv.runtime.shared.server import Workers
 from dynamokv.runtime.shared.settings import differences, is_fixed
 from dynamokv.runtime.startup.client import client_state
@@ -55,6 +55,9 @@ HAND_OVER_POLL_SECONDS: Final = 0.05
 PAUSE_SECONDS: Final = 1.0
 """Time between two attempts to run the member after one has failed."""
 
+ABSENT_SECONDS: Final = 15
+"""A worker gives a hand-over up when the member has been gone for this long."""
+
 
 class Host:
     """Runs the shared member in this process whenever no other process does.
@@ -72,6 +75,8 @@ class Host:
         self.workers: Workers | None = None
         self.failure: DynamoKVError | None = None
         self._progress = ""
+        # When a member that has handed over starts again, if its host has not stopped by then.
+        self._returns_at: float | None = None
         self._wake = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._ending: asyncio.Task[None] | None = None
@@ -132,14 +137,26 @@ class Host:
         self._publish_progress(member)
         life = member.member.life
         stored = life.stored_topology
-        if stored is not None and not stored.member(member.node_id) and self._directory.has_left():
+        self._returns_at = None
+        if stored is None or stored.member(member.node_id):
+            return
+        if seconds := self._directory.drained.seconds_left():
+            self._returns_at = time.monotonic() + seconds
+        if seconds or self._directory.has_left():
             life.left = True
             member.on_ready()
 
     def _note_leaving(self) -> None:
-        """Pass on the knowledge that the member has left, from process to process."""
+        """Pass on the knowledge that the member has left or is drained, from process to process."""
+        directory, workers = self._directory, self.workers
+        if workers is not None and workers.hand_overs:
+            self._returns_at = time.monotonic() + directory.drained.seconds
+            workers.hand_overs = [answer for answer in workers.hand_overs if not answer.done()]
+            if workers.hand_overs:
+                directory.drained.renew()
+        has_left = self.member is not None and self.member.member.life.left
         with suppress(StorageError):  # its directory may be deleted by then
-            self._directory.has_left(knows=self.member is not None and self.member.member.life.left)
+            directory.has_left(knows=has_left and self._returns_at is None)
 
     def _publish_progress(self, member: Runtime) -> None:
         """Publish the progress to the other processes whenever the start polls it."""
@@ -214,15 +231,22 @@ class Host:
             if await self.run_if_free():
                 log.info("this process runs the shared member now")
         elif directory.must_yield():
-            log.info("a process with a fixed address takes over the shared member")
-            self._ending = asyncio.create_task(self._end_and_give_back(wipe=False))
-            await asyncio.shield(self._ending)
+            log.info("a server, or a process with a fixed address, takes over the shared member")
+            await self._give_up()
+        elif self._returns_at is not None and time.monotonic() > self._returns_at:
+            log.warning("this host was drained but has not stopped, so its member starts again")
+            directory.drained.clear()
+            await self._give_up()
         elif self.workers and not self._changing.locked():
             if not directory.has_socket():
                 directory.find_socket()  # a cleaner of /tmp has deleted it, and perhaps its folder
                 self.workers.bind_again()
             if not self.workers.direct.is_visible():
                 self.workers.direct.bind_again()
+
+    async def _give_up(self) -> None:
+        self._ending = asyncio.create_task(self._end_and_give_back(wipe=False))
+        await asyncio.shield(self._ending)
 
     def _on_place_lost(self) -> None:
         """The ring has removed the member. The next process that runs it joins as a new one."""
@@ -311,6 +335,34 @@ class WorkerRuntime(DirectWorker):
             lost = {"healthy": False, "ready": False, "not_ready_because": reply.detail}
             self.document = {**self.document, "status": {**self.document["status"], **lost}}
 
+    async def catch_up(self, *, waits: bool = True) -> None:
+        """Fetch the topology, of which an idle worker learns no changes. ``waits``: also for a
+        member that is changing its process."""
+        if self.core.linked:  # a new link fetches it anyway
+            self.executor.perform([self.core.ask_topology()])
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None if waits else POLL_SECONDS * self.core.linked):
+                await self.refresh()  # the member answers in order
+
+    def needs_hand_over(self, *, for_good: bool) -> bool:
+        """Whether ``drain`` has something to do, as far as this process knows."""
+        return hand_over.is_needed(self.host.member or self, for_good=for_good)
+
+    async def drain(self, *, for_good: bool) -> None:
+        """Let the member hand over, in whichever process it runs. Logs why if it cannot."""
+        await self.catch_up()
+        call = asyncio.create_task(hand_over.hand_over(self, for_good=for_good))
+        absent = 0
+        try:
+            while absent < ABSENT_SECONDS:
+                await asyncio.wait([call], timeout=1)
+                if call.done():
+                    return call.result()
+                absent = 0 if self.core.linked else absent + 1
+            log.warning("the member cannot hand over: %s", self.host.why_absent())
+        finally:
+            call.cancel()
+
     def change_limit(self, limit: RateLimit | None, bucket: str | None, each_client: bool) -> None:
         """Let the member change a rate limit."""
         change = [str(limit or ""), bucket or "", "each" if each_client else ""]
@@ -389,8 +441,8 @@ async def open_shared(config: NodeConfig, timeout: float) -> Runtime:
             except BaseException:
                 await worker.close()
                 raise
-            if not directory.attaches:
-                worker.before_close = Exit(worker, config, directory)
+            if not directory.attaches and (config.leave_on_exit or not directory.in_memory):
+                worker.before_close = SharedExit(worker, directory)
             return worker
     except BaseException:
         await host.close()

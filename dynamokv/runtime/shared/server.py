@@ -79,10 +79,13 @@ class Workers(Watched):
     Attributes:
         waiting: number of requests without a reply.
         direct: the socket for direct calls.
+        hand_overs: the answers to the requests for a hand-over, until ``Host`` has seen them.
     """
 
     def __init__(self, runtime: Runtime, directory: SharedDirectory) -> None:
         self.waiting = 0
+        self.hand_overs: list[Answer] = []
+        self._drained = directory.drained
         self._config = directory.config
         self._settings = described(directory.config)
         self._runtime = runtime
@@ -168,6 +171,9 @@ class Workers(Watched):
             if type(message) is m.ManageRequest and message.action == m.Management.LIMIT:
                 answer.set_result(self._limit(message.members))
             elif type(message) is m.ManageRequest:
+                if message.action in (m.Management.HAND_OVER, m.Management.STEP_ASIDE):
+                    self.hand_overs.append(answer)
+                    self._drained.renew()
                 runtime.calls.manage(message, answer)
             else:
                 runtime.calls.submit(message, answer)

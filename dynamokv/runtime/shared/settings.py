@@ -25,7 +25,7 @@ from dynamokv.config import NodeConfig
 
 _NOT_COMPARED: Final = frozenset(
     {"shared", "data_dir", "consistency", "request_timeout", "replace", "wait"}
-    | {"switch_interval", "cluster", "partitions", "n"}
+    | {"server", "switch_interval", "cluster", "partitions", "n"}
     | {"local_copies_max", "local_copies_bytes_max"}
 )
 """Settings of each single process, of the first start only, and of the ring."""

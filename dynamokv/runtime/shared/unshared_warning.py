@@ -8,17 +8,15 @@ from __future__ import annotations
 
 import fcntl
 import os
-import sys
 from typing import Final
 
 from dynamokv.addresses import FREE_PORT
 from dynamokv.config import NodeConfig
 from dynamokv.logs import get_logger
+from dynamokv.runtime.servers.base import Role
+from dynamokv.runtime.servers.detection import detect
 
 log = get_logger("dynamokv.runtime")
-
-SERVERS: Final = ("gunicorn", "uvicorn", "hypercorn", "granian", "celery", "uwsgi")
-"""Modules of programs that start the same application in several processes."""
 
 _locks: Final[list[int]] = []
 """A file with locks, which last as long as it is open."""
@@ -27,7 +25,7 @@ _locks: Final[list[int]] = []
 def tell_alone(config: NodeConfig, notice: str) -> None:
     """Log that a member is a ring of its own. That is a warning for the shared member of an
     application, which may run on many hosts. A script without a log is not bothered."""
-    has_log = log.hasHandlers() or any(name in sys.modules for name in SERVERS)
+    has_log = log.hasHandlers() or detect(config.server).role is Role.SERVER
     is_of_application = config.shared and config.address == FREE_PORT
     (log.warning if is_of_application and has_log else log.info)(notice)
 
@@ -37,8 +35,8 @@ def warn_of_others(config: NodeConfig) -> None:
     for all of them."""
     if config.seeds or config.shared or config.data_dir is not None or _locks:
         return
-    server = next((name for name in SERVERS if name in sys.modules), None)
-    if server is None:
+    server = detect(config.server)
+    if server.role is not Role.SERVER or server.name == "dynamokv":
         return
     from dynamokv.runtime.shared.directory import IN_MEMORY, folder_of_user
 
@@ -51,7 +49,7 @@ def warn_of_others(config: NodeConfig) -> None:
         log.warning(
             "several processes of this %s each have a store of their own, and do not see each "
             "other's writes: pass shared=True and a data_dir, so that they share one member",
-            server,
+            server.name,
         )
 
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynamokv.runtime import worker_exit
+from dynamokv.runtime.servers import uvicorn
 
 
 @pytest.mark.parametrize(
@@ -27,7 +27,7 @@ def test_uvicorn_ends_them_once_after_its_shutdown_at_sigterm(captured, expected
         steps.append("end")
 
     monkeypatch.setitem(sys.modules, "uvicorn.server", SimpleNamespace(Server=Server))
-    worker_exit.register(end)
-    worker_exit.register(end)
+    uvicorn.at_exit(end)
+    uvicorn.at_exit(end)
     asyncio.run(Server().shutdown(sockets=None))
     assert steps == expected

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 import dynamokv
-from dynamokv.runtime import uwsgi
+from dynamokv.runtime.servers import uwsgi
 
 
 @pytest.mark.parametrize("worker", [0, 1], ids=["preloading", "lazy-apps"])

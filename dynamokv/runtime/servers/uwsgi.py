@@ -12,25 +12,25 @@ Rules:
     - uWSGI has room for one ``post_fork_hook``, which ``uwsgidecorators`` and applications
       overwrite. So ours is set again after the loading, and calls the one that it has replaced.
     - uWSGI does not tell a worker why it ends. But its signal handlers do their work before they
-      return, and a signal is blocked while its handler runs. ``is_stopping`` reads that.
+      return, and a signal is blocked while its handler runs. ``_seems_to_stop`` reads that.
 """
 
 from __future__ import annotations
 
-import re
 import signal
 import sys
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from pathlib import Path
 from types import FrameType
 from typing import Any, Final
 
 from dynamokv import forks
 from dynamokv.errors import ConfigError, DynamoKVError
 from dynamokv.interrupts import ignoring
+from dynamokv.runtime.servers.base import Program
+from dynamokv.runtime.servers.processes import handles
 
 STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
 
@@ -42,6 +42,16 @@ _importer: Final = forks.origin()
 
 _when_loaded: Final = ExitStack()
 _in_workers: Final = ExitStack()
+
+
+class Uwsgi(Program):
+    """A signal to one worker looks like a shutdown, so only the last worker acts on it."""
+
+    def observe(self) -> None:
+        self.master = (_server.masterpid() or None) if _is_embedded else None
+
+    def is_stopping(self) -> bool | None:
+        return False if _is_embedded and not _seems_to_stop() else None
 
 
 def before_thread() -> None:
@@ -63,7 +73,7 @@ def is_preloading() -> bool:
     )
 
 
-def is_stopping() -> bool:
+def _seems_to_stop() -> bool:
     """Whether this process exits because uWSGI shuts down.
 
     ==============================  =======================  ==================================
@@ -78,21 +88,13 @@ def is_stopping() -> bool:
 
     Without a master, nothing replaces a worker.
     """
-    if not _is_embedded or is_preloading():
+    if is_preloading():
         return False
     if not (master := _server.masterpid()):
         return True
     if (_server.worker_id(), b"cheap") in [(it["id"], it["status"]) for it in _server.workers()]:
         return False
-    return _handles("self", signal.SIGINT) or _handles(master, *STOP_SIGNALS)
-
-
-def _handles(process: int | str, *numbers: int) -> bool:
-    """Whether the main thread of a process blocks one of these signals. False without ``/proc``."""
-    with ignoring(OSError):
-        if blocked := re.search(rb"SigBlk:\s*(\w+)", Path(f"/proc/{process}/status").read_bytes()):
-            return any(int(blocked[1], 16) >> (number - 1) & 1 for number in numbers)
-    return False
+    return handles("self", signal.SIGINT) or handles(master, *STOP_SIGNALS)
 
 
 def when_loaded(action: Callable[[], object]) -> None:

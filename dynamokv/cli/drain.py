@@ -1,0 +1,70 @@
+"""The command ``drain``: it tells the member of this host that the host is about to stop.
+
+The member hands over as it would at the exit of its application, which is then no longer guessed,
+and needs no exit handlers. Meanwhile and afterwards, it serves the calls of its host.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import logging
+from dataclasses import replace
+from typing import Final, cast
+
+import dynamokv
+from dynamokv.cli.text import show
+from dynamokv.config.url import load_member
+
+ATTACH_SECONDS: Final = 10.0
+"""Default wait for a member whose only worker is just being replaced."""
+
+_TEXTS: Final = {
+    "left": "the member has left the ring, and forwards the calls of this host until that stops",
+    "stepped_aside": "the member has stepped aside, so the ring serves while this host is down",
+    "not_needed": "the member has nothing to hand over, or no other member to take it",
+    "failed": "the member has not handed over, and tries again when its application exits",
+}
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "url", metavar="URL", help="the URL of your application, or its member's data directory"
+    )
+
+
+def run(arguments: argparse.Namespace) -> int:
+    if "://" in arguments.url:
+        config, timeout = load_member(arguments.url, {})
+    elif "/" in arguments.url:
+        config, timeout = load_member(None, {"data_dir": arguments.url})
+    else:
+        raise dynamokv.UsageError(
+            f"{arguments.url!r} is neither a URL nor a path: drain runs on the host that stops, "
+            "with the URL of its application"
+        )
+    logging.basicConfig(format="%(message)s")
+    logging.getLogger("dynamokv.ring").setLevel(logging.INFO)  # it says why a member stays
+    result = asyncio.run(_drain(replace(config, shared="attach"), timeout or ATTACH_SECONDS))
+    show(arguments, _TEXTS[result], {"result": result})
+    return int(result == "failed")
+
+
+async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
+    from dynamokv.runtime.shared.host import WorkerRuntime, open_shared  # it loads the store
+
+    worker = cast("WorkerRuntime", await open_shared(config, timeout))
+    try:
+        # The running member decides: without the setting, it could not join again.
+        for_good = worker.document.get("settings", {}).get("leave_on_exit") == "True"
+        if not worker.needs_hand_over(for_good=for_good):
+            return "not_needed"
+        await worker.drain(for_good=for_good)
+        await worker.catch_up()
+        if worker.needs_hand_over(for_good=for_good):
+            return "failed"
+        if not for_good:
+            return "stepped_aside"
+        return "not_needed" if worker.state.is_member(worker.node_id) else "left"
+    finally:
+        await worker.close()

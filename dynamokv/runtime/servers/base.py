@@ -1,0 +1,117 @@
+"""Programs in general, and pre-fork servers, whose master replaces workers that end.
+
+No server tells a worker whether the application ends, or only this worker. The application is taken
+to end unless something shows that it goes on: a needless hand-over costs a copy, but a missing one
+may cost the data.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from collections.abc import Callable
+from enum import IntEnum
+from typing import Any, Final
+
+from dynamokv.runtime.servers import processes
+
+SETTLE_SECONDS: Final = 2.0
+"""At a shutdown, the processes of a server act on their signals within this time of each other."""
+
+LOAD_SECONDS: Final = 30.0
+"""A new worker has loaded its application after this time."""
+
+POLL_SECONDS: Final = 0.05
+
+
+class Role(IntEnum):
+    """What a process is there for. The highest one of a host runs the shared member."""
+
+    COMMAND = 0
+    UNKNOWN = 1
+    SERVER = 2
+
+
+class Program:
+    """A program whose application ends with its process.
+
+    Attributes:
+        name: as ``status()`` shows it.
+        master: the process of which this one is a worker, if any. Set by ``observe``.
+    """
+
+    def __init__(self, name: str, role: Role = Role.SERVER) -> None:
+        self.name, self.role = name, role
+        self.master: int | None = None
+
+    def observe(self) -> None:
+        """The member is being opened: note what can no longer be seen at the exit."""
+
+    def application(self) -> str:
+        """An id that a master shares with its workers."""
+        return processes.identity(self.master or "self")
+
+    def is_stopping(self) -> bool | None:
+        """Whether the server ends all its workers; None if that is not known."""
+        return None
+
+    async def goes_on(self) -> bool:
+        """Whether the application outlives its last process that has the member open."""
+        return self.is_stopping() is False
+
+
+class DrainedServer(Program):
+    """``server="manual"``: only the command ``drain`` says that it stops."""
+
+    def is_stopping(self) -> bool:
+        return False
+
+
+class PreForkServer(Program):
+    """A server that, at a reload, starts new workers before it ends the old ones."""
+
+    _observed_at = 0.0
+
+    def observe(self) -> None:
+        self._observed_at = processes.now()
+        self.master = os.getppid() if self._is_worker() else None
+
+    async def goes_on(self) -> bool:
+        if (is_stopping := self.is_stopping()) is not None:
+            return not is_stopping
+        return await lasts(self._has_successor)
+
+    def _is_worker(self) -> bool:
+        return spawned_by() == self.name or self.name in processes.program(os.getppid())
+
+    def _has_successor(self) -> bool:
+        """Whether a new worker may still be loading. An older one may just be slow to exit."""
+        if self.master is None:
+            return False
+        since = max(self._observed_at, processes.now() - LOAD_SECONDS)
+        workers = processes.children_like_this(self.master)
+        return any(processes.started_at(worker) > since for worker in workers)
+
+
+async def lasts(condition: Callable[[], bool]) -> bool:
+    """Whether a condition holds throughout ``SETTLE_SECONDS``."""
+    clock = asyncio.get_running_loop().time
+    until = clock() + SETTLE_SECONDS
+    while condition():
+        if clock() >= until:
+            return True
+        await asyncio.sleep(POLL_SECONDS)
+    return False
+
+
+def spawned_process() -> Any:
+    """This process as ``multiprocessing`` sees it, if that is loaded."""
+    module = sys.modules.get("multiprocessing.process")
+    return getattr(module, "_current_process", None)
+
+
+def spawned_by() -> str:
+    """The package that has started this process through ``multiprocessing``, if any."""
+    target = getattr(spawned_process(), "_target", None)
+    return (getattr(target, "__module__", None) or "").partition(".")[0]

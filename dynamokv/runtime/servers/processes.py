@@ -1,0 +1,82 @@
+"""What Linux's ``/proc`` shows of other processes. Without it, they look as if they had ended."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from dynamokv.interrupts import ignoring
+
+PROCESSES: Final = Path("/proc")
+
+_PARENT, _START = 1, 19
+"""Fields of ``stat``, counted from the one after the name."""
+
+
+def now() -> float:
+    """Seconds since the boot."""
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+
+
+def started_at(process: int) -> float:
+    """When a process has started, in seconds since the boot."""
+    return _field(process, _START) / os.sysconf("SC_CLK_TCK")
+
+
+def identity(process: int | str) -> str:
+    """Differs for a later process with the same id, as in a container that has restarted."""
+    return f"{_read(f'{process}/stat').partition(' ')[0]}-{_field(process, _START)}"
+
+
+def children_like_this(parent: int) -> Iterator[int]:
+    """The living children with the command line of this process, but for its numbers."""
+
+    def kind(process: str) -> str:
+        return re.sub(r"\d+", "", _read(f"{process}/cmdline"))
+
+    for path in PROCESSES.glob("[0-9]*"):
+        if _field(path.name, _PARENT) == parent and kind(path.name) == kind("self"):
+            yield int(path.name)
+
+
+def program(process: int) -> str:
+    """What a process runs: its first word, or the script or module that Python is given. Later
+    words do not count, because any file or argument may be named after a server."""
+    words = iter(_read(f"{process}/cmdline").split("\0"))
+    first = next(words)
+    if not Path(first).name.startswith("python"):
+        return first
+    for word in words:
+        if word in ("-W", "-X"):
+            next(words, None)  # the option's value
+        elif not word.startswith("-"):
+            return word
+    return first
+
+
+def open_file(process: int | str, descriptor: int) -> str:
+    """What a descriptor stands for; empty if it is closed, or the process is of another user."""
+    with ignoring(OSError):
+        return str((PROCESSES / f"{process}/fd/{descriptor}").readlink())
+    return ""
+
+
+def handles(process: int | str, *numbers: int) -> bool:
+    """Whether the main thread blocks one of these signals, as it does while their handler runs."""
+    blocked = re.search(r"SigBlk:\s*(\w+)", _read(f"{process}/status"))
+    return blocked is not None and any(int(blocked[1], 16) >> (it - 1) & 1 for it in numbers)
+
+
+def _field(process: int | str, index: int) -> int:
+    fields = _read(f"{process}/stat").rpartition(")")[2].split()
+    return int(fields[index]) if fields else 0
+
+
+def _read(name: str) -> str:
+    with ignoring(OSError):
+        return (PROCESSES / name).read_text(errors="replace")
+    return ""

@@ -1,0 +1,76 @@
+"""The exit of a process that shares a member: which of them asks for the hand-over, and when.
+
+Rules:
+    - If a server is known to stop, each of its workers asks at once, unless another application
+      uses the member. So a worker that is stuck in a request until the kill holds nothing up.
+    - Otherwise the last process decides. The one that runs the member waits a moment to be the
+      last, because a takeover would use up the grace period.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Protocol
+
+from dynamokv.errors import StorageError
+from dynamokv.runtime.leaving import application_ends
+from dynamokv.runtime.servers.base import lasts
+from dynamokv.runtime.shared.directory import SharedDirectory
+
+
+class MemberLink(Protocol):
+    """What the exit needs of ``WorkerRuntime``."""
+
+    async def catch_up(self, *, waits: bool = True) -> None: ...
+    def needs_hand_over(self, *, for_good: bool) -> bool: ...
+    async def drain(self, *, for_good: bool) -> None: ...
+
+
+class SharedExit:
+    """The ``BeforeClose`` of a process that may run a shared member."""
+
+    def __init__(self, worker: MemberLink, directory: SharedDirectory) -> None:
+        self._worker, self._directory, self._program = worker, directory, directory.program
+        self._for_good = directory.config.leave_on_exit
+        self._has_begun = False
+
+    def takes_long(self) -> bool:
+        return self._has_begun or self._is_needed()
+
+    async def run(self) -> None:
+        directory = self._directory
+        self._has_begun = self._for_good or self._is_needed()
+        if self._program.is_stopping() and not directory.is_used(by_others=True):
+            if await self._is_needed_now():
+                await self._worker.drain(for_good=self._for_good)
+            if await self._is_last():
+                directory.drained.clear()
+        elif (
+            await self._is_last()
+            and await self._is_needed_now()
+            and await application_ends(self._program)
+            and not directory.is_used()
+        ):
+            await self._worker.drain(for_good=self._for_good)
+            directory.drained.clear()  # after a wrong guess, the next worker joins again at once
+
+    def _is_needed(self) -> bool:
+        return self._worker.needs_hand_over(for_good=self._for_good)
+
+    async def _is_needed_now(self) -> bool:
+        if not self._directory.is_ours:
+            await self._worker.catch_up(waits=self._has_begun)
+        self._has_begun |= (is_needed := self._is_needed())
+        return is_needed
+
+    async def _is_last(self) -> bool:
+        directory, program = self._directory, self._program
+        may_stop = program.master is not None and program.is_stopping() is not False
+        with suppress(StorageError):  # the directory is gone, so no other process can find it
+            if may_stop and directory.is_ours and self._is_needed():
+                with directory.reserving_last():
+                    await lasts(directory.is_used)
+                    if not directory.is_used():
+                        return directory.close_as_last()
+            return directory.close_as_last()
+        return True

@@ -1,0 +1,66 @@
+"""``drain`` hands over before a host stops, which serves until then."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+import dynamokv
+from dynamokv.cli import main
+from tests.support.ports import free_addresses
+from tests.waiting import until
+
+
+@pytest.fixture
+def other(tmp_path):
+    with dynamokv.join(data_dir=tmp_path / "other", durability="os") as kv:
+        yield kv
+
+
+@pytest.fixture
+def url(other, tmp_path):
+    [address] = free_addresses(1)
+    return f"dynamokv://{tmp_path}/host?address={address}&seeds={other.address}&durability=os"
+
+
+def drain(url):
+    command = [sys.executable, "-m", "dynamokv", "drain", "--json", url]
+    return json.loads(subprocess.check_output(command, timeout=60))["result"]
+
+
+@pytest.mark.slow
+def test_the_host_serves_after_it_has_left_also_by_a_new_worker(other, url):
+    url += "&leave_on_exit=on"
+    with dynamokv.join(url) as worker:
+        worker["before"] = 1
+        assert [drain(url), drain(url)] == ["left", "not_needed"]
+        worker["after"] = 2
+    with dynamokv.join(url) as recycled:
+        assert (recycled["before"], recycled["after"]) == (1, 2)
+        assert list(other.status()["members"]) == [other.node_id]
+
+
+@pytest.mark.slow
+def test_one_of_two_hosts_steps_aside(other, url):
+    with dynamokv.join(url, server="manual") as worker:
+        assert drain(url) == "stepped_aside"
+        worker["key"] = 1
+    other["key"] += 1
+    assert other["key"] == 2
+
+
+@pytest.mark.slow
+def test_a_host_that_does_not_stop_returns_to_the_ring(other, url):
+    with dynamokv.join(f"{url}&leave_on_exit=on&grace_period=1&server=manual") as worker:
+        worker["key"] = 1
+        known = set(other.status()["members"])
+        drain(url)
+        until(lambda: other.status()["members"].keys() - known, "it joins again", 30)
+        assert worker.get("key", timeout=30) == 1
+
+
+@pytest.mark.parametrize("ring", ["", "127.0.0.1:7401", "dynamokv://127.0.0.1:7401"])
+def test_it_needs_the_member_of_this_host(ring, capsys):
+    assert main(["drain", ring]) == 2
+    assert "URL" in capsys.readouterr().err
