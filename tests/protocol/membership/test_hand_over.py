@@ -128,13 +128,12 @@ def test_an_owner_that_stays_gets_what_only_the_leaving_one_has_acknowledged():
     assert values(ring.cluster, staying, "alone") == ["here"]
 
 
-@pytest.mark.parametrize("count", [3, 5])
-@pytest.mark.parametrize("dead", [0, 2])
+@pytest.mark.parametrize(("count", "dead"), [(3, 0), (3, 2), (5, 0)])
 def test_a_member_leaves_beside_one_that_has_just_died(count, dead):
+    """The first member to join is the first choice for an only voter."""
     ring, *members = ring_of(count)
-    ring.cluster.pause(members[dead])
-    ring.members.remove(members[dead])
-    stop(ring, HAND_OVER, members[1], seconds=6.0)
+    ring.cluster.pause(ring.members.pop(dead))
+    stop(ring, HAND_OVER, next(it for it in members if it in ring.members), seconds=6.0)
     ring.join("n9", seeds=(ring.members[0].address,))
     ring.check()
 

@@ -262,3 +262,16 @@ def test_records_of_a_faster_clock_are_copied_later() -> None:
     assert not newcomer.ready
     cluster.run_until(lambda: newcomer.ready, 60.0)
     assert all(len(owners) == 2 for owners in newcomer.state.owners)
+
+
+def test_an_owner_that_stays_alone_compares_with_all_that_go():
+    """One of them may be the only one with a write at ONE, or with a sloppy one."""
+    ring = moving_ring().aborted([PARTITION])
+    stays = ring.owners[PARTITION][0]
+    bench = Copying(ring.begun({PARTITION: (stays,)}).joint([PARTITION]), node_id=stays)
+    for owner in bench.owners:
+        bench.settle()
+        assert not bench.copies.moving[PARTITION].done
+        bench.equals(owner)
+    bench.after(0.02)
+    assert bench.copies.moving[PARTITION].done

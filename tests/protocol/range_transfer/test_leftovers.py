@@ -9,9 +9,11 @@ import pytest
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Write
 from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.wire import keys as row_keys
+from dynamokv.wire import messages as m
 from tests.protocol.fakes import Store
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
 from tests.protocol.single_node import ACTOR, ELSE, NOW, of, record
@@ -268,3 +270,16 @@ def test_a_step_deletes_each_row_once(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster.run(30.0)
     assert deleted
     assert len(deleted) == len(set(deleted))
+
+
+@pytest.mark.parametrize("in_one_record", [True, False])
+def test_a_copy_outlives_its_move_only_if_the_next_one_begins_at_once(in_one_record):
+    """In between, the owners could collect the tombstones of its values."""
+    bench = Copying(ring := moving_ring())
+    bench.settle()
+    again = {PARTITION: ring.moves[PARTITION].next_owners}
+    after = ring.batched(lambda r: r.aborted(again), lambda r: r.begun(again))
+    if not in_one_record:
+        after = ring.aborted(again).begun(again)
+    bench.receive(bench.owners[0], m.Announce(encode(after)))
+    assert bench.state.holds(PARTITION) == in_one_record

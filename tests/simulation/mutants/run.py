@@ -32,6 +32,7 @@ from tests.simulation.mutants.collecting import COLLECTING
 from tests.simulation.mutants.copies import COPIES
 from tests.simulation.mutants.doubt import DOUBT
 from tests.simulation.mutants.eviction import EVICTION
+from tests.simulation.mutants.hand_over import HAND_OVER
 from tests.simulation.mutants.hints import HINTS
 from tests.simulation.mutants.listing import LISTINGS
 from tests.simulation.mutants.liveness import LIVENESS
@@ -57,6 +58,7 @@ KINDS: Final = (
     CHANNELS,
     DOUBT,
     EVICTION,
+    HAND_OVER,
     READ_LEASES,
     REMOVALS,
     *(COLLECTING, STOPPING, STORAGE, LOAD, BATCHES, LISTINGS, TOUCHES, ATOMIC, LOCKS),
