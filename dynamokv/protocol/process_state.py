@@ -40,6 +40,7 @@ class Settings(NamedTuple):
     leave_on_exit: bool = False
     grace_period: float = 30.0
     seeds: tuple[str, ...] = ()
+    former_ring: tuple[str, ...] = ()  # its addresses, if this host was a member before
     partitions: int = limits.PARTITIONS_DEFAULT
     n: int = 3
     expect_members: int | None = None

@@ -17,6 +17,10 @@ Rules:
       by a process that waits itself, this is hearsay. Hearsay stops a founder for some seconds
       only, and is not passed on. Otherwise such processes would keep each other waiting for a ring
       that no longer exists.
+    - Under ``leave_on_exit``, all hosts of that ring may be thrown away meanwhile. So it stops
+      waiting once no member has spoken for long, and only empty processes are where the ring was.
+    - A host that has left a ring never founds one, and keeps others from it. The ring may have
+      shrunk to a single member, which has all data and starts last.
     - The founder may have lost its data, and the silent seeds may be its ring. So more than half of
       the seeds, itself included, must know of no ring. With ``expect_members`` the others may be
       silent, because the application has said how many members it expects.
@@ -26,6 +30,9 @@ Rules:
 """
 
 from __future__ import annotations
+
+from math import inf
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.protocol.effects import (
@@ -68,6 +75,9 @@ _KEEP_ASKING = (
     *(JoinReason.NO_RING, JoinReason.BUSY, JoinReason.ASK),
     *(JoinReason.WAITING, JoinReason.ELECTED),
 )
+
+GONE_SECONDS: Final = 30.0
+"""How long no member has spoken before its ring may count as thrown away."""
 
 NOT_ITS_RING = (
     "this member's stored topology is damaged, and the ring of its seeds does not have this "
@@ -113,8 +123,13 @@ class Seeker:
         self.changed_at = now
         self.candidates: dict[NodeId, tuple[RingMember, float]] = {}
         self.founding = False
-        self.found_a_ring = self.is_member = is_member
+        self.is_member = is_member
+        self.found_a_ring = self._had_a_place = is_member or bool(settings.former_ring)
         self.hearsay_ends = now
+        self._answered_at: dict[bytes, float] = {}
+        self._told_at = inf
+        self._name_lists_members = False
+        self.also_ask(state, list(settings.former_ring))
 
     def connect(self) -> list[Effect]:
         """Connect to the seeds. Their connections are named by address until a topology names the
@@ -124,6 +139,8 @@ class Seeker:
     def tick(self, state: NodeState, now: float) -> list[Effect]:
         """Found the ring if that is due, or ask the seeds again."""
         election, effects = self.election, list[Effect]()
+        if self._ring_is_gone(state, now):
+            self.found_a_ring, self.decider, self._told_at = False, "", inf
         self.founder |= self._follows_the_silent(state, now) or election.is_turn_of(self.own, now)
         may_found = self.founder and not self.found_a_ring and not self.founding
         if may_found and self.has_settled(state, now) and self.asked_enough(now):
@@ -158,6 +175,15 @@ class Seeker:
         if not self.silent:
             return True
         return now >= self.grace_ends and (self.explicit or self._most_answer())
+
+    def _ring_is_gone(self, state: NodeState, now: float) -> bool:
+        """Whether the hosts of the ring that this process was told of have all been thrown away."""
+        if self._had_a_place or not state.settings.leave_on_exit:
+            return False
+        links = seeds.addresses(state) if self._name_lists_members else self.seeds
+        since, lately = self._told_at + GONE_SECONDS, now - limits.FOUND_GRACE_SECONDS
+        others = (link for link in links if link in self.seeds)
+        return now > since and all(self._answered_at.get(link, -inf) > lately for link in others)
 
     def _most_answer(self) -> bool:
         heard = len(self.seeds) - len(self.silent) + 1
@@ -202,11 +228,13 @@ class Seeker:
     def on_answer(self, state: NodeState, peer: bytes, message: JoinAnswer) -> list[Effect]:
         """Handle a refusal: ask again, ask the member that it names, or give up."""
         self._heard(peer, message.detail)
+        self._answered_at[peer] = state.clock.monotonic()
         if message.reason not in _KEEP_ASKING:
             return [JoinFailed(message.reason, message.detail)]
         if message.reason == JoinReason.WAITING:
             self.hearsay_ends = state.clock.monotonic() + limits.HEARSAY_SECONDS
-        self.found_a_ring |= message.reason in (JoinReason.BUSY, JoinReason.ASK)
+        if message.reason in (JoinReason.BUSY, JoinReason.ASK):
+            self._told_of_ring(state, peer)
         if message.reason == JoinReason.ASK:
             self.decider = message.detail
             self._heard(peer, f"the leader is {message.detail}")
@@ -216,6 +244,11 @@ class Seeker:
             if message.detail in self.own:
                 self.election.winner = message.detail
         return []
+
+    def _told_of_ring(self, state: NodeState, peer: bytes) -> None:
+        self.found_a_ring, self._told_at = True, state.clock.monotonic()
+        if seeds.shared_seed(state) and peer in seeds.addresses(state):
+            self._name_lists_members = True
 
     def _heard(self, peer: bytes, text: str) -> None:
         self.silent.discard(peer)
@@ -228,7 +261,7 @@ class Seeker:
         if self.is_member:
             return [JoinFailed(JoinReason.REFUSED, NOT_ITS_RING)]
         self._heard(peer, "a ring exists")
-        self.found_a_ring = True
+        self._told_of_ring(state, peer)
         voters = [m.address for m in topology.members if m.node_id in topology.voters]
         return self.also_ask(state, voters)
 

@@ -63,6 +63,12 @@ def _to_do(state: NodeState, seeker: Seeker) -> str:
             f"The member at {seeker.decider} admits new members: check that it is up, and resolve "
             f"what its answer names; {GONE}"
         )
+    if state.settings.former_ring:
+        return (
+            "This host was in a ring before, and waits for it: start its other hosts, last seen at "
+            f"{', '.join(state.settings.former_ring)}; if they are gone with their disks, empty "
+            "the data directories of the hosts that wait, and restart them to found an empty ring"
+        )
     if seeker.found_a_ring:
         return (
             f"A member of the ring told this process to wait: check that this member is up; {GONE}"

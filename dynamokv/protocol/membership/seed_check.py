@@ -30,7 +30,7 @@ from dynamokv.ring.record import addresses_of
 from dynamokv.wire.messages import Identified, Identify, JoinReason, TopologyReply, TopologyRequest
 
 AGAIN_SECONDS: Final = 60.0
-"""Time until a seed is asked again that has answered as a member of this ring."""
+"""Time until a seed is asked again that has answered as a member, unless that goes away."""
 
 
 class SeedCheck:
@@ -47,7 +47,7 @@ class SeedCheck:
         self._asked: dict[bytes, str] = {}
         self._ringless: set[bytes] = set()
         self._foreign: set[bytes] = set()
-        self._ours_until: dict[str, float] = {}
+        self._ours_until: dict[str, tuple[bytes, float]] = {}
         # Seeds that have named a newer epoch. They are asked until this member has it.
         self._ahead: set[bytes] = set()
         # Members at whose addresses other processes answer.
@@ -90,7 +90,11 @@ class SeedCheck:
         """Connect to the addresses that the seeds stand for now, unless this ring is there."""
         members = addresses_of(self.state.topology)
         self._displaced.intersection_update(members)
-        self._ours_until = {at: end for at, end in self._ours_until.items() if now < end}
+        self._ours_until = {
+            at: (peer, end)
+            for at, (peer, end) in self._ours_until.items()
+            if now < end and peer in self.state.member_ids_up()
+        }
         ours = {at for peer, at in members.items() if peer not in self._displaced}
         ours.update(self._ours_until)
         before, found = self._asked, seeds.addresses(self.state).items()
@@ -133,7 +137,8 @@ class SeedCheck:
             if not self.state.is_member(message.node_id):
                 # It has left. The link stays, and shows when another process takes its address.
                 return []
-            self._ours_until[self._asked.pop(link)] = self.state.clock.monotonic() + AGAIN_SECONDS
+            until = self.state.clock.monotonic() + AGAIN_SECONDS
+            self._ours_until[self._asked.pop(link)] = message.node_id, until
             return [e.Disconnect(link)]
         self._ringless.add(link)
         if not self.state.settings.finds_address:

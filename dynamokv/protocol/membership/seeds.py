@@ -21,6 +21,9 @@ from dynamokv.protocol.process_state import ProcessState
 CALL_SECONDS: Final = 3.0
 """Time for the members of an existing ring to call a seed that has started (``seed_check.py``)."""
 
+RECYCLE_SECONDS: Final = 8.0
+"""The same while a seed is silent: it may be the only member, whose worker is being replaced."""
+
 SETTLE_SECONDS: Final = 5.0
 """How long an only or a shared seed stands for the same addresses before a ring is founded.
 Meanwhile, name servers list the processes that have started, and members call."""
@@ -54,7 +57,9 @@ def settle_seconds(state: ProcessState, *, some_are_silent: bool) -> float:
         return 0.0
     if is_only_seed(state) or shared_seed(state):
         return SILENT_SECONDS if some_are_silent else SETTLE_SECONDS
-    return CALL_SECONDS if state.settings.finds_address else 0.0
+    if not state.settings.finds_address:
+        return 0.0
+    return RECYCLE_SECONDS if some_are_silent else CALL_SECONDS
 
 
 def shared_seed(state: ProcessState) -> str:

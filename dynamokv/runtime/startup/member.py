@@ -6,10 +6,9 @@ import asyncio
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from dynamokv import limits, resources
 from dynamokv.addresses import is_auto, spelled
@@ -131,14 +130,11 @@ async def _make_room(lost: Runtime, config: NodeConfig, timeout: float) -> None:
             await asyncio.sleep(limits.SEEK_SECONDS)  # a slow disk is still closing the store
 
 
-def _as_returning(config: NodeConfig) -> NodeConfig:
-    """The settings of a new member whose directory held a removed one. It also asks the members
-    that it knew, because its seeds may all have left that ring, and would found another. It does
-    not keep its application waiting while it copies."""
-    if not (former := former_ring(config)):
-        return config
-    seeds = tuple(dict.fromkeys([*config.seeds, *former]))
-    return replace(config, seeds=seeds, expect_members=None, replace=None, wait=False)
+def _as_returning(config: NodeConfig) -> dict[str, Any]:
+    """What differs for a new member whose directory held a removed one. It looks for that ring,
+    and does not keep its application waiting while it copies."""
+    former = tuple(former_ring(config))
+    return {"former_ring": former, "replace": "", "wait": False} if former else {}
 
 
 async def _member(
@@ -177,13 +173,14 @@ async def _member(
     node = boot.member(
         known,
         core_settings(
-            config if known.topology else _as_returning(config),
+            config,
             address=address,
             finds_address=is_auto(config.address),
             zone=config.zone or "",
             durable=config.data_dir is not None and not in_memory,
             has_witnesses=config.data_dir is not None,
             hint_bytes=_hint_bytes(config),
+            **({} if known.topology else _as_returning(config)),
         ),
         reader=committer,
         clock=clock,

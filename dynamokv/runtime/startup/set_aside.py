@@ -7,8 +7,8 @@ Rules:
       the next start finishes what a crash has interrupted.
     - Of the built-in engine, only its own files move. A custom engine owns its whole directory,
       apart from the member's locks, sockets and key files.
-    - The addresses of the ring are kept too. A new member without other seeds asks them, so that it
-      does not found a ring of its own.
+    - The addresses of the ring are kept too. The new member waits for that ring, and asks there as
+      well as at its seeds.
 """
 
 from __future__ import annotations

@@ -92,3 +92,11 @@ def test_equal_hosts_tell_a_seed_without_a_ring_of_theirs():
     member = restarted(3, finds_address=True)
     told = sent(m.TopologyReply, member.receive(LINK, m.Identified(0, rings.node_id(9), 0)))
     assert decode(told[LINK].topology) == replace(member.state.topology, context_key=b"")
+
+
+def test_a_seed_of_this_ring_is_asked_again_when_its_member_goes_away():
+    """An empty host in its place was not told of the ring for a minute, and founded another."""
+    member = restarted(3)
+    member.receive(LINK, m.Identified(0, rings.node_id(1), 1))
+    member.step(e.PeerDown(rings.node_id(1)))
+    assert e.Connect(LINK, SEED) in member.after(1.0)
