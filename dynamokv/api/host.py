@@ -33,6 +33,7 @@ from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shared.host import WorkerRuntime, open_shared
 from dynamokv.runtime.startup.client import open_client
+from dynamokv.runtime.startup.other_site import check_command
 from dynamokv.types import RateLimit
 
 JOIN_SECONDS: Final = 3600.0
@@ -184,6 +185,7 @@ class HostSession(LazySession):
     async def _open_without_member(self) -> Runtime:
         config = self._config
         if not self._is_alone:
+            await check_command(config, _directory(config).is_taken, self._brief / 2)
             try:
                 return await open_client(client_of(config), self._brief)
             except JoinTimeout as error:

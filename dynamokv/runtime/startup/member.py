@@ -29,7 +29,7 @@ from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.rate_limits import apply_limits
 from dynamokv.runtime.read_table.files import MemberCopyTable
 from dynamokv.runtime.shared.unshared_warning import tell_alone, warn_of_others
-from dynamokv.runtime.startup import boot, own_address
+from dynamokv.runtime.startup import boot, other_site, own_address
 from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.readiness import arrived
 from dynamokv.runtime.startup.set_aside import REMOVED, former_ring, set_aside
@@ -160,7 +160,10 @@ async def _member(
         forked.watch(transport)
         try:
             own = await own_address.find(config, transport.names, timeout)
-            bound = await _listen(transport, own.bind, timeout)
+            async with other_site.check_member(
+                config, own, had_place=_had_place(config, known, own)
+            ):
+                bound = await _listen(transport, own.bind, timeout)
             committer = Committer(engine, config.durability, loop)
         except BaseException:
             transport.close()
@@ -205,6 +208,14 @@ async def _member(
     if config.durability is Durability.INTERVAL:
         runtime.background.every("fsync", config.fsync_interval, committer.flush_soon)
     return runtime
+
+
+def _had_place(config: NodeConfig, known: boot.Remembered, own: own_address.OwnAddress) -> bool:
+    """Whether this directory is, or was, that of the member at this address."""
+    if known.topology is None:
+        return bool(former_ring(config))
+    mine = known.topology.member(known.identity.node_id)
+    return mine is None or mine.address == (config.advertise or own.advertise or own.bind)
 
 
 def _hint_bytes(config: NodeConfig) -> int:

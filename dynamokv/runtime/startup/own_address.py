@@ -68,7 +68,7 @@ def choose(resolved: Mapping[str, Sequence[str]], port: int) -> OwnAddress | Non
     if there is none yet. ``port``: of a member that is no seed; 0 for that of the seeds."""
     everyone = sorted({address for found in resolved.values() for address in found})
     own = [address for address in everyone if _is_own(address)]
-    if not port and own == everyone and any(map(_is_in_use, own)):
+    if not port and own == everyone and any(map(is_in_use, own)):
         return OwnAddress(FREE_PORT)
     for seed, found in resolved.items():
         if found and all(map(_is_loopback, found)) and _is_this_host(seed):
@@ -111,7 +111,8 @@ def _is_own(address: str) -> bool:
     return True
 
 
-def _is_in_use(address: str) -> bool:
+def is_in_use(address: str) -> bool:
+    """Whether a process of this host listens at this IP address and port."""
     host, port = split_address(address)
     try:
         with _socket_for(host, socket.SOCK_STREAM) as probe:

@@ -1,0 +1,138 @@
+"""Refusal of a second site: a process whose own address is served from another data directory.
+
+A staging site with a copy of production's URL would otherwise use production's keys, and replace
+the member of its host as soon as that stops.
+
+Rules:
+    - The evidence is a member at that address with the same secret and cluster name. Any other
+      program there is an ordinary conflict of ports, which may pass.
+    - The refusal is noted in the directory, and holds for that cluster and address. Once the
+      member has stopped, nothing else tells this process from its replacement.
+    - A directory that has had a place in the ring is not refused: the other one may be the
+      intruder. Nor is a process with ``replace``.
+    - A command is refused too, before it becomes a client of the seeds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from dynamokv.addresses import split_address
+from dynamokv.config import NodeConfig, client_of
+from dynamokv.errors import AddressInUse, ConfigError, JoinError
+from dynamokv.runtime.startup import own_address, seeds
+from dynamokv.runtime.startup.client import open_client
+from dynamokv.runtime.startup.own_address import OwnAddress
+from dynamokv.storage.files import LOCK_NAME
+from dynamokv.transport import host_names
+
+REFUSED: Final = "REFUSED"
+
+ANSWER_SECONDS: Final = 2.0
+"""A member on this host answers within this time."""
+
+
+@asynccontextmanager
+async def check_member(
+    config: NodeConfig, own: OwnAddress, *, had_place: bool
+) -> AsyncIterator[None]:
+    """Around the binding of a member's address, while its store is open. Raises ``AddressInUse``
+    if it is of a second site."""
+    directory = config.data_dir if config.seeds else None
+    is_exempt = had_place or config.replace
+    if directory and not is_exempt and _is_noted(directory, config, own):
+        raise _refuse(directory, config, own)
+    try:
+        yield
+    except AddressInUse:
+        if directory and not is_exempt and await _is_served(config, own):
+            raise _refuse(directory, config, own) from None
+        raise
+    if directory and is_exempt:
+        with suppress(OSError):
+            (directory / REFUSED).unlink()
+
+
+async def check_command(config: NodeConfig, is_taken: Callable[[], bool], timeout: float) -> None:
+    """The same for a process that does not run the member. ``is_taken``: whether another does."""
+    if (directory := config.data_dir) is None or config.replace:
+        return
+    names = host_names.HostNames(asyncio.get_running_loop(), host_names.look_up)
+    try:
+        async with asyncio.timeout(timeout):
+            own = await own_address.find(config, names, timeout)
+            bound = seeds.processes(own.bind, await names.find(split_address(own.bind)[0]))
+    except (ConfigError, TimeoutError):
+        return  # a client needs no address
+
+    def is_foreign() -> bool:
+        is_used = not is_taken() and any(map(own_address.is_in_use, bound))
+        return is_used and not (config.engine is None and _is_open(directory))
+
+    # Asked twice, because the directory's own member may start meanwhile.
+    if _is_noted(directory, config, own) or (
+        is_foreign() and await _is_served(config, own) and is_foreign()
+    ):
+        raise _refuse(directory, config, own)
+
+
+async def _is_served(config: NodeConfig, own: OwnAddress) -> bool:
+    address = config.advertise or own.advertise or own.bind
+    try:
+        client = await open_client(replace(client_of(config), nodes=(address,)), ANSWER_SECONDS)
+    except JoinError:
+        return False
+    await client.close()
+    return True
+
+
+def _is_open(directory: Path) -> bool:
+    """Whether some process may have the store of this directory open."""
+    try:
+        with (directory / LOCK_NAME).open() as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError)
+    return False
+
+
+def _note(config: NodeConfig, own: OwnAddress) -> bytes:
+    return f"{config.cluster} {own.bind}\n".encode()
+
+
+def _is_noted(directory: Path, config: NodeConfig, own: OwnAddress) -> bool:
+    try:
+        return (directory / REFUSED).read_bytes() == _note(config, own)
+    except OSError:
+        return False
+
+
+def _refuse(directory: Path, config: NodeConfig, own: OwnAddress) -> AddressInUse:
+    """Note the refusal if possible, and return its error."""
+    if config.shared != "attach" and not _is_noted(directory, config, own):
+        with suppress(OSError):
+            _make_directory(directory)
+            (directory / REFUSED).write_bytes(_note(config, own))
+    return AddressInUse(
+        f"the address {own.bind} is in use by a member of the cluster {config.cluster!r} that "
+        f"runs, or ran, from another directory than {directory}. Give a second site, such as "
+        "staging, its own cluster and port, as in cluster=staging&seeds=HOST:7402. If this "
+        f"directory is to replace that member, stop that, and delete {directory / REFUSED}"
+    )
+
+
+def _make_directory(directory: Path) -> None:
+    """A command of root must not leave a directory that the application's user cannot open."""
+    if not directory.exists():
+        _make_directory(directory.parent)
+        directory.mkdir(mode=0o700)
+        if os.geteuid() == 0:
+            above = directory.parent.stat()
+            os.chown(directory, above.st_uid, above.st_gid)
