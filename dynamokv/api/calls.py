@@ -119,7 +119,7 @@ class Scope(NamedTuple):
     resolver: Resolver = latest
     ttl_ms: int = 0
     level: int = Consistency.QUORUM
-    budget_ms: int = 5000
+    budget_ms: int = 10_000
     serializer: Serializer = CBOR
     evict: bool = False
     clock: Clock = SYSTEM_CLOCK

@@ -100,7 +100,7 @@ class CommonConfig(ByFields):
     """Default consistency level of all calls. ONE may be stale, and a member reads it locally; ALL
     fails while one owner is down."""
 
-    request_timeout: float = 5.0
+    request_timeout: float = 10.0
     """Default timeout of a call, in seconds. A longer one rides out a pause of a member."""
 
     in_flight_max: int = limits.IN_FLIGHT_MAX

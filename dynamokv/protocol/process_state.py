@@ -45,7 +45,7 @@ class Settings(NamedTuple):
     n: int = 3
     expect_members: int | None = None
     hedge_after: float = 0.03
-    request_timeout: float = 5.0
+    request_timeout: float = 10.0
     restart_seconds: float = 10.0  # a longer absence is an outage, for which calls do not wait
     read_lease: float = 0.0
     lease_reads_min: int = 16  # the surplus of reads over writes at which a member asks for leases

@@ -47,7 +47,7 @@ RETRY_SECONDS: Final = 0.5
 REQUESTS_SECONDS: Final = 5.0
 POLL_SECONDS: Final = 0.01
 """A member that has left polls this long, at this interval, until the requests that it still
-coordinates are finished. Five seconds is their default timeout."""
+coordinates are finished."""
 
 
 _DEPARTURES: Final = (Management.LEAVE, Management.HAND_OVER, Management.REMOVE)

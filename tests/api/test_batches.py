@@ -97,7 +97,7 @@ def test_each_part_has_the_default_timeout(kind: str, monkeypatch: pytest.Monkey
     monkeypatch.setattr(limits, "BATCH_ITEMS_MAX", 4)
     clock = Clock()
     result, given = play(batch(kind, clock, timeout=None), clock, seconds=4.0)
-    assert given == [5000] * 3
+    assert given == [10_000] * 3
     assert list(result) == KEYS
     assert result.ok
 
@@ -130,7 +130,7 @@ def test_values_that_do_not_fit_one_answer_are_asked_for_again() -> None:
     requests = next(call)
     for sizes in ([10], [1] * 4, [1] * 4):
         assert [len(request.names) for request in requests] == sizes
-        assert {request.budget_ms for request in requests} == {5000}
+        assert {request.budget_ms for request in requests} == {10_000}
         clock.seconds += 4.0
         requests = call.send([m.GetDone(0, 1, 2, [], [b""], []) for _ in requests])
     with pytest.raises(StopIteration) as done:

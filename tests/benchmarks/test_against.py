@@ -34,7 +34,7 @@ def test_runs_alternate_and_each_figure_is_judged_in_its_own_direction(tmp_path,
         ("sustained.put.ours.against", [0.8, 0.8], ">= 0.9", "missed"),
         ("sustained.flushes.against", [0.8, 0.8], None, None),
     ]
-    assert stores.node_config({}).request_timeout == 5
+    assert stores.node_config({}).request_timeout == 10
 
 
 @pytest.mark.parametrize(

@@ -244,10 +244,10 @@ def _one_short(story: Story, ring: DemoRing, written: Writer) -> None:
     )
     for name, arguments in (("read", {}), ("put", {"value": "Oslo"})):
         try:
-            found = ring.a.call(name, key="city", level="ALL", **arguments)
+            found = ring.a.call(name, key="city", level="ALL", timeout=0.5, **arguments)
         except CallRefused as error:
             story.say(f"{name} at ALL: {error}")
-            story.check(error.kind == "Unavailable", f"{name} at ALL is refused at once", error)
+            story.check(error.kind == "Unavailable", f"{name} at ALL is refused", error)
         else:
             story.check(False, f"{name} at ALL is refused", found)
 

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import IO, Any
 
 ANSWER_SECONDS = 60.0
-"""A member's call ends within its own 5 s. A start on a busy machine takes longer, and one that
+"""A member's call ends within its own 10 s. A start on a busy machine takes longer, and one that
 replaces a lost member first waits for 10 s."""
 
 STOP_SECONDS = 10.0

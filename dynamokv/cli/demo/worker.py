@@ -53,15 +53,24 @@ class DemoWorker:
         }
 
     def put(
-        self, key: str, value: Any, level: Level, context: str = "", bucket: str = ""
+        self,
+        key: str,
+        value: Any,
+        level: Level,
+        context: str = "",
+        bucket: str = "",
+        timeout: float | None = None,
     ) -> Result:
         """Write a value."""
         seen = bytes.fromhex(context) or None
-        return _result_of(self._store(bucket).put(key, value, consistency=level, context=seen))
+        store = self._store(bucket)
+        return _result_of(store.put(key, value, consistency=level, context=seen, timeout=timeout))
 
-    def read(self, key: str, level: Level, bucket: str = "") -> Result:
+    def read(
+        self, key: str, level: Level, bucket: str = "", timeout: float | None = None
+    ) -> Result:
         """The value, its siblings and the context."""
-        entry = self._store(bucket).read(key, consistency=level)
+        entry = self._store(bucket).read(key, consistency=level, timeout=timeout)
         return {**_result_of(entry.receipt), "value": entry.value, "values": entry.values}
 
     def read_many(self, keys: list[str], level: Level) -> Result:

@@ -14,7 +14,7 @@ from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
 
 LINGER_SECONDS: Final = 5.0
-"""How long a link is kept: the default timeout of a request."""
+"""How long a link is kept, for the answers to requests under way."""
 
 
 class FormerMembers:

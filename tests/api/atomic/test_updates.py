@@ -165,7 +165,7 @@ def test_updates_of_different_keys_can_share_their_messages(simulated, monkeypat
 
     monkeypatch.setattr(atomic_calls, "ask", noted)
     asyncio.run(main())
-    assert timeouts == {5000}
+    assert timeouts == {10_000}
 
 
 # --- turns ----------------------------------------------------------------------------------------

@@ -128,7 +128,9 @@ def test_a_put_under_way_sends_the_same_version_to_the_owner_that_returns() -> N
 def test_a_put_that_may_have_been_applied_does_not_begin_again() -> None:
     client = Asking(restart_seconds=10.0)
     [owner] = sent(m.PutRequest, client.step(e.Request(1, put_request())))
-    assert failed(client.step(e.PeerDown(owner))) == FailedCode.INDETERMINATE
+    effects = client.step(e.PeerDown(owner))
+    assert not client.after(0.1)
+    assert failed(effects) == FailedCode.INDETERMINATE
 
 
 def test_a_put_that_a_former_owner_has_refused_before_it_closed_goes_on_once() -> None:

@@ -44,6 +44,7 @@ from tests.simulation.mutants.puts import PUTS
 from tests.simulation.mutants.read_leases import READ_LEASES
 from tests.simulation.mutants.removals import REMOVALS
 from tests.simulation.mutants.repair import REPAIR
+from tests.simulation.mutants.retries import RETRIES
 from tests.simulation.mutants.ring import RING
 from tests.simulation.mutants.sets import SETS
 from tests.simulation.mutants.stopping import STOPPING
@@ -61,7 +62,7 @@ KINDS: Final = (
     HAND_OVER,
     READ_LEASES,
     REMOVALS,
-    *(COLLECTING, STOPPING, STORAGE, LOAD, BATCHES, LISTINGS, TOUCHES, ATOMIC, LOCKS),
+    *(COLLECTING, STOPPING, STORAGE, LOAD, BATCHES, LISTINGS, TOUCHES, ATOMIC, LOCKS, RETRIES),
     *(WATCHES, COPIES, SETS, STREAMS, WORKERS),
 )
 MUTANTS: Final[dict[str, Mutant]] = {mutant.name: mutant for kind in KINDS for mutant in kind}

@@ -1,0 +1,59 @@
+"""Mutants of the retries of calls. Each is shown by the test of its rule."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.protocol.coordinator import retries
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.coordinator.put import PutOp
+from tests.protocol.coordinator import test_retries as tests
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
+
+RETRIES: Final = (
+    Mutant(
+        "no call waits",
+        "a call waits for owners that restart",
+        (Edit(retries.next_attempt, "if has_time and", "if False and"),),
+        trial=shown_by(tests.test_calls_of_every_kind_and_process_wait_for_a_restart),
+    ),
+    Mutant(
+        "calls wait throughout an outage",
+        "once an outage has lasted, calls fail at once",
+        (Edit(retries.is_recent, "state.settings.restart_seconds", "inf"),),
+        trial=shown_by(
+            tests.test_calls_wait_within_their_timeout_and_not_at_all_once_the_outage_has_lasted
+        ),
+    ),
+    Mutant(
+        "any restart lets calls wait",
+        "no call waits for an owner that has been away for long",
+        (Edit(retries.may_recover, "(state.up | changed)", "set(state.member_ids)"),),
+        trial=shown_by(
+            tests.test_no_call_waits_for_an_owner_that_is_long_gone_because_another_comes
+        ),
+    ),
+    Mutant(
+        "an uncertain put is retried",
+        "a put that may have been applied never begins again",
+        (
+            Edit(retries.Retries.on_failed, "failure.code not in NOT_SERVED", "False"),
+            Edit(retries.Retries.release, "failure.code in NOT_SERVED", "True"),
+        ),
+        trial=shown_by(tests.test_a_put_that_may_have_been_applied_does_not_begin_again),
+    ),
+    Mutant(
+        "a put ends with the owner that it needs",
+        "a put under way waits for owners that restart",
+        (Edit(PutOp._pause, "if not turn or", "if True or"),),
+        trial=shown_by(tests.test_a_put_under_way_sends_the_same_version_to_the_owner_that_returns),
+    ),
+    Mutant(
+        "a put is restarted beside its next attempt",
+        "a forwarded put is at one coordinator at a time",
+        (Edit(PendingRequests.fail, "self.outdated.pop(id, None)", "pass"),),
+        trial=shown_by(
+            tests.test_a_put_that_a_former_owner_has_refused_before_it_closed_goes_on_once
+        ),
+    ),
+)
