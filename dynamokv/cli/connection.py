@@ -12,8 +12,9 @@ from __future__ import annotations
 
 import argparse
 import re
+import shlex
 from collections.abc import Sequence
-from os import fsencode
+from os import environ, fsencode
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 from urllib.parse import quote
@@ -23,6 +24,7 @@ from dynamokv.addresses import split_address
 from dynamokv.api.client import CONNECT_SECONDS
 from dynamokv.config import client_of, parsing, ring_addresses, setting
 from dynamokv.config.url import load, parse
+from dynamokv.errors import RECOVER_ADVICE
 
 Store: TypeAlias = "dynamokv.Client | dynamokv.Node"
 """A client, or a process that is attached to a shared member."""
@@ -33,6 +35,8 @@ RING: Final = (
     f"the directory of a running shared member, or '{FROM_SETTINGS}' to take the ring from the "
     "environment or the --config file"
 )
+
+_OPTIONS: Final = ("config", "cluster", "secret_file")
 
 _AFTER_THE_RING: Final = ("key", "value", "prefix", "target", "file", "member")
 """Positional arguments in which a ring may stand by mistake."""
@@ -76,15 +80,20 @@ def seconds(word: str) -> float:
     return found
 
 
-def connected(arguments: argparse.Namespace, ring: Sequence[str], **settings: Any) -> Store:
-    """An open handle of the ring that these words name."""
-    for name in ("config", "cluster", "secret_file"):
+def connected(
+    arguments: argparse.Namespace, ring: Sequence[str], *, waits: bool = True, **settings: Any
+) -> Store:
+    """An open handle of the ring that these words name. ``waits``: for a member of this host that
+    is starting; otherwise its seeds are asked."""
+    for name in _OPTIONS:
         if getattr(arguments, name) is not None:
             settings[name] = getattr(arguments, name)
     try:
-        return _opened(ring, settings)
+        return _opened(ring, settings, waits)
     except (dynamokv.ConfigError, dynamokv.JoinError) as error:
         meant = _misplaced_ring(arguments, ring)
+        if meant is None and RECOVER_ADVICE in str(error):
+            raise type(error)(with_ring(str(error), arguments, ring)) from None
         if meant is None:
             raise
         raise type(error)(
@@ -101,9 +110,22 @@ def addresses_in(ring: Sequence[str]) -> tuple[str, ...]:
         return ()
 
 
-def names_member(ring: Sequence[str]) -> bool:
-    """Whether these words are the URL or the directory of a shared member."""
-    return (url := _url_of(ring)) is not None and parse(url)[0]
+def directory_in(ring: Sequence[str]) -> Path | None:
+    """The data directory, if these words are the URL or the directory of a shared member."""
+    url = _url_of(ring)
+    directory = parse(url)[1].get("data_dir") if url is not None else None
+    return None if directory is None else Path(directory)
+
+
+def with_ring(text: str, arguments: argparse.Namespace, ring: Sequence[str]) -> str:
+    """A text whose commands name the ring as this command did, unless that shows a secret."""
+    words = [",".join(ring) or FROM_SETTINGS]
+    if words[0] == environ.get("CACHE_URL") or re.search(r"(secrets?|key)=|@", words[0]):
+        return text
+    for name in _OPTIONS:
+        if (value := getattr(arguments, name)) is not None:
+            words += [f"--{name.replace('_', '-')}", value]
+    return text.replace('"$CACHE_URL"', shlex.join(words))
 
 
 def _are_addresses(words: Sequence[str]) -> bool:
@@ -111,7 +133,12 @@ def _are_addresses(words: Sequence[str]) -> bool:
     return parsing.have_ports(words) or all(re.match(r"\d+\.\d|\[", word) for word in words)
 
 
-def _opened(ring: Sequence[str], settings: dict[str, Any]) -> Store:
+def _opened(ring: Sequence[str], settings: dict[str, Any], waits: bool) -> Store:
+    if list(ring) == [""]:
+        raise dynamokv.ConfigError(
+            "the ring is empty, as if $CACHE_URL were not set: pass the URL of the application, "
+            "or the host:port of a member"
+        )
     if list(ring) in ([], [FROM_SETTINGS]):
         ring = _from_settings(settings.get("config"))
     url = _url_of(ring)
@@ -125,16 +152,17 @@ def _opened(ring: Sequence[str], settings: dict[str, Any]) -> Store:
         settings.setdefault("timeout", in_url.get("timeout", CONNECT_SECONDS))
         member, timeout = load(url, settings)
         assert isinstance(member, dynamokv.NodeConfig)
-        if "seeds" in in_url and not _is_running(member):
+        if "seeds" in in_url and not _is_running(member, or_starting=waits):
             return dynamokv.connect(config=client_of(member), timeout=timeout or CONNECT_SECONDS)
     return dynamokv.from_url(url, **settings).start()
 
 
-def _is_running(member: dynamokv.NodeConfig) -> bool:
-    """Whether a process of this host runs this shared member, or is starting it."""
+def _is_running(member: dynamokv.NodeConfig, *, or_starting: bool) -> bool:
+    """Whether a process of this host runs this shared member."""
     from dynamokv.runtime.shared.directory import SharedDirectory  # few commands need it
 
-    return SharedDirectory(member).is_taken()
+    directory = SharedDirectory(member)
+    return directory.is_taken() and (or_starting or directory.start() is None)
 
 
 def _from_settings(file: str | None) -> Sequence[str]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Final, TextIO
@@ -20,6 +21,9 @@ from dynamokv.cli.text import ProgressBar, show, table
 
 POLL_SECONDS: Final = 0.5
 """Interval at which the progress bar polls the status."""
+
+WATCH_SECONDS: Final = 10.0
+"""How long ``recover`` watches members that are down, so that it gives up none that restarts."""
 
 
 def plan_arguments(parser: argparse.ArgumentParser) -> None:
@@ -104,23 +108,59 @@ def remove(arguments: argparse.Namespace) -> int:
 
 def recover_arguments(parser: argparse.ArgumentParser) -> None:
     _add_change(parser)
+    # With nargs="*", Python 3.11 refuses members that follow an option.
     parser.add_argument(
-        "lost", nargs="+", metavar="MEMBER", help="addresses or ids of all members that are down"
-    )
+        "lost",
+        nargs="+",
+        default=[],
+        metavar="MEMBER",
+        help="addresses or ids of the lost members (default: all that stay down)",
+    ).required = False
     parser.add_argument(
         "--accept-loss", action="store_true", help="recover even if acknowledged writes may be lost"
     )
 
 
 def recover(arguments: argparse.Namespace) -> int:
-    return _change(
-        arguments,
-        lambda client: client.recover(
-            arguments.lost, accept_loss=arguments.accept_loss, timeout=arguments.timeout
-        ),
-        "the ring has recovered, and is rebuilding the lost copies: 'dynamokv status' shows "
-        "the progress",
-    )
+    with connection.connected(arguments, [arguments.address], waits=False) as store:
+        lost = {name: name for name in arguments.lost} or _lost_members(store)
+        done = "the ring has its majorities, and needs no recovery: nothing was changed"
+        if lost:
+            with showing_changes(store.status, sys.stderr):
+                store.recover([*lost], accept_loss=arguments.accept_loss, timeout=arguments.timeout)
+            loss = " Writes that only they held are lost." if arguments.accept_loss else ""
+            done = (
+                f"the ring has recovered without {', '.join(sorted(lost.values()))}.{loss} It is "
+                "rebuilding the lost copies: 'dynamokv status' shows the progress"
+            )
+        show(arguments, done, {"done": done})
+    return 0
+
+
+def _lost_members(store: connection.Store) -> dict[str, str]:
+    """The addresses, by id, of the members that are down for all of ``WATCH_SECONDS``. Empty as
+    soon as no majority is missing."""
+    until, answered = time.monotonic() + WATCH_SECONDS, set[str]()
+    while _may_lack_majority(status := store.status()):
+        members = status["members"].items()
+        answered.update(node_id for node_id, it in members if it["state"] == "up")
+        if time.monotonic() < until:
+            time.sleep(POLL_SECONDS)
+        elif status.get("majority_lost") == "":
+            break
+        elif any(it["state"] == "down" and node_id in answered for node_id, it in members):
+            raise dynamokv.ChangeRefused(
+                "a member has only just gone down, and may be restarting: repeat the command"
+            )
+        else:
+            return {node_id: it["address"] for node_id, it in members if node_id not in answered}
+    return {}
+
+
+def _may_lack_majority(status: dict[str, Any]) -> bool:
+    """A member is slow before it is down. Earlier releases only say that they are not healthy."""
+    has_slow = any(member["state"] == "slow" for member in status["members"].values())
+    return has_slow or bool(status.get("majority_lost", not status["healthy"]))
 
 
 def _add_change(parser: argparse.ArgumentParser) -> None:

@@ -11,16 +11,16 @@ import argparse
 import sys
 import threading
 import time
-from collections.abc import Sequence
 from typing import Any
 
 import dynamokv
 from dynamokv.cli import connection
+from dynamokv.cli.check import check, verdict
 from dynamokv.cli.http import serving
 from dynamokv.cli.text import duration, milliseconds, show, size, table
 from dynamokv.config import client_of
 from dynamokv.contrib.ring_metrics import RingMetrics
-from dynamokv.runtime.status import health, why_degraded
+from dynamokv.runtime.status import health
 
 HEADINGS = (
     "member", "address", "state", "version", "read p99", "write p99", "cache hits",
@@ -63,8 +63,8 @@ def status_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--check",
         action="store_true",
-        help="print one line, and exit with status 1 unless the ring is healthy, with all members "
-        "in order and no data moving",
+        help="say in one line whether a host can be spared now; exit with status 1 unless this "
+        "host's member runs, all members are in order, and no data moves",
     )
 
 
@@ -72,9 +72,10 @@ def show_status(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, arguments.addresses, timeout=arguments.timeout) as client:
         status = status_of(client, arguments.addresses, arguments.timeout)
         if arguments.check:
-            unsettled = _unsettled(status, _seeds(client.config, arguments.addresses))
-            show(arguments, "; ".join(_verdict(status) + unsettled), {"status": status})
-            return 0 if health(status) == "well" and not unsettled else 1
+            passes, said = check(status, client, arguments.addresses, _changes(status))
+            text = connection.with_ring("; ".join(said), arguments, arguments.addresses)
+            show(arguments, text, {"status": status, "passes": passes, "verdict": text})
+            return 0 if passes else 1
         metrics = _metrics_of_ring(client, status, arguments.timeout)
     lines = _everything(status, metrics) if arguments.all else _essential(status, metrics)
     for node_id, figures in metrics.items():
@@ -86,11 +87,11 @@ def show_status(arguments: argparse.Namespace) -> int:
     for target, hints in status["hints"].items():
         keys, oldest = hints["keys"], duration(hints["oldest_seconds"])
         lines.append(f"{status['node_id'][:8]} keeps {keys} hints for {target[:8]}, {oldest} old")
-    for node_id, change in status["changes"].items():
-        lines.append(change_text(status["members"][node_id]["address"], change))
+    lines += _changes(status)
     for node_id, why in status.get("away", {}).items():  # earlier releases do not report it
         lines.append(f"{status['members'][node_id]['address']} is away, and stays: {why}")
-    show(arguments, "\n".join(lines), {"status": status, "metrics": metrics})
+    text = connection.with_ring("\n".join(lines), arguments, arguments.addresses)
+    show(arguments, text, {"status": status, "metrics": metrics})
     return 0
 
 
@@ -98,46 +99,17 @@ def _essential(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> li
     """Whether the ring is well, and who is there."""
     rows = [("member", "address", "state", "version")]
     rows += [_known(node_id, it, metrics.get(node_id)) for node_id, it in status["members"].items()]
-    return [*_verdict(status), "", *table(rows)]
+    return [*verdict(status), "", *table(rows)]
 
 
-def _seeds(
-    config: dynamokv.ClientConfig | dynamokv.NodeConfig, ring: Sequence[str]
-) -> Sequence[str]:
-    """The seeds in the members' URL. Where no member runs, they are the nodes of a client."""
-    if isinstance(config, dynamokv.NodeConfig):
-        return config.seeds
-    return config.nodes if connection.names_member(ring) else ()
-
-
-def _unsettled(status: dict[str, Any], seeds: Sequence[str]) -> list[str]:
-    """Why no host should be stopped now, even if all members are in order."""
+def _changes(status: dict[str, Any]) -> list[str]:
     members, changes = status["members"], status["changes"].items()
-    reasons = [change_text(members[node_id]["address"], change) for node_id, change in changes]
-    if len(members) < min(status["n"], len(seeds)):
-        reasons.append("not all seeds have joined it: start them, and see their logs")
-    return reasons
-
-
-def _verdict(status: dict[str, Any]) -> list[str]:
-    """Whether the ring is well, and why not."""
-    members = status["members"].values()
-    up = sum(member["state"] == "up" for member in members)
-    lines = [
-        f"ring {status['cluster']!r} is {health(status)}: {up} of {len(members)} members are up"
-    ]
-    if not status["healthy"]:
-        lines.append(status.get("not_ready_because") or status.get("split") or "see --all")
-    elif degraded := why_degraded(status):
-        lines.append(f"requests succeed, but {degraded}")
-    elif alone := status.get("alone"):
-        lines.append(alone)
-    return lines
+    return [change_text(members[node_id]["address"], change) for node_id, change in changes]
 
 
 def _everything(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> list[str]:
     """Figures of each member, its read leases, and how far repair is."""
-    verdict = {"well": "healthy", "not well": "not healthy"}.get(health(status), "degraded")
+    word = {"well": "healthy", "not well": "not healthy"}.get(health(status), "degraded")
     rows: list[tuple[str, ...]] = [HEADINGS]
     for node_id, member in status["members"].items():
         rows.append(_row(node_id, member, metrics.get(node_id)))
@@ -145,7 +117,8 @@ def _everything(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> l
         f"ring {status['cluster']!r}, id {status['cluster_id'][:8]}, epoch {status['epoch']}: "
         f"{len(status['members'])} members, {status['replicas']} copies of each key, "
         f"{status['partitions']} partitions",
-        f"as seen by {status['node_id'][:8]} ({status['state']}, {verdict})",
+        f"as seen by {status['node_id'][:8]} ({status['state']}, {word})",
+        *verdict(status)[1:],
         "",
         *table(rows),
         "",

@@ -112,7 +112,7 @@ def families(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> Iterator[
     yield _ready(status["healthy"])
     yield GaugeMetricFamily(
         f"{PREFIX}degraded",
-        "1 while a member is down, slow or lost, or has a full disk.",
+        "1 while a member is down, slow or lost, or is full, or the ring lacks copies.",
         int(bool(why_degraded(status))),
     )
     yield GaugeMetricFamily(
@@ -132,6 +132,12 @@ def families(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> Iterator[
         "Partitions that members still have to take over.",
         sum(change["partitions"] for change in status["changes"].values()),
     )
+    if "write_copies" in status:  # members of earlier releases do not report it
+        yield GaugeMetricFamily(
+            f"{PREFIX}write_copies",
+            "The fewest owners that a write reaches now.",
+            status["write_copies"],
+        )
     if leases := status.get("read_leases"):  # members of earlier releases do not report it
         yield GaugeMetricFamily(
             f"{PREFIX}read_lease_holders",

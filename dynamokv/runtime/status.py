@@ -24,6 +24,7 @@ from dynamokv.protocol.failure_detector.reachability import (
     loop_lag_of,
     member_status,
 )
+from dynamokv.protocol.membership import alerts
 from dynamokv.protocol.membership import health as judgement
 from dynamokv.protocol.membership.progress import changes, filling
 from dynamokv.protocol.node_state import NodeState
@@ -55,13 +56,19 @@ def members(state: NodeState) -> dict[str, dict[str, Any]]:
     }
 
 
-def _with_feature_levels(core: MemberNode) -> dict[str, dict[str, Any]]:
-    """``members``, with the levels of their releases; None for one that has not named it."""
-    levels = {**core.state.features.levels, core.state.node_id: FEATURE_LEVEL}
-    return {
-        key: {**member, "feature_level": levels.get(bytes.fromhex(key))}
-        for key, member in members(core.state).items()
-    }
+def _with_vitals(core: MemberNode) -> dict[str, dict[str, Any]]:
+    """``members``, with what they have told this one. An unknown feature level is None."""
+    state, vitals = core.state, core.reach.vitals
+    levels = {**state.features.levels, state.node_id: FEATURE_LEVEL}
+    ahead_ms = {**vitals.ahead_ms, state.node_id: vitals.own_lead_ms}
+    full = {**vitals.full, state.node_id: state.memory_full is not None}
+    found = members(state)
+    for key, member in found.items():
+        node_id = bytes.fromhex(key)
+        member["feature_level"] = levels.get(node_id)
+        member["clock_ahead"] = ahead_ms.get(node_id, 0) / 1000
+        member["full"] = full.get(node_id, False)
+    return found
 
 
 def _joining(topology: RingRecord, filling: Collection[NodeId]) -> set[NodeId]:
@@ -183,7 +190,7 @@ def phase_of(core: MemberNode) -> str:
 
 def _judge(
     core: MemberNode, level: int, sound: bool, disk_error: str, storage: Mapping[str, Stat]
-) -> judgement.Health:
+) -> judgement.MemberHealth:
     """The core's judgement, with the faults that only the runtime knows."""
     is_full = any(os.strerror(code) in disk_error for code in (errno.ENOSPC, errno.EDQUOT))
     fault, full_disk = ("", disk_error) if is_full else (disk_error, "")
@@ -212,10 +219,7 @@ def status_of(
         disk_error = ""  # The member still serves reads and deletes, so it stays ready.
     verdict = _judge(core, config.consistency, sound, disk_error, storage)
     if phase == "closed":
-        verdict = judgement.Health("this member is closed")
-    seen = _with_feature_levels(core)
-    fullness = {"full": full, "memory_full": bool(full) and not state.settings.durable}
-    degraded = why_degraded({"members": seen, **fullness})
+        verdict = judgement.MemberHealth("this member is closed")
     found = {
         "node_id": state.node_id.hex(),
         "version": VERSION,
@@ -229,11 +233,12 @@ def status_of(
         "not_ready_because": verdict.reason,
         "split": core.life.seed_check.split,
         "alone": why_alone(state),
-        "degraded": bool(degraded),
-        "degraded_because": degraded,
+        "seeds_gone": core.life.seed_check.why_gone(),
+        "majority_lost": alerts.why_no_majority(state),
         "disk_error": disk_error,
         "in_doubt": doubt_status(state),
-        **fullness,
+        "full": full,
+        "memory_full": bool(full) and not state.settings.durable,
         "durability": config.durability.value,
         "encrypted": config.has_keys,
         "epoch": state.epoch,
@@ -241,7 +246,9 @@ def status_of(
         "partitions": topology.partitions if topology else state.settings.partitions,
         "n": topology.n if topology else state.settings.n,
         "replicas": topology.replicas if topology else 0,
-        "members": seen,
+        "write_copies": alerts.write_copies(state),
+        "lacks_copies": alerts.lacks_copies(state),
+        "members": _with_vitals(core),
         "trees": {**tree_status(state), "waiting": core.anti_entropy.waiting},
         "horizons": horizons(state),
         "hints": state.hints.status(),
@@ -252,6 +259,8 @@ def status_of(
         "away": core.life.changes.removals.status(),
         "storage": dict(storage),
     }
+    degraded = why_degraded(found)
+    found |= {"degraded": bool(degraded), "degraded_because": degraded}
     return found, list(verdict.healthy_at)
 
 
@@ -266,8 +275,15 @@ def why_alone(state: NodeState) -> str:
 
 
 def why_degraded(status: Mapping[str, Any]) -> str:
-    """Which members do not hold their copies as they should; empty if all do. A member knows of
-    a reached bound only if it is its own."""
+    """Why the ring keeps fewer copies than it should, and how many; empty if it keeps all."""
+    faults, copies = member_faults(status), status.get("write_copies")
+    if copies is None or copies == status["n"] or not (faults or status["lacks_copies"]):
+        return faults
+    return ", and ".join(filter(None, (faults, alerts.copies_text(copies, status["n"]))))
+
+
+def member_faults(status: Mapping[str, Any]) -> str:
+    """Which members do not hold their copies as they should; empty if all do."""
     full = "memory" if status.get("memory_full") else "data directory" if status.get("full") else ""
     faults = ((it["address"], _fault(it, full)) for it in status["members"].values())
     return ", ".join(f"{address} {fault}" for address, fault in faults if fault)
@@ -280,13 +296,17 @@ def _fault(member: Mapping[str, Any], full: str) -> str:
         return f"is {member['state']}"
     if member.get("in_doubt"):
         return "is in doubt"
-    if full and member["self"] and not member.get("disk_full"):
+    if member.get("clock_ahead"):
+        return f"has a clock that is {member['clock_ahead']:.1f} s ahead"
+    if member.get("disk_full"):
+        return "has a full disk"
+    if full and member["self"]:
         return f"refuses puts, because its {full} is full"
-    return "has a full disk" if member.get("disk_full") else ""
+    return "refuses puts, because it is full" if member.get("full") else ""
 
 
 def health(status: Mapping[str, Any]) -> str:
-    """``well``, ``degraded`` (requests succeed, but a member is out of order) or ``not well``."""
+    """``well``, ``degraded`` (a member is out of order, or copies are missing) or ``not well``."""
     if not status["healthy"]:
         return "not well"
     return "degraded" if why_degraded(status) else "well"

@@ -21,7 +21,7 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "A member is slow or lost, or its disk is full"
+          summary: "A member is slow, lost or full, a clock is ahead, or copies are missing"
           description: "python -m dynamokv status says which."
       - alert: DynamokvWritesRefusedByDisk
         expr: increase(dynamokv_events_total{event="commit_failures"}[5m]) > 0

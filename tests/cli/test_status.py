@@ -187,8 +187,9 @@ def test_check_says_in_a_line_whether_the_ring_is_healthy(tmp_path, capsys) -> N
         url = f"dynamokv://{tmp_path}/b?seeds={first.address}"
         with dynamokv.from_url(url) as second:
             address = second.start().address
-            well = (0, "ring 'dynamokv' is well: 2 of 2 members are up")
-            until(lambda: check(url) == well, "both are up")
+            well = "ring 'dynamokv' is well: 2 of 2 members are up"
+            until(lambda: check(url)[0] == 0, "both are up")
+            assert check(url)[1].startswith(well)
         until(lambda: f"{address} " in check(url)[1], "the second is down")
         assert check(url)[0] == 1
     assert main(["status", "--check", url, "--timeout", "0.05"]) == 1

@@ -18,7 +18,7 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.protocol.coordinator.retries import next_attempt
+from dynamokv.protocol.coordinator.retries import next_attempt, with_advice
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.features import unsupported
 from dynamokv.protocol.process_state import ProcessState
@@ -217,7 +217,8 @@ class ChannelPublisher:
 
     def _fail(self, call: PendingPublish, why: str) -> list[Effect]:
         failures = [f"{member.hex()[:8]} ({text})" for member, text in call.tried.items()]
-        return self._end(call, m.Failed(0, m.FailedCode.UNAVAILABLE, 1, 0, failures, why))
+        failure = m.Failed(0, m.FailedCode.UNAVAILABLE, 1, 0, failures, why)
+        return self._end(call, with_advice(self._state, call.request, failure))
 
     def _end(self, call: PendingPublish, reply: m.Published | m.Failed) -> list[Effect]:
         if isinstance(reply, m.Failed) and call.is_uncertain:

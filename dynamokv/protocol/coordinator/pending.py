@@ -21,7 +21,7 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from dynamokv import limits
 from dynamokv.protocol.coordinator.forward import ForwardOp
-from dynamokv.protocol.coordinator.retries import FailedCall, Retries
+from dynamokv.protocol.coordinator.retries import FailedCall, Retries, with_advice
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Reply, Send, answer
 from dynamokv.protocol.overload.admission import BEHIND, Refusal
 from dynamokv.protocol.process_state import NotAsked, ProcessState
@@ -367,13 +367,15 @@ class PendingRequests(Generic[State]):
         """The last effects of a request, without its failure if the call waits for a retry."""
         passed: list[Effect] = []
         for effect in effects:
-            if type(effect) is Reply and type(effect.message) is m.Failed:
-                call = FailedCall(
-                    operation.id, operation.request, operation.deadline, effect.message
-                )
+            if not isinstance(effect, (Reply, Send)) or type(effect.message) is not m.Failed:
+                passed.append(effect)
+                continue
+            failure = with_advice(self.state, operation.request, effect.message)
+            if isinstance(effect, Reply):
+                call = FailedCall(operation.id, operation.request, operation.deadline, failure)
                 passed += self.retries.on_failed(effect.ticket, call)
             else:
-                passed.append(effect)
+                passed.append(effect._replace(message=failure))
         return passed
 
     def _full_operation(self, id: int) -> PendingOperation[State] | None:

@@ -24,7 +24,9 @@ from collections.abc import Iterable
 from math import inf
 from typing import Any, Final
 
+from dynamokv import limits
 from dynamokv.classes import NamedTuple
+from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.protocol.effects import Effect, Reply, Request, Requeue
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import Consistency, replicas_needed
@@ -73,6 +75,19 @@ def next_attempt(state: ProcessState, request: Any, deadline: float, *, has_wait
     turn = state.clock.monotonic() + PAUSE_SECONDS
     has_time = turn + LAST_ATTEMPT_SECONDS <= deadline
     return turn if has_time and (has_waited or may_recover(state, request)) else 0
+
+
+def with_advice(state: ProcessState, request: Any, failure: m.Failed) -> m.Failed:
+    """This failure, with the cure if most owners of the request are down, and not expected back."""
+    detail = f"{failure.detail}; {RECOVER_ADVICE}"
+    is_new = RECOVER_ADVICE not in failure.detail and len(detail.encode()) <= limits.TEXT_BYTES_MAX
+    is_lost = failure.code in NOT_SERVED and any(
+        2 * len(state.up.intersection(owners)) <= len(owners)
+        for owners in map(state.owners_of, _partitions_of(state, request))
+    )
+    if is_new and is_lost and not may_recover(state, request):
+        return failure._replace(detail=detail)
+    return failure
 
 
 def _partitions_of(state: ProcessState, request: Any) -> Iterable[int]:

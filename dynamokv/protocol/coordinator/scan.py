@@ -33,7 +33,7 @@ from dynamokv.merkle.messages import SameRoots
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.agreed_pages import Comparison
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
-from dynamokv.protocol.coordinator.retries import next_attempt
+from dynamokv.protocol.coordinator.retries import next_attempt, with_advice
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.admission import Refusal
@@ -347,7 +347,8 @@ class Scans:
 
     def _fail(self, page: _Page, code: FailedCode, detail: str) -> list[Effect]:
         self._end(page)
-        return [answer(page.origin, page.quorum.failed_as(page.origin.id, code, detail))]
+        failure = page.quorum.failed_as(page.origin.id, code, detail)
+        return [answer(page.origin, with_advice(self._state, page.scan, failure))]
 
 
 def _goes_on(scan: Scan, message: Any) -> bool:

@@ -29,7 +29,7 @@ START_SECONDS: Final = 30.0
 """How long a member that starts expects the members that it has not seen yet."""
 
 
-class Health(NamedTuple):
+class MemberHealth(NamedTuple):
     """The judgement of one member.
 
     Attributes:
@@ -54,7 +54,7 @@ def phase_of(life: Lifecycle) -> str:
 
 def judge(
     life: Lifecycle, level: int = Consistency.QUORUM, *, fault: str = "", full_disk: str = ""
-) -> Health:
+) -> MemberHealth:
     """Judge a member whose calls have this consistency level.
 
     Args:
@@ -62,11 +62,11 @@ def judge(
         full_disk: the error of a disk without space. The member still serves reads.
     """
     if reason := _why_unfit(life) or fault:
-        return Health(reason)
+        return MemberHealth(reason)
     reached, ready_at = levels_in_reach(life.state), _ready_at(life)
     outage = "" if level in reached else why_unavailable(life.state)
     reason = outage or full_disk or life.seed_check.split
-    return Health(reason, level in ready_at, () if full_disk else tuple(reached), ready_at)
+    return MemberHealth(reason, level in ready_at, () if full_disk else tuple(reached), ready_at)
 
 
 def _why_unfit(life: Lifecycle) -> str:
@@ -96,6 +96,6 @@ def _ready_at(life: Lifecycle) -> tuple[int, ...]:
     for peer, since in life.reach.missing_since.items():
         if peer not in state.seen_up:
             is_starting |= now - since < START_SECONDS
-        elif now - since < state.settings.request_timeout:
+        elif now - since < state.settings.restart_seconds:
             counted.add(peer)
     return tuple(levels_in_reach(state, counted, all if is_starting else any))

@@ -8,7 +8,7 @@ from dynamokv.protocol.effects import Effect, Report
 from dynamokv.protocol.membership import alerts
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 
-WARN_SECONDS: Final = 8.0
+WARN_SECONDS: Final = 10.0
 """A member that moves to a recycled worker is back before this."""
 
 
@@ -42,6 +42,7 @@ class HealthLog:
         copies = alerts.copies_text(alerts.write_copies(state), state.topology.n) if names else ""
         faults = dict.fromkeys(names, copies) | {
             "the ring has lost a majority": alerts.why_no_majority(state),
+            "the seeds are gone": life.seed_check.why_gone(),
             "writes are refused": life.reach.vitals.why_ahead(),
         }
         return {name: details for name, details in faults.items() if details}

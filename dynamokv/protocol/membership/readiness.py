@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from dynamokv.protocol.membership import seeds
+from dynamokv.protocol.membership.alerts import with_cure
 from dynamokv.protocol.membership.joining import Seeker
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.progress import filling
@@ -14,6 +15,10 @@ GONE = "if the whole ring is gone, restart this process"
 
 
 def why_not_ready(life: Lifecycle) -> str:
+    return with_cure(life.state, _waits_for(life))
+
+
+def _waits_for(life: Lifecycle) -> str:
     state, topology = life.state, life.state.topology
     if life.seeker is not None:
         return f"{_asked(life.seeker)}. {_to_do(state, life.seeker)}"

@@ -79,6 +79,17 @@ class SeedCheck:
         count = sum(map(len, self.state.seeds.values()))
         return bool(self._foreign) and 2 * len(self._foreign) >= count
 
+    def why_gone(self) -> str:
+        """A warning if no seed is a member that is up, so that a new host would find no ring."""
+        state, members = self.state, addresses_of(self.state.topology)
+        up = {at for peer, at in members.items() if peer in state.up}.union(self._ours_until)
+        if not state.seeds or not members or any(map(up.intersection, state.seeds.values())):
+            return ""
+        return (
+            f"no member runs at any of the seeds {', '.join(state.seeds)}, so a new host cannot "
+            "join: name current hosts in seeds, or one DNS name for all"
+        )
+
     def begin(self) -> list[Effect]:
         """Ask the seeds. The member has its stored topology."""
         now = self.state.clock.monotonic()

@@ -20,7 +20,7 @@ def test_a_member_is_ready_for_as_long_as_calls_wait_for_the_majority():
     ring = ChangingRing()
     first, *others = ring.members
     ring.kill(*others)
-    ring.cluster.run(4)
+    ring.cluster.run(first.state.settings.restart_seconds - 1)
     assert health(first).ready
     assert "n2:1, n3:1" in health(first).reason
     ring.cluster.run(2)
@@ -31,7 +31,7 @@ def test_a_member_is_ready_for_as_long_as_calls_wait_for_the_majority():
 def test_hosts_stay_ready_for_the_partitions_that_have_a_majority():
     ring = ChangingRing(5)
     ring.kill(*ring.members[3:])
-    ring.cluster.run(10)
+    ring.cluster.run(15)
     assert all(health(member).ready and health(member).reason for member in ring.members)
     ring.kill(first := ring.members[0])
     first = ring.back(first)

@@ -1,0 +1,71 @@
+"""The verdict of ``status`` in words, and what ``--check`` adds: whether a host can be spared now.
+
+The check fails for what waiting or a repair can change. A ring that can never spare a host, such as
+one of a single member, passes and is told so.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import dynamokv
+from dynamokv.cli import connection
+from dynamokv.protocol.membership.alerts import copies_text
+from dynamokv.runtime.status import health, member_faults, why_degraded
+from dynamokv.wire.features import Feature
+
+
+def verdict(status: dict[str, Any]) -> list[str]:
+    """Whether the ring is well, and why not."""
+    members = status["members"].values()
+    up = sum(member["state"] == "up" for member in members)
+    lines = [
+        f"ring {status['cluster']!r} is {health(status)}: {up} of {len(members)} members are up"
+    ]
+    if not status["healthy"]:
+        lines.append(status.get("not_ready_because") or status.get("split") or "see --all")
+    elif degraded := why_degraded(status):
+        refusals = ("full", "disk_full", "clock_ahead")
+        refuses = any(it.get(name) for it in (status, *members) for name in refusals)
+        lines.append(f"{'reads' if refuses else 'requests'} succeed, but {degraded}")
+    elif 0 < status.get("write_copies", 0) < status.get("n", 0):
+        lines.append(copies_text(status["write_copies"], status["n"]))
+    notices = (status.get(name, "") for name in ("majority_lost", "seeds_gone", "alone"))
+    return lines + [notice for notice in notices if notice not in lines[-1]]
+
+
+def check(
+    status: dict[str, Any], store: connection.Store, ring: Sequence[str], changes: list[str]
+) -> tuple[bool, list[str]]:
+    """Whether the check passes, and what it says. ``changes`` describe the data that moves."""
+    lines, obstacles = verdict(status), list(changes)
+    seeds: Sequence[str] = ()
+    if isinstance(store.config, dynamokv.NodeConfig):
+        seeds = store.config.seeds
+    elif (directory := connection.directory_in(ring)) is not None:
+        seeds = store.config.nodes
+        if directory.exists():
+            obstacles.append(
+                "the member of this host does not run: start the application, and see its log"
+            )
+        else:
+            lines.append(f"this host has no member in {directory}")
+    if len(status["members"]) < min(status["n"], len(seeds)):
+        obstacles.append("not all seeds have joined it: start them, and see their logs")
+    if obstacles or not status["healthy"] or member_faults(status):
+        return False, [*lines, *obstacles, "no host can be spared now"]
+    return True, [*lines, _what_a_stop_costs(status)]
+
+
+def _what_a_stop_costs(status: dict[str, Any]) -> str:
+    """For a ring whose members are all in order."""
+    members = status["members"].values()
+    if len(members) == 1:
+        return "its only host cannot be spared: a restart interrupts the service"
+    if status["replicas"] > 2:
+        return "one host can be spared"
+    is_upgraded = all((it.get("feature_level") or 0) >= Feature.HAND_OVER for it in members)
+    if status["replicas"] == len(members) and is_upgraded:
+        return "one host can be spared if it stops in order, but not if it crashes"
+    return "a host can be spared only after it has left the ring"
