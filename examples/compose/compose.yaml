@@ -10,6 +10,8 @@ services:
     secrets: [ring]
     volumes: [/var/lib/app]  # one for each container
     ports: ["8000"]
+    pre_stop:  # since Compose 2.30; a hook that fails would keep the container from stopping
+      - command: [sh, -c, 'python -m dynamokv drain "$$CACHE_URL" || true']
     stop_grace_period: 30s  # to hand over its share
     healthcheck:  # in Django: "dynamokv.contrib.django.probes", first in MIDDLEWARE
       test: [CMD, python, -c, "import urllib.request as r; r.urlopen('http://127.0.0.1:8000/readyz')"]

@@ -53,6 +53,10 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          lifecycle:
+            preStop:  # the pod hands its share over while it still serves
+              exec:
+                command: [sh, -c, 'python -m dynamokv drain "$CACHE_URL"']
           resources:
             requests: {cpu: 250m, memory: 256Mi}
             limits: {memory: 1Gi}
