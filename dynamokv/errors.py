@@ -12,10 +12,10 @@ from collections.abc import Sequence
 from typing import Any
 
 RECOVER_ADVICE = (
-    'if the missing members are gone for good, run `python -m dynamokv recover "$CACHE_URL" '
+    "if the missing members are gone for good, run `python -m dynamokv recover $CACHE_URL "
     "--accept-loss`, which loses the writes that only they hold"
 )
-"""The one cure for a lost majority, in all errors and checks."""
+"""The cure that all errors name for a lost majority. It has no quotes, which JSON escapes."""
 
 
 def one_line(text: str) -> str:

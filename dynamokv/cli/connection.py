@@ -125,7 +125,7 @@ def with_ring(text: str, arguments: argparse.Namespace, ring: Sequence[str]) -> 
     for name in _OPTIONS:
         if (value := getattr(arguments, name)) is not None:
             words += [f"--{name.replace('_', '-')}", value]
-    return text.replace('"$CACHE_URL"', shlex.join(words))
+    return text.replace("$CACHE_URL", shlex.join(words))
 
 
 def _are_addresses(words: Sequence[str]) -> bool:

@@ -226,7 +226,7 @@ class ClientNode:
             return self._on_topology(peer, message.topology) + self.feeds.flush()
         if type(message) is m.JoinAnswer:
             if message.reason != m.JoinReason.MISMATCH:
-                return []
+                return self.pending.fail(message.id, peer, message.detail, untouched=True)
             if self.ready:
                 return self._on_stranger(peer)
             return [e.JoinFailed(message.reason, message.detail)]

@@ -131,6 +131,7 @@ _ON_ITS_CONNECTION = frozenset({m.JoinRequest, m.Identify})
 """Messages that are answered on the connection by which they came: two processes may claim one id,
 and the address of a member may have another process."""
 
+_CALLS: Final = having(Trait.CALL)
 _OF_CLIENTS: Final = having(Trait.OPEN_TO_CLIENTS) | {m.Stamp}
 """What the key of a client may send. Changes of the ring need the key of a member."""
 
@@ -322,6 +323,7 @@ class Executor:
             if untagged and not m.needs_no_ring(message):
                 # A greeting may be behind others: its answer tells who is at this address.
                 self.counters["frames_before_join"] += 1
+                self._refuse_call(source, sender, message)
                 continue
             if type(message) is m.Stamp:
                 state = self.core.state
@@ -341,6 +343,13 @@ class Executor:
                 failed = m.Failed.because(message.id, m.FailedCode.USAGE, _NEEDS_MEMBER_KEY)
                 self._send(source, failed)
         return [message for message in messages if type(message) in _OF_CLIENTS]
+
+    def _refuse_call(self, source: bytes, sender: bytes, message: Any) -> None:
+        """A client takes a process that waits to join for the lost member at its address. Without
+        an answer, it would not ask another member."""
+        if sender == frames.NO_SENDER and self._tag == frames.NO_TAG and type(message) in _CALLS:
+            text = "the process at its address has not joined the ring"
+            self._send_untagged(source, m.JoinAnswer(message.id, m.JoinReason.NO_RING, text))
 
     def _is_elsewhere(self, link: bytes) -> bool:
         """Whether this link is that of a member, or of a former one: a lost owner counts until its

@@ -98,6 +98,9 @@ def test_the_printed_command_brings_the_ring_back(host, tmp_path, capsys, monkey
         capsys.readouterr()
         until(commands, "the check names a command")
         assert RECOVER_ADVICE in kv.status()["majority_lost"]
+        with dynamokv.connect(seeds) as client:
+            # A call that went to the empty host got no answer, so that recover waited for ever.
+            assert all(client.plan()["of"] for _ in range(6))
         words = shlex.split(commands()[0])
         assert main(words) == 0
         assert f"without {seeds[1]}, {seeds[2]}" in capsys.readouterr().out

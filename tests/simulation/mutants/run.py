@@ -33,6 +33,7 @@ from tests.simulation.mutants.copies import COPIES
 from tests.simulation.mutants.doubt import DOUBT
 from tests.simulation.mutants.eviction import EVICTION
 from tests.simulation.mutants.hand_over import HAND_OVER
+from tests.simulation.mutants.health import HEALTH
 from tests.simulation.mutants.hints import HINTS
 from tests.simulation.mutants.listing import LISTINGS
 from tests.simulation.mutants.liveness import LIVENESS
@@ -62,6 +63,7 @@ KINDS: Final = (
     HAND_OVER,
     READ_LEASES,
     REMOVALS,
+    HEALTH,
     *(COLLECTING, STOPPING, STORAGE, LOAD, BATCHES, LISTINGS, TOUCHES, ATOMIC, LOCKS, RETRIES),
     *(WATCHES, COPIES, SETS, STREAMS, WORKERS),
 )
