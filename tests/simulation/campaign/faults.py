@@ -81,6 +81,7 @@ _ALL: Final[tuple[type[Family], ...]] = (
     faults_removals.LongOutage,
     faults_removals.LongPause,
     faults_removals.DestroyedHost,
+    faults_ring.OrderlyStop,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}

@@ -9,6 +9,7 @@ from dynamokv.protocol.effects import Send
 from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire.blocks import BlockFetched
+from dynamokv.wire.messages import Management
 from tests.simulation.campaign.family import Family
 
 LOST_MAX: Final = 2
@@ -86,6 +87,27 @@ class Leave(Change):
         if len(world.machines) <= SOME_STAY or process.machine in world.lent:
             return False
         world.leave(process)
+        return True
+
+
+class OrderlyStop(Change):
+    """Members hand over and leave, also several at once. The last two step aside and restart."""
+
+    name = "orderly stop"
+    period_seconds = 1.0
+
+    def strike(self) -> bool:
+        """Stop one, unless a member is lost."""
+        world = self.world
+        process = world.pick(self.random)
+        if process is None or not process.ready or process.paused or world.lacks_a_member():
+            return False
+        if process.machine in world.lent or process.machine in world.leaving:
+            return False
+        if len(world.machines) - len(world.leaving) > SOME_STAY:
+            world.leave(process, Management.HAND_OVER)
+        else:
+            world.step_aside(process)
         return True
 
 

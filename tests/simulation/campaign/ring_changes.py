@@ -11,6 +11,7 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from random import Random
 from typing import Any, Final, NamedTuple
 
@@ -32,6 +33,9 @@ CALL_SECONDS: Final = 5.0
 
 LEASE_TIME_SCALE: Final = 0.02
 """A run is short, and so are the pauses of holders, and the time until idle ones rest."""
+
+GRACE_SECONDS: Final = 4.0
+"""So short that a hand-over under faults soon shrinks partitions."""
 
 NEVER_FOUNDS: Final = 100
 """Members that a process waits for before it founds a ring: it is to join the one that there is."""
@@ -100,6 +104,7 @@ class RingChanges(ProcessManager):
             "hedge_after": plan.hedge_after,
             "read_lease": plan.read_lease,
             "remove_after": plan.remove_after,
+            "grace_period": GRACE_SECONDS,
             "lease_reads_min": 1,
             "lease_time_scale": LEASE_TIME_SCALE,
             "fast_path": plan.fast_path,
@@ -163,9 +168,15 @@ class RingChanges(ProcessManager):
     def is_short(self) -> bool:
         """Whether a member is lost whose copies have not been replaced, or is about to go."""
         record = self.record()
-        if record is None or not self.formed or self.leaving or self._waiting():
+        if record is None or self.leaving or self.lacks_a_member():
+            return True
+        if any(member.core.life.changes.attendance.presence().pausing for member in self.members()):
             return True
         return any(member.state is not MemberState.UP for member in record.members)
+
+    def lacks_a_member(self) -> bool:
+        """Whether there is no ring yet, or a member is lost that the ring still counts on."""
+        return not self.formed or bool(self._waiting())
 
     def lose(self, process: Process, *, removed: bool = True) -> None:
         """It ends for ever, with all that it holds; ``removed``: an operator says so."""
@@ -188,10 +199,18 @@ class RingChanges(ProcessManager):
         self.forget(machine)
         return old
 
-    def leave(self, process: Process) -> None:
+    def leave(self, process: Process, how: Management = Management.LEAVE) -> None:
         """Its application lets it leave."""
         self.leaving[process.machine] = Going(process.state.node_id, self._epoch())
-        self._call(process, Management.LEAVE, process.state.node_id)
+        self._call(process, how, process.state.node_id)
+
+    def step_aside(self, process: Process) -> None:
+        """Its application restarts: it closes the member when that has stepped aside, or cannot."""
+
+        def close() -> None:
+            self.during_chaos(0.0, lambda: self.stop(process))
+
+        self._call(process, Management.STEP_ASIDE, process.state.node_id, then=close)
 
     def forget(self, machine: Machine) -> None:
         """What its member held is gone for ever. A process that starts on it is another member."""
@@ -276,7 +295,12 @@ class RingChanges(ProcessManager):
         self.history.lost_a_copy()
 
     def _call(
-        self, user: Process | None, action: Management, node_id: NodeId, *others: NodeId
+        self,
+        user: Process | None,
+        action: Management,
+        node_id: NodeId,
+        *others: NodeId,
+        then: Callable[[], None] = lambda: None,
     ) -> None:
         """Ask for a change, unless a member was asked for it just now."""
         asked_ns = self._asked_ns.get(node_id)
@@ -294,6 +318,7 @@ class RingChanges(ProcessManager):
         def done(reply: Message) -> None:
             what = "refused to" if type(reply) is m.Failed else "done:"
             self.happened[f"{what} {action.name.lower()}"] += 1
+            then()
 
         self.workload.manage(user, request, done)
 
