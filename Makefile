@@ -68,7 +68,7 @@ export PIP_USER := 0
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 
 .DEFAULT_GOAL := help
-.PHONY: help demo docs examples test test-all test-slow check lowest newest nogil chaos nemesis sim mutants fuzz bench programs conformance scale format clean
+.PHONY: help demo docs examples test test-all test-slow check lowest newest nogil chaos nemesis sim platform mutants fuzz bench programs conformance scale format clean
 .NOTPARALLEL:
 
 help: ## this list
@@ -145,6 +145,10 @@ sim: SEEDS ?= 1000
 SEED ?=
 sim: $(READY) ## whole rings under virtual time and faults: SEEDS=1000 of them, or one SEED
 	@$(PY) -m tests.simulation.campaign --seeds $(SEEDS) $(if $(SEED),--seed $(SEED))
+
+platform: SEEDS ?= 1000
+platform: $(READY) ## drains, deploys and restarts of simulated sites: SEEDS=1000, or one SEED
+	@$(PY) -m tests.simulation.platform --seeds $(SEEDS) $(if $(SEED),--seed $(SEED))
 
 # SEEDS is how many each mutant may take at most.
 mutants: SEEDS ?= 2000

@@ -20,6 +20,9 @@ from tests.simulation.platform.server import Server
 from tests.simulation.platform.trace import Trace
 
 PORT = 7401
+LINK_BYTES_PER_SECOND = 12_500_000
+COPY_BYTES_PER_SECOND = 500_000
+"""Of a heavy run. A copy of its cache takes longer than the grace period."""
 TAKEOVER_SECONDS = 0.25
 """A worker that runs opens the member within this time."""
 
@@ -32,6 +35,7 @@ class SimulatedHosts:
         self.cluster = Cluster(plan.seed, memory=not plan.files)
         self.cluster.network.latency.set(MILLISECOND // 10, 5 * MILLISECOND, tail=3)
         self.cluster.network.connect_ns = 50 * MILLISECOND
+        self.cluster.network.bytes_per_second = LINK_BYTES_PER_SECOND * plan.heavy
         self.trace = Trace(self.cluster)
         self.random = Random(f"{plan.seed} hosts")
         self.happened: Counter[str] = Counter()
@@ -87,10 +91,15 @@ class SimulatedHosts:
 
     def open_member(self, machine: Machine) -> Process:
         """Start a member with the example's URL."""
-        options, former = self.manifest.options, self._former_rings.pop(machine, ())
+        options, former = self.manifest.options, self._former_rings.get(machine, ())
+        if former:
+            engine, known = machine.open()
+            machine.close(engine)
+            former = () if known.topology else former
         member = self.cluster.start(
             machine,
-            seeds=(f"{options['seeds']}:{PORT}", *former),
+            seeds=(f"{options['seeds']}:{PORT}",),
+            former_ring=former,
             wait=not former,
             finds_address=True,
             remove_after=parsing.seconds(options["remove_after"]),
@@ -98,6 +107,8 @@ class SimulatedHosts:
             read_lease=limits.READ_LEASE_SECONDS,
             partitions=self.plan.partitions,
             stream_rows_min=1,
+            grace_period=self.manifest.grace_period,
+            background_bytes_per_second=COPY_BYTES_PER_SECOND if self.plan.heavy else None,
         )
         resolver: Any = _Resolver(self, member)
         SeedLookUps(member.state, resolver, member.feed).start(resolver)

@@ -22,7 +22,8 @@ class Plan:
         one_worker: no other worker takes the member over at a recycle.
         guesses_wrong: some workers take their recycle or reload for the end of the application.
             That is the fault of such a run, which has no crash beside it.
-        heavy: the cache is large, and the links are slow.
+        heavy: the cache is large, the links are slow, and copies may use only a part of them.
+        grace_period: if it is not the example's. The members are told.
         files: members have the LSM engine, and so copy partitions as streams.
     """
 
@@ -35,6 +36,7 @@ class Plan:
     one_worker: bool = False
     guesses_wrong: bool = False
     heavy: bool = False
+    grace_period: float | None = None
     files: bool = False
 
 
@@ -49,6 +51,7 @@ def draw(seed: int) -> Plan:
         drawn.append(replace(operation, crash=None) if guesses_wrong else operation)
         if operation.kind is Kind.SCALE:
             hosts = operation.hosts
+    heavy = Random(f"{seed} heavy").random() < 0.12
     return Plan(
         seed,
         tuple(drawn),
@@ -58,6 +61,7 @@ def draw(seed: int) -> Plan:
         load_seconds=random.choice((0.3, 1.0, 3.0)),
         one_worker=random.random() < 0.5,
         guesses_wrong=guesses_wrong,
-        heavy=random.random() < 0.12,
+        heavy=heavy,
+        grace_period=random.choice((None, 15.0)) if heavy else None,
         files=random.random() < 0.15,
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import traceback
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
 
@@ -24,7 +24,6 @@ from tests.simulation.platform.visitors import Visitors
 
 MANIFEST = read_manifest()
 
-SLOW_BYTES_PER_SECOND = 1_000_000
 REAL_SECONDS_MAX = 600.0
 
 
@@ -38,9 +37,10 @@ class Result:
 
 
 def play(plan: Plan) -> Result:
-    hosts = SimulatedHosts(plan, MANIFEST)
+    manifest = replace(MANIFEST, grace_period=plan.grace_period or MANIFEST.grace_period)
+    hosts = SimulatedHosts(plan, manifest)
     trace, random = hosts.trace, Random(f"{plan.seed} platform")
-    platform = Platform(hosts, MANIFEST, random, leaves=plan.leaves, log=trace.log)
+    platform = Platform(hosts, manifest, random, leaves=plan.leaves, log=trace.log)
     visitors = Visitors(hosts, platform)
     try:
         _operate(platform, hosts, visitors)
@@ -77,8 +77,6 @@ def on_the_platform(*operations: Operation, **set_up: Any) -> Trial:
 def _operate(platform: Platform, hosts: SimulatedHosts, visitors: Visitors) -> None:
     platform.deploy(hosts.plan.hosts)
     visitors.begin()
-    if hosts.plan.heavy:
-        hosts.cluster.network.bytes_per_second = SLOW_BYTES_PER_SECOND
     for operation in hosts.plan.operations:
         platform.play(operation)
         if platform.excuses.fatal:
@@ -95,7 +93,6 @@ def _operate(platform: Platform, hosts: SimulatedHosts, visitors: Visitors) -> N
     platform.idle(1)
     platform.settle()
     hosts.trace.note("== the ring is whole; all keys are read")
-    hosts.cluster.network.bytes_per_second = 0
     visitors.read_all()
 
 

@@ -92,7 +92,7 @@ class Server:
                 self.accepts = False
                 yield from self._until(lambda: not self.requests)
             if exits and self._socket is not None:
-                yield random.choice((0.0, 1.0, 1.0)) + 0.1 * random.random()
+                yield random.choice((0.0, 0.0, 1.0)) + 0.1 * random.random()
                 yield from self._hand_over(member)
             yield from self._close(member)
             yield pause

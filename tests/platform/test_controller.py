@@ -1,0 +1,121 @@
+"""The platform is as careless as it claims, and excuses no more than its rules say."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from tests.platform.controller import Platform, Stuck
+from tests.platform.excuses import Excuse
+from tests.platform.manifest import Probe, read_manifest
+from tests.platform.operations import HOSTS_MAX, Crash, Kind, Operation, draw
+
+MANIFEST = replace(read_manifest(), startup=None, liveness=None)
+
+
+class Servers:
+    """Hosts without a ring, which take a fixed time to start and to stop."""
+
+    start_seconds = 4.0
+    stop_seconds = 2.0
+
+    def __init__(self) -> None:
+        self.time = 0.0
+        self.ready_at: dict[str, float] = {}
+        self.ends_at: dict[str, float] = {}
+        self.discarded: list[str] = []
+        self.discard = self.discarded.append
+        self.recycle = self.reload = lambda name: None
+        self.fewest_serving = math.inf
+
+    def now(self) -> float:
+        return self.time
+
+    def wait(self, seconds: float) -> None:
+        self.time += seconds
+
+    def start(self, name: str) -> None:
+        assert name not in self.discarded
+        assert not self.runs(name)
+        self.ready_at[name], self.ends_at[name] = self.time + self.start_seconds, math.inf
+
+    def terminate(self, name: str) -> None:
+        self.ready_at[name], self.ends_at[name] = math.inf, self.time + self.stop_seconds
+        serving = sum(at <= self.time for at in self.ready_at.values())
+        self.fewest_serving = min(self.fewest_serving, serving)
+
+    def kill(self, name: str) -> None:
+        self.ready_at[name], self.ends_at[name] = math.inf, self.time
+
+    def runs(self, name: str) -> bool:
+        return self.time < self.ends_at.get(name, 0.0)
+
+    def probe(self, name: str, probe: Probe) -> bool:
+        return self.time >= self.ready_at[name]
+
+
+def deployed(hosts: int, *, leaves: bool = True, seed: int = 0) -> tuple[Platform, Servers]:
+    servers = Servers()
+    platform = Platform(servers, MANIFEST, Random(seed), leaves=leaves, log=lambda text: None)
+    platform.deploy(hosts)
+    return platform, servers
+
+
+@pytest.mark.parametrize(
+    ("kind", "fewest"), [(Kind.DRAIN, 2), (Kind.SURGE, 3), (Kind.BLUE_GREEN, 3)]
+)
+def test_a_replacement_of_all_hosts_excuses_nothing(kind: Kind, fewest: int) -> None:
+    platform, servers = deployed(3)
+    platform.play(Operation(kind, 3))
+    platform.settle()
+    assert (sorted(servers.discarded), servers.fewest_serving) == (["h1", "h2", "h3"], fewest)
+    assert platform.excuses.for_request("h4", 0, servers.time, write=True) is None
+
+
+def test_the_kill_after_the_grace_period_excuses_only_writes_under_way() -> None:
+    platform, servers = deployed(4)
+    servers.stop_seconds, due = math.inf, servers.time + MANIFEST.grace_period
+    platform.play(Operation(Kind.SCALE, 3))
+    platform.settle()
+    host, excuse = platform.ready()[0], platform.excuses.for_request
+    assert excuse(host, due - 1, due + 1, write=True) is Excuse.WRITE_AT_KILL
+    assert excuse(host, due - 1, due + 1, write=False) is None
+    assert excuse(host, due + 1, due + 2, write=True) is None
+    assert platform.excuses.counts == {Excuse.WRITE_AT_KILL: 1}
+
+
+@pytest.mark.parametrize("keeps_disk", [False, True])
+@pytest.mark.parametrize("hosts", [2, 3])
+def test_a_crash_is_an_excuse_only_in_a_ring_of_two(hosts: int, keeps_disk: bool) -> None:
+    platform, _ = deployed(hosts)
+    platform.play(Operation(Kind.RELOAD, hosts, crash=Crash(0.0, 5.0, keeps_disk)))
+    assert bool(platform.excuses.outages) == (hosts == 2)
+    assert platform.excuses.fatal == (hosts == 2 and not keeps_disk)
+
+
+def test_a_host_that_is_never_ready_needs_an_operator() -> None:
+    platform, servers = deployed(3)
+    servers.start_seconds = math.inf
+    with pytest.raises(Stuck, match="h4"):
+        platform.play(Operation(Kind.SCALE, 4))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("leaves", [False, True])
+def test_each_operation_ends_with_its_hosts_ready_and_its_excuses_over(leaves: bool) -> None:
+    random, sizes = Random(0), set()
+    for seed in range(150):
+        platform, _ = deployed(random.randint(1, HOSTS_MAX), leaves=leaves, seed=seed)
+        size = len(platform.pods)
+        operation = draw(random, size, leaves=leaves)
+        platform.play(operation)
+        if not platform.excuses.fatal:
+            sizes.add(len(platform.ready()))
+            assert len(platform.ready()) == (
+                operation.hosts if operation.kind is Kind.SCALE else size
+            )
+            assert not any(map(platform.excuses.holds, Excuse)), operation
+    assert sizes == set(range(1, HOSTS_MAX + 1))
