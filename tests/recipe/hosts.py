@@ -47,15 +47,19 @@ class Host:
     def __init__(self, machine, folder):
         self.machine, self._folder = machine, folder
         self.is_up, self.requests = False, set()
+        self.recipe = "hosts"
 
     def _shell(self, command):
-        script = f"mount --bind {self.machine.disk} /var/lib\n{RECIPE['hosts']}exec {command}"
+        script = f"mount --bind {self.machine.disk} /var/lib\n{RECIPE[self.recipe]}exec {command}"
         return [*self.machine.enter, "sh", "-ec", script]
 
     def start(self):
         """Boot with an empty disk."""
         shutil.rmtree(self.machine.disk / "app", ignore_errors=True)
         (self.machine.disk / "app").mkdir()
+        self.start_again()
+
+    def start_again(self):
         server = f"python -m gunicorn --no-control-socket -w 2 -b 0.0.0.0:{PORT} app:app"
         with (self._folder / f"{self.machine.name}.log").open("a") as log:
             self._server = subprocess.Popen(
