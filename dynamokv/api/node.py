@@ -36,7 +36,6 @@ THREAD_NAME = "dynamokv-node"
 
 
 def _session(node: RealMember, seconds: float, hint: str) -> ProcessSession:
-    """The session of a member. By default, only one in memory can rejoin as a new one."""
     interval = node.config.switch_interval
     if node.config.shared:
         from dynamokv.runtime.shared.host import open_shared  # most members are not shared
@@ -44,10 +43,11 @@ def _session(node: RealMember, seconds: float, hint: str) -> ProcessSession:
         return ProcessSession(
             lambda: open_shared(node.config, seconds), hint, switch_interval=interval
         )
-    rejoins = node.config.data_dir is None or node.config.remove_after or node.config.leave_on_exit
-    again = (lambda lost: rejoin(lost, node.config, seconds)) if rejoins else None
     return ProcessSession(
-        lambda: open_node(node.config, seconds), hint, again, switch_interval=interval
+        lambda: open_node(node.config, seconds),
+        hint,
+        lambda lost: rejoin(lost, node.config, seconds),
+        switch_interval=interval,
     )
 
 

@@ -27,7 +27,7 @@ from dynamokv.protocol.coordinator.fast_path import FastPath
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.handover import Handover
-from dynamokv.protocol.coordinator.pending import PendingOperation, PendingRequests
+from dynamokv.protocol.coordinator.pending import FastOperation, PendingOperation, PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.touch import TouchOp
@@ -57,11 +57,11 @@ from dynamokv.protocol.replica import serve_fetch, serve_replicate
 from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire import blocks, marks, rounds, stops
+from dynamokv.wire import blocks, marks, rivals, rounds, stops
 from dynamokv.wire import messages as m
 from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.probes import PROBES
-from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
+from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having, is_write
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
 
 ANSWERED: Final = having(Trait.ANSWERED_AT_CLOSE)
@@ -121,7 +121,8 @@ class MemberNode:
         )
         self.hint_delivery = hint_delivery = HintDelivery(state, new_id)
         reach.on_return += [anti_entropy.on_return, hint_delivery.on_return]
-        self.gate = RequestGate(state, lambda: life.replaced)
+        self.gate = RequestGate(state, lambda: life.replaced or life.yielding.seal)
+        life.yielding.is_writing = self._is_writing
         self.feeds = FeedServer(state, new_id, self._why_no_feeds)
         self.stream_source = StreamSource(state, life.copies)
         self.streams = streams = StreamReceiver(
@@ -248,15 +249,14 @@ class MemberNode:
                 identify(state, peer, message) + self.witnesses.on_link(NodeId(peer))
             ),
             m.Identified: life.on_identified,
+            **dict.fromkeys((rivals.Rival, rivals.Yield), life.on_rivalry),
             **dict.fromkeys(
                 (rounds.Round, rounds.BusyRound),
                 serve(lambda _, *received: collector.serve_round(*received)),
             ),
             rounds.Agreed: collector.on_agreed,
             rounds.Horizons: collector.gossip.on_horizons,
-            m.WrongCluster: lambda peer, message: (
-                self._on_peer_down(e.PeerDown(peer)) + life.on_other_ring(peer, message)
-            ),
+            m.WrongCluster: self._on_other_ring,
             m.StatusRequest: lambda peer, message: [e.Describe(peer, message.id)],
             **dict.fromkeys(CALL_ANSWERS | REPLICA_ANSWERS | _COPY_ANSWERS, self._on_reply),
             **dict.fromkeys(PROBES, self.reach.on_message),
@@ -385,7 +385,7 @@ class MemberNode:
         # Requests on the fast path leave the background deadlines as they are.
         self._background_due = None
         doubts = state.amnesia or state.unprepared or state.horizons.doubtful or self.gate.parked
-        abstains = state.doubt.partitions or self.witnesses.is_waiting
+        abstains = state.doubt.partitions or self.witnesses.is_waiting or life.yielding.seal
         settled = life.ready and life.identified and not (doubts or state.closing or life.replaced)
         self._steady = settled and not abstains and state.settings.fast_path
         return effects
@@ -451,10 +451,10 @@ class MemberNode:
 
     def _coordinate(self, origin: Origin, request: Any) -> list[Effect]:
         state = self.state
-        if self.life.replaced or state.closing:
+        if self.life.replaced or state.closing or self.life.yielding.seal:
             if self.life.left and self.forwards and origin.peer == e.LOCAL:
                 return [e.Forward(origin.id, request)]
-            text = self.life.replaced or m.CLOSING
+            text = self.life.replaced or self.life.yielding.seal or m.CLOSING
             failed = m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text)
             return [e.answer(origin, failed)]
         if type(request) in REQUESTS:
@@ -490,6 +490,11 @@ class MemberNode:
             if put_grows(request, keys, state.readable, state.topology.context_key):
                 return self.pending.pass_on(origin, request, full)
         return self.pending.start(kind(new_id(), origin, request, now, new_id), now)
+
+    def _is_writing(self) -> bool:
+        """Whether a write may be under way without a row yet. One on the fast path has its row."""
+        slow = (it for it in self.pending.operations.values() if not isinstance(it, FastOperation))
+        return any(is_write(operation.request) for operation in slow)
 
     def _may_write(self) -> bool:
         """Whether this member may make versions of its own accord."""
@@ -606,6 +611,9 @@ class MemberNode:
         self.witnesses.on_peer_down(peer)
         self.read_leases.on_peer_down(peer)
         return effects + self.pending.peer_down(peer)
+
+    def _on_other_ring(self, peer: bytes, message: m.WrongCluster) -> list[Effect]:
+        return self._on_peer_down(e.PeerDown(peer)) + self.life.on_other_ring(peer, message)
 
     def _on_undelivered(self, event: e.Undelivered) -> list[Effect]:
         message: Any = event.message

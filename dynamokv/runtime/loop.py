@@ -57,7 +57,7 @@ class Runtime:
         member: the core, of a member only.
         table: the copies that this process's callers read in their own threads, if there are any.
         member_table: the table that the core writes, of a member only.
-        has_lost_place: the ring has removed this member while it was away.
+        has_lost_place: this member is in no ring any more, and is to join again as a new one.
         before_close: runs first when the application closes this process, while it still serves.
         on_place_lost: called if the ring has removed this member while it was away.
         on_ring_lost: called if the ring was founded again, and this process follows the new one.
@@ -239,12 +239,13 @@ class Runtime:
 
     def on_join_failed(self, reason: int, text: str) -> None:
         """The ring refused this process."""
-        is_lost = reason == JoinReason.REPLACED
+        is_lost = reason == JoinReason.REPLACED and self.committer is not None
+        is_lost = is_lost and self.member.life.rejoins
         was_lost, self.has_lost_place = self.has_lost_place, self.has_lost_place or is_lost
         if is_lost and self.startup.over and self.on_place_lost is not None:
             if not was_lost:
                 self.on_place_lost()
-        elif not (is_lost and self.startup.done and self.state.settings.rejoins):
+        elif not (is_lost and self.startup.done):
             self.startup.fail(reason, text)
 
     def describe(self) -> bytes:

@@ -46,6 +46,7 @@ from dynamokv.wire.polls import Poll as Poll
 from dynamokv.wire.polls import PollMessage
 from dynamokv.wire.probes import Probe, ProbeAck, ProbeFor, ProbeNack
 from dynamokv.wire.read_leases import LeaseMessage
+from dynamokv.wire.rivals import Rival, Yield
 from dynamokv.wire.rounds import Agreed, BusyRound, Horizons, Round
 from dynamokv.wire.stops import CopyProgress, StopNotice
 from dynamokv.wire.uses import AskUses, Uses
@@ -563,6 +564,8 @@ Message: TypeAlias = (
     | VoteRequest
     | VoteAnswer
     | WrongCluster
+    | Rival
+    | Yield
     | StatusRequest
     | ManageRequest
     | StatusReply
@@ -606,7 +609,7 @@ Message: TypeAlias = (
 
 BEFORE_THE_RING: Final = (
     *(TopologyRequest, TopologyReply, JoinRequest, JoinAnswer),
-    *(WrongCluster, Identify, Identified),
+    *(WrongCluster, Identify, Identified, Rival),
 )
 
 

@@ -44,6 +44,7 @@ from dynamokv.wire.atomic import (
 from dynamokv.wire.keys import is_lease_name
 from dynamokv.wire.messages import Message
 from dynamokv.wire.probes import Probe, ProbeFor
+from dynamokv.wire.rivals import Rival, Yield, YieldStep
 from dynamokv.wire.rounds import BusyRound, Round
 from dynamokv.wire.stops import CopyProgress, StopNotice
 from dynamokv.wire.uses import AskUses, Uses
@@ -185,6 +186,7 @@ CALLS = FieldKind(list, _all_are(atomic.is_call))
 OUTCOMES = FieldKind(list, _all_are(atomic.is_outcome))
 TERMS = FieldKind(list, _all_are(lambda value: len(value) == atomic.TERM_BYTES))
 
+YIELD_STEP = FieldKind(int, lambda value: min(YieldStep) <= value <= max(YieldStep))
 PAGE_CONTENT = FieldKind(int, lambda value: min(pages.Content) <= value <= max(pages.Content))
 
 _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
@@ -308,6 +310,8 @@ _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
     (97, CopyProgress, (NUMBER,)),
     (98, Vitals, (NUMBER, FLAG)),
     (99, ClockLead, (NUMBER,)),
+    (100, Rival, (FLAG, TEXT, NUMBER, NUMBER, FLAG, NODE_ID, TEXT, FLAG)),
+    (101, Yield, (NUMBER, YIELD_STEP, TEXT)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}

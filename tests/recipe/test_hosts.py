@@ -13,7 +13,14 @@ from tests.recipe.sites import SITES
 def play(program, *arguments, tmp_path):
     if obstacle := machines.obstacle():
         pytest.skip(obstacle)
-    command = [*machines.UNSHARE, sys.executable, "-m", f"tests.recipe.{program}", *arguments, str(tmp_path)]
+    command = [
+        *machines.UNSHARE,
+        sys.executable,
+        "-m",
+        f"tests.recipe.{program}",
+        *arguments,
+        str(tmp_path),
+    ]
     assert subprocess.run(command, cwd=ROOT).returncode == 0, (
         f"the logs of the hosts are in {tmp_path}"
     )

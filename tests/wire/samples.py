@@ -19,6 +19,7 @@ from dynamokv.wire import (
     marks,
     probes,
     read_leases,
+    rivals,
     rounds,
     stops,
     uses,
@@ -152,6 +153,8 @@ MESSAGES: tuple[Message, ...] = (
     stops.CopyProgress(176),
     vitals.Vitals(177, True),
     vitals.ClockLead(178),
+    rivals.Rival(True, "rival", 177, 178, True, b"c" * 16, "rival:1", True),
+    rivals.Yield(179, rivals.YieldStep.COMMIT, "rival:1"),
 )
 
 MODEST: tuple[Message, ...] = (

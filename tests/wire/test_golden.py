@@ -13,7 +13,7 @@ from typing import get_args
 import pytest
 
 from dynamokv.types import Consistency
-from dynamokv.wire import atomic, frame, pages, polls, rounds
+from dynamokv.wire import atomic, frame, pages, polls, rivals, rounds
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.probes import ProbedState
@@ -148,6 +148,8 @@ TAGS = [
     (97, "CopyProgress", "steps"),
     (98, "Vitals", "time_ms full"),
     (99, "ClockLead", "ahead_ms"),
+    (100, "Rival", "is_answer cluster partitions n durable cluster_id address stays"),
+    (101, "Yield", "attempt step address"),
 ]
 
 
@@ -221,6 +223,7 @@ def test_every_message_has_one_tag() -> None:
             },
         ),
         (atomic.Action, {"READ": 0, "WRITE": 1, "INCREMENT": 2, "TOUCH": 3}),
+        (rivals.YieldStep, {"PREPARE": 1, "PREPARED": 2, "VETO": 3, "COMMIT": 4}),
         (m.PutError, {"CONTEXT": 1, "SIBLINGS": 2}),
         (ProbedState, {"ALIVE": 0, "SLOW": 1, "SUSPECT": 2, "DOWN": 3}),
         (
@@ -236,6 +239,7 @@ def test_numbers_on_the_wire_are_append_only(enum: type[IntEnum], numbers: dict[
 
 def test_only_these_travel_before_the_ring_is_known() -> None:
     assert {cls.__name__ for cls in m.BEFORE_THE_RING} == {
+        "Rival",
         "TopologyRequest", "TopologyReply", "JoinRequest", "JoinAnswer", "WrongCluster",
         "Identify", "Identified",
     }  # fmt: skip

@@ -434,6 +434,7 @@ OTHER_ANSWERS = {
 NOTICES = {
     *("Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons", "Mark"),
     *("LeaseRequest", "LeaseReturned", "WritesSettled", "StopNotice", "CopyProgress"),
+    *("Rival", "Yield"),
     *("Vitals", "ClockLead"),
 }
 

@@ -56,7 +56,9 @@ from dynamokv.protocol.membership.recovery import Recovery
 from dynamokv.protocol.membership.replies import report_other_ring, same_name
 from dynamokv.protocol.membership.seed_check import SeedCheck
 from dynamokv.protocol.membership.topology_gossip import TopologyGossip
+from dynamokv.protocol.membership.yielding import YIELDS, Yielding
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import NO_MEMBER
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of
 from dynamokv.ring.record_codec import decode, encode, is_known
@@ -65,6 +67,7 @@ from dynamokv.types import NodeId
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
+from dynamokv.wire.rivals import Rival, Yield
 from dynamokv.wire.votes import VoteAnswer
 
 
@@ -171,7 +174,8 @@ class Lifecycle:
         self.move = AddressChange(state, self.changes)
         self.former = FormerMembers(state)
         self.gossip = TopologyGossip(state, greet)
-        self.seed_check = SeedCheck(state, self.gossip.topology_for)
+        self.yielding = Yielding(state, new_id, self._on_yielded)
+        self.seed_check = SeedCheck(state, self.gossip.topology_for, self.yielding)
         self.identity = IdentityRows(state)
         self.own_rows = OwnRowRepair(
             state, self.ballots, self.copies.leftovers, self.identity.write
@@ -202,6 +206,9 @@ class Lifecycle:
             if stored is None:
                 self.replaced = NOBODY_TO_ASK
                 return [*effects, e.JoinFailed(m.JoinReason.REFUSED, NOBODY_TO_ASK)]
+        if stored is not None and self.yielding.load():
+            self.state.adopt(stored)
+            return effects + self._on_yielded()
         if stored is not None and not _names(stored, self.state.node_id):
             return effects + self._lost_place(stored)
         if stored is not None:
@@ -221,6 +228,7 @@ class Lifecycle:
             effects.append(self.identity.write())
         if self.seeker is not None:
             return effects + (self.seeker.tick(self.state, now) if self.identified else [])
+        self.yielding.tick(now)
         topology = self.state.topology
         if topology is not None and self.state.stored_epoch < topology.epoch:
             effects.append(_store(self.state, topology))
@@ -280,6 +288,18 @@ class Lifecycle:
         which already send it the keys of the partitions that it has got."""
         has_place = self.identified and self.state.topology is not None and not self.replaced
         return has_place and not self.move.is_needed
+
+    @property
+    def rejoins(self) -> bool:
+        """Whether it joins again as a new member, once it has lost its place."""
+        settings = self.state.settings
+        return settings.rejoins or not settings.durable or bool(self.yielding.successor)
+
+    @property
+    def ring_addresses(self) -> tuple[str, ...]:
+        """Where that new member looks for its ring, besides the seeds."""
+        successor = self.yielding.successor
+        return (successor,) if successor else tuple(addresses_of(self.state.topology).values())
 
     def _become_ready(self) -> list[Effect]:
         if self.ready or not self.could_serve or self.seed_check.holds_back:
@@ -461,6 +481,7 @@ class Lifecycle:
             return self.seeker.on_identified(self.state, peer, message)
         if self.seed_check.asks(peer):
             return self.seed_check.on_answer(peer, message) + self._become_ready()
+        self.yielding.defectors.discard(peer)
         self._on_greeted(peer, is_stranger=message.node_id != peer)
         self.join_server.on_identified(peer, message)
         checked = self.join_server.checks.on_identified(peer, message)
@@ -471,7 +492,21 @@ class Lifecycle:
         if self.seed_check.asks(peer):
             return self.seed_check.on_other_ring(peer)
         self._on_greeted(peer, is_stranger=True)
-        return report_other_ring(self.state, peer, message)
+        self.yielding.defectors |= {peer}.intersection(self.state.member_ids)
+        moved = self.move.on_identified(peer, NO_MEMBER)
+        return moved + report_other_ring(self.state, peer, message)
+
+    def on_rivalry(self, peer: bytes, message: Rival | Yield) -> list[Effect]:
+        """Handle a message about which of two rings yields."""
+        if self.state.topology is None or self.replaced:
+            return []
+        if isinstance(message, Yield):
+            return self.yielding.on_step(peer, message) if self.state.is_member(peer) else []
+        return self.seed_check.on_rival(peer, message) + self.yielding.on_rival(peer, message)
+
+    def _on_yielded(self) -> list[Effect]:
+        self.ready, self.replaced = False, YIELDS
+        return [e.JoinFailed(m.JoinReason.REPLACED, YIELDS)]
 
     def _on_greeted(self, peer: bytes, *, is_stranger: bool) -> None:
         self.seed_check.on_greeted(peer, is_stranger=is_stranger)

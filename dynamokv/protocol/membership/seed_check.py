@@ -1,12 +1,12 @@
 """Seed check: a member keeps asking who runs at its seeds, so that no second ring goes unnoticed.
 
 Hosts that first ran alone, and are then given the same seeds, each have a ring of their own. Rings
-cannot merge, and each host would see only its own writes.
+cannot merge, and each host would see only its own writes. One that has none yields (``yielding``).
 
 Rules:
     - A seed that is the address of a member is asked only once a stranger has answered there.
-    - The only member of a ring is refused if a seed is of another ring. So it waits a moment for
-      its seeds before it is ready. Silent ones do not keep it from starting.
+    - The only member of a ring is refused if a seed is of another ring, and neither can yield. So
+      it waits a moment for its seeds before it is ready. Silent ones do not keep it from starting.
     - A member of a larger ring, or one that is ready, serves on. It is not healthy for as long as
       that seed runs.
     - If all hosts have the same settings, a seed without a ring is told of this one. It may be the
@@ -25,9 +25,14 @@ from dynamokv import limits
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.membership import seeds
+from dynamokv.protocol.membership.yielding import Yielding
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import addresses_of
 from dynamokv.wire.messages import Identified, Identify, JoinReason, TopologyReply, TopologyRequest
+from dynamokv.wire.rivals import Rival
+
+RIVAL_SECONDS: Final = 3.0
+"""Time for another ring to yield, or to say that it may. An earlier release does neither."""
 
 AGAIN_SECONDS: Final = 60.0
 """Time until a seed is asked again that has answered as a member, unless that goes away."""
@@ -40,13 +45,18 @@ class SeedCheck:
         topology_for: the ring's record, as it may be sent on a link.
     """
 
-    def __init__(self, state: NodeState, topology_for: Callable[[bytes], list[Any]]) -> None:
+    def __init__(
+        self, state: NodeState, topology_for: Callable[[bytes], list[Any]], yielding: Yielding
+    ) -> None:
+        self._yielding = yielding
         self.state = state
         self._topology_for = topology_for
         # By their links: the seeds that are asked, those without a ring, and those of other rings.
         self._asked: dict[bytes, str] = {}
         self._ringless: set[bytes] = set()
         self._foreign: set[bytes] = set()
+        # Those of other rings that may still unite with this one.
+        self._rivals: dict[bytes, Rival] = {}
         self._ours_until: dict[str, tuple[bytes, float]] = {}
         # Seeds that have named a newer epoch. They are asked until this member has it.
         self._ahead: set[bytes] = set()
@@ -58,7 +68,7 @@ class SeedCheck:
     @property
     def holds_back(self) -> bool:
         """Whether this member must not become ready now."""
-        is_waiting = self.state.clock.monotonic() < self._waits_until
+        is_waiting = self._waits_until > -math.inf
         return self._is_refused or (is_waiting and not self._ringless.issuperset(self._asked))
 
     @property
@@ -75,9 +85,10 @@ class SeedCheck:
 
     @property
     def is_outnumbered(self) -> bool:
-        """Whether other rings have at least half of the seeds."""
+        """Whether other rings that will not yield have at least half of the seeds."""
         count = sum(map(len, self.state.seeds.values()))
-        return bool(self._foreign) and 2 * len(self._foreign) >= count
+        staying = self._foreign - {link for link, it in self._rivals.items() if not it.stays}
+        return bool(staying) and 2 * len(staying) >= count
 
     def why_gone(self) -> str:
         """A warning if no seed is a member that is up, so that a new host would find no ring."""
@@ -113,11 +124,27 @@ class SeedCheck:
         self._ringless.intersection_update(asked)
         self._foreign.intersection_update(asked)
         self._ahead.intersection_update(asked)
+        self._rivals = {link: it for link, it in self._rivals.items() if link in asked}
         return [
+            *self._end_wait(now),
+            *map(self._yielding.introduce, self._rivals),
             *(e.Disconnect(link) for link in before if link not in asked),
             *(e.Connect(link, at) for link, at in asked.items() if link not in before),
             *(Send(link, Identify(0)) for link in sorted(self._ringless | self._ahead)),
         ]
+
+    def _end_wait(self, now: float) -> list[Effect]:
+        if now < self._waits_until:
+            return []
+        refusal = self._refuse() if self._foreign - self._rivals.keys() else []
+        self._waits_until = -math.inf
+        return refusal
+
+    def _refuse(self) -> list[Effect]:
+        if self._is_refused or not self.holds_back:
+            return []
+        self._is_refused = True
+        return [e.JoinFailed(JoinReason.MISMATCH, self.split)]
 
     def asks(self, link: bytes) -> bool:
         return link in self._asked
@@ -129,6 +156,7 @@ class SeedCheck:
         self._ringless.discard(link)
         self._foreign.discard(link)
         self._ahead.discard(link)
+        self._rivals.pop(link, None)
 
     def on_ready(self) -> None:
         """The member serves, and can no longer be refused."""
@@ -161,6 +189,17 @@ class SeedCheck:
         self._ringless.discard(link)
         self._foreign.add(link)
         if self.holds_back:
-            self._is_refused = True
-            return [e.JoinFailed(JoinReason.MISMATCH, self.split)]
-        return [e.Report("ring", "ERROR", self.split)]
+            self._waits_until = self.state.clock.monotonic() + RIVAL_SECONDS
+            return [self._yielding.introduce(link)]
+        text = f"another ring runs at the seed {self._asked[link]}: asking whether one can yield"
+        return [e.Report("ring", "WARNING", text), self._yielding.introduce(link)]
+
+    def on_rival(self, link: bytes, rival: Rival) -> list[Effect]:
+        """A member of another ring has described it."""
+        if link not in self._foreign:
+            return []
+        if self._yielding.may_unite(rival):
+            self._rivals[link] = rival
+            return []
+        self._rivals.pop(link, None)
+        return self._refuse() or [e.Report("ring", "ERROR", self.split)]

@@ -129,8 +129,7 @@ class Host:
             await member.close()
             raise
         directory.publish(None)
-        if directory.in_memory or member.state.settings.rejoins:
-            member.when_place_is_lost(self._on_place_lost)
+        member.when_place_is_lost(self._on_place_lost)
         self.member = member
 
     def _on_built(self, member: Runtime) -> None:

@@ -18,7 +18,7 @@ from dynamokv.logs import get_logger
 from dynamokv.ports import Bound, Bounded, StorageEngine
 from dynamokv.protocol.membership.replies import same_name
 from dynamokv.protocol.overload.memory import memory_full
-from dynamokv.ring.record import RingRecord, addresses_of
+from dynamokv.ring.record import RingRecord
 from dynamokv.runtime import forked, metrics
 from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.runtime.committer import Committer
@@ -83,7 +83,7 @@ async def open_node(
     earlier run. ``on_built``: gets the member before it starts.
 
     Under ``remove_after`` or ``leave_on_exit``, a member that finds that it has lost its place sets
-    its data aside, and joins as a new one.
+    its data aside, and joins as a new one. So does one whose ring has yielded.
 
     Raises:
         JoinError: no ring, another ring, or a refusal.
@@ -94,14 +94,14 @@ async def open_node(
         resources.require(resources.START - resources.LOOP)
         while True:
             member = await _member(config, timeout, in_memory, follows_kill)
-            rejoins = member.state.settings.rejoins and member.state.settings.durable
+            is_durable = member.state.settings.durable
             on_built(member)
             try:
                 await arrived(member, timeout)
             except JoinRefused:
-                if not (rejoins and member.has_lost_place):
+                if not (is_durable and member.has_lost_place):
                     raise
-            if not (rejoins and member.has_lost_place):
+            if not (is_durable and member.has_lost_place):
                 break
             await _make_room(member, config, timeout)
     if notice := why_alone(member.member.state):
@@ -119,7 +119,7 @@ async def _make_room(lost: Runtime, config: NodeConfig, timeout: float) -> None:
         Path(config.data_dir or "", REMOVED),
     )
     await lost.close()
-    addresses = addresses_of(lost.state.topology).values()
+    addresses = lost.member.life.ring_addresses
     deadline = lost.loop.time() + timeout
     while True:
         try:
@@ -160,9 +160,8 @@ async def _member(
         forked.watch(transport)
         try:
             own = await own_address.find(config, transport.names, timeout)
-            async with other_site.check_member(
-                config, own, had_place=_had_place(config, known, own)
-            ):
+            had_place = _had_place(config, known, own)
+            async with other_site.check_member(config, own, had_place=had_place):
                 bound = await _listen(transport, own.bind, timeout)
             committer = Committer(engine, config.durability, loop)
         except BaseException:

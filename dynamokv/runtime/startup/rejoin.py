@@ -1,8 +1,8 @@
 """Rejoining: a member that was away for too long has lost its place. It joins again under a new id,
 and the application keeps its handle.
 
-A member with a data directory rejoins only under ``remove_after`` or ``leave_on_exit``. Otherwise
-it was removed on purpose, or its place was given away.
+A member with a data directory rejoins only under ``remove_after`` or ``leave_on_exit``, or if its
+ring has yielded. Otherwise it was removed on purpose, or its place was given away.
 """
 
 from __future__ import annotations
@@ -27,12 +27,13 @@ PAUSE_SECONDS: Final = 1.0
 async def rejoin(lost: Runtime, config: NodeConfig, timeout: float) -> Runtime:
     """Close a member that has lost its place, and join the same ring again. Repeated until it
     succeeds or is cancelled."""
-    log.warning(
-        "this member was away for too long, and the ring has removed it: joining again as a new "
-        "member"
-    )
-    topology = lost.state.topology
-    others = [member.address for member in topology.members] if topology is not None else []
+    life = lost.member.life
+    if not life.yielding.successor:
+        log.warning(
+            "this member was away for too long, and the ring has removed it: joining again as a "
+            "new member"
+        )
+    others = life.ring_addresses
     await finish_requests(lost)
     await _close(lost)
     seeds = tuple(dict.fromkeys([*config.seeds, *others]))

@@ -8,9 +8,10 @@ import pytest
 
 from dynamokv.limits import FOUND_GRACE_SECONDS
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.membership.seed_check import AGAIN_SECONDS
+from dynamokv.protocol.membership.seed_check import AGAIN_SECONDS, RIVAL_SECONDS
 from dynamokv.ring.record_codec import decode
 from dynamokv.wire import messages as m
+from dynamokv.wire.rivals import Rival
 from tests.protocol.single_node import SingleNode, of, sent
 from tests.ring import rings
 
@@ -21,11 +22,12 @@ def restarted(count, **settings):
     return SingleNode(count, seeds=(rings.member(0).address, SEED), **settings)
 
 
-def test_an_only_member_is_refused():
+def test_an_only_member_is_refused_beside_a_ring_of_an_earlier_release():
     member = restarted(1)
     assert "seeds" in member.node.why_not_ready()
     assert sent(m.Identify, member.step(e.PeerUp(LINK))).keys() == {LINK}
-    [refusal] = of(e.JoinFailed, member.receive(LINK, m.WrongCluster("test")))
+    member.receive(LINK, m.WrongCluster("test"))
+    [refusal] = of(e.JoinFailed, member.after(RIVAL_SECONDS))
     assert refusal.reason == m.JoinReason.MISMATCH
     assert SEED in refusal.text
     member.step(e.PeerDown(LINK))
@@ -67,7 +69,8 @@ def test_a_silent_seed_delays_it_for_a_moment_and_is_asked_whenever_it_starts():
 def test_a_member_of_a_larger_ring_serves_and_reports_the_split_while_it_lasts():
     member = restarted(3)
     check = member.node.life.seed_check
-    [report] = of(e.Report, member.receive(LINK, m.WrongCluster("test")))
+    member.receive(LINK, m.WrongCluster("other"))
+    [report] = member.receive(LINK, Rival(True, "other", 8, 3, True, bytes(16), SEED, True))
     assert (report.level, report.text) == ("ERROR", check.split)
     assert SEED in check.split
     assert check.is_outnumbered

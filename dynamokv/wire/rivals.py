@@ -1,0 +1,40 @@
+"""The messages by which one of two rings yields to the other (``protocol/membership/yielding``)."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+
+from dynamokv.classes import NamedTuple
+
+
+class Rival(NamedTuple):
+    """A member introduces its ring to one of another ring. ``stays``: this ring will never yield.
+
+    It travels alone in a frame without a ring tag, so an earlier release drops nothing else.
+    """
+
+    is_answer: bool
+    cluster: str
+    partitions: int
+    n: int
+    durable: bool
+    cluster_id: bytes
+    address: str
+    stays: bool
+
+
+class YieldStep(IntEnum):
+    """The steps of a two-phase commit. Append only."""
+
+    PREPARE = 1
+    PREPARED = 2
+    VETO = 3
+    COMMIT = 4
+
+
+class Yield(NamedTuple):
+    """A ``YieldStep`` between the members of a ring that may yield to the one at ``address``."""
+
+    attempt: int
+    step: int
+    address: str
