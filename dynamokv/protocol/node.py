@@ -24,7 +24,7 @@ from dynamokv.protocol.anti_entropy.tree_builder import TreeBuilder
 from dynamokv.protocol.atomic.dispatch import QUESTIONS, REQUESTS, AtomicCoordinator
 from dynamokv.protocol.atomic.replica import on_claim_stored
 from dynamokv.protocol.coordinator.fast_path import FastPath
-from dynamokv.protocol.coordinator.forward import ForwardOp
+from dynamokv.protocol.coordinator.forward import ForwardOp, coordinates_put
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.handover import Handover
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingOperation, PendingRequests
@@ -475,7 +475,7 @@ class MemberNode:
         now, new_id = state.clock.monotonic(), self.pending.new_id
         kind: Any = _OPERATIONS[type(request)]
         if kind is PutOp and origin.peer == e.LOCAL:
-            owns = state.node_id in state.locate(request.names[0])[1]
+            owns = coordinates_put(state, request)
             if state.doubt.covers(partitions_of(state, request)) or not (state.writable and owns):
                 deadline = now + request.budget_ms / 1000
                 return self.pending.start(ForwardOp(new_id(), origin, request, deadline), now)

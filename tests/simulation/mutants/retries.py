@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.coordinator import retries
+from dynamokv.protocol.coordinator import forward, retries
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
+from tests.protocol.coordinator import test_put_restarts
 from tests.protocol.coordinator import test_retries as tests
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
@@ -54,6 +55,14 @@ RETRIES: Final = (
         (Edit(PendingRequests.fail, "self.outdated.pop(id, None)", "pass"),),
         trial=shown_by(
             tests.test_a_put_that_a_former_owner_has_refused_before_it_closed_goes_on_once
+        ),
+    ),
+    Mutant(
+        "an owner that leaves coordinates puts",
+        "a put passes over an owner that is about to give its key up",
+        (Edit(forward.route, "owner not in owners.next_owners", "False"),),
+        trial=shown_by(
+            test_put_restarts.test_an_owner_that_stays_coordinates_a_put_beside_an_owner_that_is_down
         ),
     ),
 )
