@@ -20,9 +20,8 @@ from tests.simulation.platform.server import Server
 from tests.simulation.platform.trace import Trace
 
 PORT = 7401
-LINK_BYTES_PER_SECOND = 12_500_000
-COPY_BYTES_PER_SECOND = 500_000
-"""Of a heavy run. A copy of its cache takes longer than the grace period."""
+BLOCK_BYTES = 20_000
+"""Of streams. As on a real link, a block delays the requests behind it only for a moment."""
 TAKEOVER_SECONDS = 0.25
 """A worker that runs opens the member within this time."""
 
@@ -32,10 +31,9 @@ class SimulatedHosts:
 
     def __init__(self, plan: Plan, manifest: Manifest) -> None:
         self.plan, self.manifest = plan, manifest
-        self.cluster = Cluster(plan.seed, memory=not plan.files)
+        self.cluster = Cluster(plan.seed, memory=not (plan.files or plan.heavy))
         self.cluster.network.latency.set(MILLISECOND // 10, 5 * MILLISECOND, tail=3)
         self.cluster.network.connect_ns = 50 * MILLISECOND
-        self.cluster.network.bytes_per_second = LINK_BYTES_PER_SECOND * plan.heavy
         self.trace = Trace(self.cluster)
         self.random = Random(f"{plan.seed} hosts")
         self.happened: Counter[str] = Counter()
@@ -108,8 +106,9 @@ class SimulatedHosts:
             partitions=self.plan.partitions,
             stream_rows_min=1,
             grace_period=self.manifest.grace_period,
-            background_bytes_per_second=COPY_BYTES_PER_SECOND if self.plan.heavy else None,
+            stream_block_bytes=BLOCK_BYTES,
         )
+        member.state.load.queue_delay.more_waits = lambda: bool(member.waiting)
         resolver: Any = _Resolver(self, member)
         SeedLookUps(member.state, resolver, member.feed).start(resolver)
         return member

@@ -22,7 +22,7 @@ class Plan:
         one_worker: no other worker takes the member over at a recycle.
         guesses_wrong: some workers take their recycle or reload for the end of the application.
             That is the fault of such a run, which has no crash beside it.
-        heavy: the cache is large, the links are slow, and copies may use only a part of them.
+        heavy: the links are so slow that a copy of the cache takes 16 s. It implies ``files``.
         grace_period: if it is not the example's. The members are told.
         files: members have the LSM engine, and so copy partitions as streams.
     """

@@ -8,11 +8,12 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
 
+from dynamokv.limits import LINK_BYTES_PER_SECOND
 from dynamokv.ring.record import VOTERS_MAX, MemberState
 from tests.platform.controller import PROGRESS_DEADLINE_SECONDS, Platform, Stuck
 from tests.platform.excuses import Excuse
 from tests.platform.manifest import read_manifest
-from tests.platform.operations import Operation
+from tests.platform.operations import Kind, Operation
 from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.trees import differing_owners
 from tests.simulation.campaign.watchdog import TooLongError, limited
@@ -77,6 +78,7 @@ def on_the_platform(*operations: Operation, **set_up: Any) -> Trial:
 def _operate(platform: Platform, hosts: SimulatedHosts, visitors: Visitors) -> None:
     platform.deploy(hosts.plan.hosts)
     visitors.begin()
+    hosts.cluster.network.bytes_per_second = LINK_BYTES_PER_SECOND * hosts.plan.heavy
     for operation in hosts.plan.operations:
         platform.play(operation)
         if platform.excuses.fatal:
@@ -84,6 +86,13 @@ def _operate(platform: Platform, hosts: SimulatedHosts, visitors: Visitors) -> N
             return
         platform.idle(platform.random.choice((0, 1, 10)) * platform.random.random())
     platform.settle()
+    if (
+        len(platform.pods) < MANIFEST.replicas
+        and platform.counts["crash"]
+        and _why_not_whole(hosts)
+    ):
+        # ``remove_after`` gives a dead member up only for one that can take its place.
+        platform.play(Operation(Kind.SCALE, MANIFEST.replicas, keeps_disks=True))
     deadline = hosts.now() + PROGRESS_DEADLINE_SECONDS
     while flaw := _why_not_whole(hosts):
         if hosts.now() > deadline:
@@ -93,6 +102,7 @@ def _operate(platform: Platform, hosts: SimulatedHosts, visitors: Visitors) -> N
     platform.idle(1)
     platform.settle()
     hosts.trace.note("== the ring is whole; all keys are read")
+    hosts.cluster.network.bytes_per_second = 0
     visitors.read_all()
 
 

@@ -40,7 +40,7 @@ from tests.simulation.platform.server import Server
 SESSIONS = 32
 PROFILES = 12
 PAGES, PAGE_BYTES = 8, 5_000
-HEAVY_PAGES, HEAVY_PAGE_BYTES = 160, 100_000
+HEAVY_PAGES, HEAVY_PAGE_BYTES = 200, 20_000
 
 PAUSE_SECONDS = 0.7
 """The mean time between two requests while nothing happens."""
@@ -183,7 +183,7 @@ class Visitors:
     def _set(self, scope: calls.Scope, key: str) -> calls.Call[None]:
         """Write a page or a session, or log out."""
         number, is_page = next(self._numbers), key in self._pages
-        value = (b"%d" % number).ljust(self._page_bytes if is_page else 200)
+        value = b"%10d" % number + self._random.randbytes(self._page_bytes if is_page else 200)
         held: Any = evictions.Held(number, 0 if is_page else inf)
         call: Any = atomic.write(_cache(scope).evicting(is_page), key, value, ttl=86_400)
         if not is_page and self._random.random() < 0.15:
