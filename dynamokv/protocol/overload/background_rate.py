@@ -10,7 +10,8 @@ Rules:
       late. Otherwise it grows, the faster the longer nothing was hindered, as in CUBIC (RFC 9438).
       So it stays near the rate that last did harm, and still finds an idle machine's within a
       second or two.
-    - Only a configured limit bounds the rate of an idle node.
+    - Only a configured limit bounds the rate of an idle node. A hand-over exceeds a low one,
+      because what it has not copied by its deadline is lost.
     - Above the base rate, only a rate that was used counts (RFC 7661). Otherwise a busy node would
       begin its next repair at a rate that was never tried, and halving it would change nothing.
     - Latency that less background work might avoid does not become the usual one. Otherwise a long
@@ -109,6 +110,7 @@ class BackgroundRate:
     Attributes:
         share: the rate now, as a multiple of the base rate.
         pace: decides the floor, with ``is_streaming``: partitions come to this node as streams.
+        has_deadline: a member that leaves is about to be stopped.
         hindered: number of decisions that lowered the rate.
         hinders_peer: since the last decision, an owner has asked this node to copy more slowly.
     """
@@ -116,7 +118,7 @@ class BackgroundRate:
     def __init__(self, limit: int | None) -> None:
         self.share = self._share_max = SHARE_MAX if limit is None else 1.0
         self.pace = Pace.USUAL
-        self.is_streaming = False
+        self.is_streaming = self.has_deadline = False
         self.hindered = 0
         self.hinders_peer = False
         self._base_rate = limit or limits.BACKGROUND_BYTES_PER_SECOND
@@ -150,7 +152,8 @@ class BackgroundRate:
             return limits.BACKGROUND_FLOOR / 4  # Several members copy at once, so floors add up.
         if self.pace is Pace.URGENT:
             restoring = limits.RESTORING_BYTES_PER_SECOND / self._base_rate
-            return min(1.0, max(limits.BACKGROUND_FLOOR, restoring))
+            allowed = restoring if self.has_deadline else min(1.0, restoring)
+            return max(limits.BACKGROUND_FLOOR, allowed)
         return limits.BACKGROUND_FLOOR
 
     @property
@@ -191,7 +194,7 @@ class BackgroundRate:
         is_hindered = self._requests_are_slow(used) or lag > LAG_SECONDS or fills_loop
         self._is_serving = self._count > 0
         share = self._next_share(used, is_hindered=is_hindered)
-        self.share = min(self._share_max, max(self.floor, share))
+        self.share = max(self.floor, min(self._share_max, share))
         self._before = self.answers()
         self._decided_at, self._lag = now, lag
         self._total, self._count, self._spent = 0.0, 0, 0

@@ -13,6 +13,7 @@ from __future__ import annotations
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.background_rate import Pace
+from dynamokv.ring.record import MemberState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import SlowDown
 
@@ -23,6 +24,8 @@ def set_pace(state: NodeState, *, receives: bool, begins: bool, is_hurried: bool
     topology, background_rate = state.topology, state.load.background_rate
     assert topology is not None
     has_lost_member = len(state.member_ids) < len(topology.members)
+    has_leaver = any(member.state is MemberState.LEAVING for member in topology.members)
+    background_rate.has_deadline = is_hurried and has_leaver
     if is_hurried and any(topology.moves):
         background_rate.pace = Pace.URGENT
     elif has_lost_member or topology.replicas < topology.n:

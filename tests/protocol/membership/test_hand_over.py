@@ -274,3 +274,11 @@ def test_a_member_that_has_stepped_aside_and_stays_away_is_removed():
     stop(ring, STEP_ASIDE, away)
     ring.cluster.run_until(lambda: len(record_of(staying).members) == 1, 40.0, every=0.5)
     restored(ring, 1)
+
+
+def test_a_low_limit_on_background_work_does_not_hold_a_hand_over_up():
+    """The members were killed with partitions that no other member had yet."""
+    ring, staying, *stopping = ring_of(5, background_bytes_per_second=2_000)
+    stop(ring, HAND_OVER, *stopping)
+    ring.cluster.run(2.0)
+    assert staying.state.load.background_rate.bytes_per_second <= 2_000

@@ -6,6 +6,7 @@ from dynamokv.protocol.membership.changes import Changes
 from dynamokv.protocol.membership.hand_over import HandOver
 from dynamokv.protocol.membership.management import Manager
 from dynamokv.protocol.membership.removals import Removals
+from dynamokv.protocol.range_transfer.backpressure import set_pace
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
 from dynamokv.ring.record import choose_voters
@@ -211,5 +212,11 @@ HAND_OVER = (
         _KEEPS,
         Edit(Shedding._late_orphan, "START_SHARE", "0"),
         shedding.test_a_hand_over_in_time_sheds_nothing,
+    ),
+    _mutant(
+        "a hand-over keeps to the limit of background work",
+        _SERVES,
+        Edit(set_pace, "is_hurried and has_leaver", "False"),
+        stops.test_a_low_limit_on_background_work_does_not_hold_a_hand_over_up,
     ),
 )
