@@ -52,7 +52,7 @@ def _lines(arguments: argparse.Namespace) -> Generator[str, None, None]:
     bytes of an application's own. So a value of the other kind needs another client."""
     undecoded = has_just_failed = False
     while True:
-        settings = {"serializer": Undecoded()} if undecoded else {}
+        settings: dict[str, Any] = {"serializer": Undecoded()} if undecoded else {}
         try:
             with connection.connected(arguments, [arguments.ring], **settings) as client:
                 for value in _values(client, arguments):

@@ -70,6 +70,7 @@ class NodeState(ProcessState):
             were accepted before.
         doubted: members whose answers were late since the failure detector last checked.
         detector: the failure detector; ``None`` while this node does not probe.
+        displaced: members at whose addresses another process has answered last.
         returned: when each member that was unreachable came back.
         amnesia: a new actor id was taken and is not durable yet.
         lacks_writes: it was taken because the store lacks a write, and that is not reported yet.
@@ -117,6 +118,7 @@ class NodeState(ProcessState):
         self.stored_epoch = 0
         self.doubted: dict[NodeId, None] = {}
         self.detector: FailureDetector | None = None
+        self.displaced: set[NodeId] = set()
         self.returned: dict[NodeId, float] = {}
         self.amnesia = self.lacks_writes = False
         self.closing = self.is_arriving = False

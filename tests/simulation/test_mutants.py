@@ -17,6 +17,7 @@ from tests.simulation.mutants.__main__ import main
 from tests.simulation.mutants.eviction import EVICTION, bounded_run
 from tests.simulation.mutants.growth import GROWTH
 from tests.simulation.mutants.hand_over import HAND_OVER
+from tests.simulation.mutants.health import HEALTH
 from tests.simulation.mutants.patch import Edit, Misfit, Mutant
 from tests.simulation.mutants.protocol import PROTOCOL
 from tests.simulation.mutants.read_leases import READ_LEASES
@@ -160,7 +161,7 @@ def test_the_short_runs_of_leases_find_a_mutant(name: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.unmeasured
-@pytest.mark.parametrize("mutant", [*REMOVALS, *HAND_OVER], ids=lambda mutant: mutant.name)
+@pytest.mark.parametrize("mutant", [*REMOVALS, *HAND_OVER, *HEALTH], ids=lambda mutant: mutant.name)
 def test_a_rule_of_departures_is_missed_by_its_scenario(mutant: Mutant) -> None:
     """The scenarios are tests themselves, so they are known to pass without a mutant."""
     assert mutant.trial is not None

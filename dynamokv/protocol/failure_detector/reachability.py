@@ -224,7 +224,7 @@ class Reachability:
         else:
             state.slow.discard(peer)
             slow_since = self._slow_since.pop(peer, now)
-        if (verdict is MemberVerdict.DOWN) == (peer in state.up):
+        if (verdict is MemberVerdict.DOWN) == (peer in state.up) and peer not in state.displaced:
             state.changed_at[peer] = now
         if verdict is MemberVerdict.DOWN:
             state.up.discard(peer)

@@ -35,7 +35,8 @@ class HealthLog:
         life, state = self._life, self._life.state
         assert state.topology is not None
         names = [
-            f"member {state.address_of(it)} does not answer" for it in life.reach.missing_since
+            f"member {state.address_of(it)} is {'slow' if it in state.up else 'down'}"
+            for it in life.reach.missing_since
         ]
         if alerts.lacks_copies(state):
             names.append("the ring is degraded")

@@ -179,7 +179,6 @@ class Recovery:
         self._new_id = new_id
         self._adopt = adopt
         self._departures = changes.departures
-        self._is_displaced = changes.removals.is_displaced
         self._voted = VotedRecovery(state, changes, new_id)
         self._attempt: _Attempt | None = None
         self._majority_at = state.clock.monotonic()
@@ -197,7 +196,7 @@ class Recovery:
                 return refused(
                     origin, f"no member has the address or id {name!r}: status() lists the members"
                 )
-            if member.node_id in state.up and not self._is_displaced(member.node_id):
+            if member.node_id in state.up - state.displaced:
                 if member.address in taken_over:
                     continue  # the lost member is meant, and not its successor at that address
                 return refused(

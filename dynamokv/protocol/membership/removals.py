@@ -51,7 +51,7 @@ class Removals:
         self._away_since: dict[NodeId, float] = {}
         self._returned_at: dict[NodeId, float] = {}
         self._logged: dict[NodeId, str] = {}
-        self._displaced: set[NodeId] = set()
+        self._displaced = state.displaced
 
     def on_greeted(self, peer: NodeId, *, is_stranger: bool) -> None:
         """A process has answered at the address of a member."""
@@ -59,11 +59,8 @@ class Removals:
             self._displaced.add(peer)
         elif peer in self._displaced:
             self._displaced.remove(peer)
+            self.state.changed_at[peer] = self.state.clock.monotonic()
             self.on_return(peer)
-
-    def is_displaced(self, peer: NodeId) -> bool:
-        """Whether another process has answered last at the address of this member."""
-        return peer in self._displaced
 
     def on_return(self, peer: NodeId) -> list[Effect]:
         """A member is up again, perhaps only between two ticks."""

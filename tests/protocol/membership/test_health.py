@@ -78,3 +78,15 @@ def test_a_member_whose_seed_is_of_another_ring_is_not_ready():
     ring.cluster.run(10)
     assert "another ring" in health(first).reason
     assert not health(first).ready
+
+
+def test_a_member_that_has_stepped_aside_is_ready_when_it_owns_all_again():
+    ring = ChangingRing(2)
+    first, second = ring.members
+    assert ring.result(second, ring.call(second, Management.STEP_ASIDE, second.address)) == {}
+    ring.cluster.stop(second)
+    ring.cluster.run(15)
+    assert health(first)[:2] == ("", True)
+    second = ring.back(second)
+    ring.cluster.run_until(lambda: health(second).ready, 30)
+    assert record_of(first).replicas == record_of(second).replicas == 2

@@ -1,6 +1,9 @@
 """A site could be one failure away from an outage, with nothing in any log."""
 
+from types import SimpleNamespace
+
 from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.protocol.coordinator.retries import may_recover
 from dynamokv.protocol.membership.health import judge
 from dynamokv.protocol.membership.health_log import WARN_SECONDS
 from tests.protocol.membership.changing_ring import ChangingRing, core_of
@@ -27,7 +30,7 @@ def test_a_dead_member_is_one_warning_and_a_restart_is_none():
     third = ring.back(third)
     assert warnings(ring) == []
     ring.kill(third)
-    assert warnings(ring, 30) == ["member n3:1 does not answer: a write gets 2 of 3 copies"]
+    assert warnings(ring, 30) == ["member n3:1 is down: a write gets 2 of 3 copies"]
 
 
 def test_a_lost_majority_is_logged_with_its_cure():
@@ -52,3 +55,14 @@ def test_seeds_that_are_all_gone_are_reported_and_make_no_host_unready():
     [text] = warnings(ring)
     assert "seeds n1:1" in text
     assert judge(core_of(heir).life)[:2] == ("", True)
+
+
+def test_empty_hosts_at_the_lost_addresses_do_not_pass_for_a_restart():
+    ring = ChangingRing()
+    first, *lost = ring.members
+    ring.kill(*lost)
+    empty = [ring.start(f"new {it.name}", address=it.address) for it in lost]
+    assert sum(RECOVER_ADVICE in text for text in warnings(ring, 25)) == 1
+    assert not judge(core_of(first).life).ready
+    assert not may_recover(first.state, SimpleNamespace(names=[b"key"]))
+    assert all(RECOVER_ADVICE in judge(core_of(it).life).reason for it in empty)
