@@ -68,7 +68,8 @@ async def check_command(config: NodeConfig, is_taken: Callable[[], bool], timeou
     try:
         async with asyncio.timeout(timeout):
             own = await own_address.find(config, names, timeout)
-            bound = seeds.processes(own.bind, await names.find(split_address(own.bind)[0]))
+            host, port = split_address(own.bind)
+            bound = seeds.processes(own.bind, await names.find(host)) if port else ()
     except (ConfigError, TimeoutError):
         return  # a client needs no address
 

@@ -62,10 +62,11 @@ def test_a_replacement_that_started_too_early_says_so(production, tmp_path):
     assert not (tmp_path / "new" / other_site.REFUSED).exists()
 
 
-def test_a_command_beside_its_own_unshared_member_is_a_client(production, tmp_path):
+@pytest.mark.parametrize("other", [{}, {"address": "127.0.0.1:0"}])
+def test_a_command_beside_its_own_unshared_member_is_a_client(production, tmp_path, other):
     member, settings = production
     member.put("key", 1)
-    assert command(**settings, data_dir=tmp_path / "ring") == 1
+    assert command(**settings | other, data_dir=tmp_path / "ring") == 1
 
 
 def test_production_returns_after_an_intruder_had_its_address(production, tmp_path):
