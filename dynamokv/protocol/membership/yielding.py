@@ -29,6 +29,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.membership.replies import same_name
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire.features import Feature
 from dynamokv.wire.rivals import Rival, Yield, YieldStep
@@ -123,7 +124,7 @@ class Yielding:
             effects += self._begin(rival.address)
         return effects
 
-    def _others(self) -> set[bytes]:
+    def _others(self) -> set[NodeId]:
         return {*self.state.member_ids} - (self.defectors - self.state.up) - {self.state.node_id}
 
     def _tell(self, message: Yield, step: YieldStep) -> list[Effect]:

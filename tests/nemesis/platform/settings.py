@@ -6,7 +6,6 @@ SETTINGS = f"""{DJANGO_SETTINGS}
 import logging
 
 logging.basicConfig(level="INFO", format="%(asctime)s [%(process)d] %(levelname)s %(message)s")
-MIDDLEWARE.insert(0, "dynamokv.contrib.django.probes")
 ROOT_URLCONF, DEBUG_PROPAGATE_EXCEPTIONS, TIME_ZONE = "tests.nemesis.platform.views", False, None
 """
 

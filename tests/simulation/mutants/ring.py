@@ -189,8 +189,8 @@ REQUESTS: Final = (
         (
             Edit(
                 MemberNode._coordinate,
-                "if self.life.replaced or state.closing:",
-                "if state.closing:",
+                "if self.life.replaced or state.closing",
+                "if state.closing",
             ),
             Edit(
                 MemberNode._after_event,

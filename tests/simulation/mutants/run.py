@@ -32,6 +32,7 @@ from tests.simulation.mutants.collecting import COLLECTING
 from tests.simulation.mutants.copies import COPIES
 from tests.simulation.mutants.doubt import DOUBT
 from tests.simulation.mutants.eviction import EVICTION
+from tests.simulation.mutants.growth import GROWTH
 from tests.simulation.mutants.hand_over import HAND_OVER
 from tests.simulation.mutants.health import HEALTH
 from tests.simulation.mutants.hints import HINTS
@@ -60,6 +61,7 @@ KINDS: Final = (
     CHANNELS,
     DOUBT,
     EVICTION,
+    GROWTH,
     HAND_OVER,
     READ_LEASES,
     REMOVALS,
