@@ -321,3 +321,13 @@ def test_an_owner_that_is_down_when_names_part_has_no_stand_in() -> None:
     lone.durable()
     done = reply(acknowledge(lone, lone.peers[0], request_id(effects)))
     assert (done.sloppy, done.hinted) == (False, [down])
+
+
+def test_an_owner_that_stays_coordinates_a_put_beside_an_owner_that_is_down() -> None:
+    """The move ended during the put. The former owner needed all next owners: Indeterminate."""
+    lone = SingleNode(5)
+    before = owned_by(lone.topology, *ids(0, 1, 2))
+    lone.learn(joint_with(before, *ids(2, 3, 4)))
+    assert sent(m.Replicate, lone.put())
+    lone.step(e.PeerDown(node_id(4)))
+    assert [*sent(m.PutRequest, lone.put(ticket=2))] == [node_id(2)]
