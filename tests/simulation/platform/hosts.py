@@ -49,10 +49,12 @@ class SimulatedHosts:
         self.cluster.run(seconds)
 
     def start(self, name: str) -> None:
+        address = f"10.0.0.{self._free_numbers.pop()}:{PORT}"
         if (machine := self.cluster.machines.get(name)) is None:
-            address = f"10.0.0.{self._free_numbers.pop()}:{PORT}"
             machine = self.cluster.machine(name, address=address)
             machine.commit_latency.set(MILLISECOND // 5, 10 * MILLISECOND, tail=3)
+        elif self.plan.new_addresses:
+            machine.address = address
         self.servers[name] = Server(self, machine)
 
     def terminate(self, name: str) -> None:

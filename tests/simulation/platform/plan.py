@@ -22,6 +22,7 @@ class Plan:
         one_worker: no other worker takes the member over at a recycle.
         guesses_wrong: some workers take their recycle or reload for the end of the application.
             That is the fault of such a run, which has no crash beside it.
+        new_addresses: a host that returns with its disk has another IP address, as a pod has.
         heavy: the links are so slow that a copy of the cache takes 16 s. It implies ``files``.
         grace_period: if it is not the example's. The members are told.
         files: members have the LSM engine, and so copy partitions as streams.
@@ -35,6 +36,7 @@ class Plan:
     load_seconds: float = 1.0
     one_worker: bool = False
     guesses_wrong: bool = False
+    new_addresses: bool = False
     heavy: bool = False
     grace_period: float | None = None
     files: bool = False
@@ -64,4 +66,5 @@ def draw(seed: int) -> Plan:
         heavy=heavy,
         grace_period=random.choice((None, 15.0)) if heavy else None,
         files=random.random() < 0.15,
+        new_addresses=random.random() < 0.25,
     )

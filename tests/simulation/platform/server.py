@@ -64,7 +64,7 @@ class Server:
         self.runs = self.accepts = False
         for process in (self.worker, self.member):
             if process is not None and process.alive:
-                self.hosts.cluster.kill(process)
+                self.hosts.cluster.power_cut(process)  # the harder kind of kill
 
     def why_not_ready(self) -> str:
         """What ``/readyz`` says; empty if it passes."""

@@ -62,8 +62,8 @@ class Trace:
             while name in self._names.values():
                 name += "'"
             self._names[process.state.node_id] = name
-            self._hosts[process.address] = process.name
             self._hosts[process.state.node_id.hex()[:8]] = f"h{name}"
+        self._hosts[process.address] = process.name
         while process.reports:
             if not _OF_DETECTOR.search(text := process.reports.pop(0)):
                 self.note(f"{process.name} logs: {text}")

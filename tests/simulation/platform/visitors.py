@@ -42,9 +42,9 @@ PROFILES = 12
 PAGES, PAGE_BYTES = 8, 5_000
 HEAVY_PAGES, HEAVY_PAGE_BYTES = 200, 20_000
 
-PAUSE_SECONDS = 0.7
+PAUSE_SECONDS = 1.0
 """The mean time between two requests while nothing happens."""
-AFTER_EVENT_SECONDS = (0.01, 0.1, 1.0)
+AFTER_EVENT_SECONDS = (0.005, 0.05, 0.5)
 """Each event is followed by one request within each of these times."""
 
 LOCK_TTL_SECONDS = 5.0
@@ -137,7 +137,7 @@ class Visitors:
                 (random.choice((self._get, self._set)), self._pages),
                 (self._increment, ["counter"]),
                 (self._read_profile, idle),
-                (self._write_profile, idle),
+                *[(self._write_profile, idle)] * 3,  # a put cannot be repeated, so it fails first
             ]
         )
         if keys:
