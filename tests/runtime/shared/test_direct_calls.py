@@ -234,6 +234,23 @@ def test_close_makes_a_write_in_flight_indeterminate(tmp_path, closes):
             assert isinstance(call.exception(), dynamokv.Indeterminate)
 
 
+@pytest.mark.slow
+def test_a_put_that_waits_for_an_owner_goes_on_at_the_next_shared_member(tmp_path):
+    mine, theirs = tmp_path / "mine", tmp_path / "theirs"
+    with start(mine) as host, attach(mine) as worker, ThreadPoolExecutor(1) as threads:
+        member = runtime_of(host).local_server()._runtime.member
+        with dynamokv.join(seeds=[host.address], data_dir=theirs) as other:
+            address = other.address
+            runtime_of(other).before_close = None  # it keeps its vote, as when it is recycled
+        until(lambda: len(member.state.up) == 1, "the other owner is down")
+        call = threads.submit(worker.put, "key", 1, timeout=60)
+        until(lambda: member.pending.retries.waiting, "the put waits")
+        host.close()
+        assert not member.pending.retries.waiting
+        with dynamokv.join(address, data_dir=theirs), start(mine):
+            assert call.result(60).acks == 2
+
+
 def test_writes_whose_member_is_lost_are_applied_once(tmp_path):
     with start(tmp_path) as host, attach(tmp_path) as worker, ThreadPoolExecutor(2) as threads:
         with unanswered(host) as replies:
