@@ -203,8 +203,9 @@ $(READY_BENCH): $(READY_DEV)
 
 # uWSGI has no wheels, and needs a C compiler. The tests of a server that is missing are skipped.
 $(READY_SERVERS): $(READY_DEV)
-	@echo 'Installing granian and uWSGI into $(VENV) ...'
+	@echo 'Installing granian, hypercorn and uWSGI into $(VENV) ...'
 	@$(PY) -m pip install -q --only-binary=granian 'granian>=2' || echo 'SKIPPED: granian'
+	@$(PY) -m pip install -q hypercorn || echo 'SKIPPED: hypercorn'
 	@$(PY) -m pip install -q 'uwsgi>=2.0.28' || echo 'SKIPPED: uWSGI'
 	@pwd -P > $@
 

@@ -33,12 +33,12 @@ GUNICORN = "gunicorn --worker-class=uvicorn.workers.UvicornWorker"
 
 
 @contextmanager
-def leaving_at_the_end(folder, command):
+def leaving_at_the_end(folder, command, web=WEB):
     """The server, and a function that returns the members."""
     [address] = free_addresses(1)
     with dynamokv.join(data_dir=folder / "first", durability="os", n=1) as first:
         url = f"dynamokv://{folder}/host?address={address}&seeds={first.address}&n=1"
-        with serving(folder, WEB.format(url=f"{url}&leave_on_exit=on"), command) as server:
+        with serving(folder, web.format(url=f"{url}&leave_on_exit=on"), command) as server:
             until(server.get, "the server answers", SECONDS)
             assert len(first.status()["members"]) == 2
             yield server, lambda: set(first.status()["members"])
@@ -75,4 +75,31 @@ def test_a_worker_that_is_stuck_in_a_request_does_not_keep_the_member(tmp_path):
     with leaving_at_the_end(tmp_path, f"{GUNICORN} --graceful-timeout=600") as (server, _):
         server.answers_of(2)
         server.get("/stuck")
+        server.process.terminate()
+
+
+LOADS_UNTIL_STOPPED = """
+import os, pathlib, time
+from dynamokv.contrib.cachelib import DynamoKVCache
+from dynamokv.runtime.servers.gunicorn import worker
+
+while os.path.exists("slow") and worker().alive:
+    pathlib.Path("loading").touch()
+    time.sleep(0.01)
+cache = DynamoKVCache({url!r})
+
+def app(environ, start):
+    cache.get("any")
+    start("200 OK", [])
+    return [b"ok"]
+"""
+
+
+def test_a_worker_that_is_stopped_while_it_loads_hands_over(tmp_path):
+    """The member stayed, because its opening was aborted and no other worker ran."""
+    command = "gunicorn --workers=1 --max-requests=2"
+    with leaving_at_the_end(tmp_path, command, LOADS_UNTIL_STOPPED) as (server, _):
+        (tmp_path / "slow").touch()
+        server.get()
+        until((tmp_path / "loading").exists, "the next worker loads", SECONDS)
         server.process.terminate()

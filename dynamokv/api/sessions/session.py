@@ -427,7 +427,8 @@ and nothing else."""
 @atexit.register
 def _end_started() -> None:
     for session in list(_started):
-        if session.life is Life.OPENING and session.opener.persists and is_web_server():
+        is_opening = session.life in (Life.NEW, Life.OPENING) and not session._origin.is_parent
+        if is_opening and session.opener.persists and is_web_server():
             with contextlib.suppress(DynamoKVError):
                 left = session.opener.made_at + OPEN_SECONDS - time.monotonic()
                 session.opener.wait(max(0.0, left))

@@ -79,7 +79,7 @@ class Workers(Watched):
     Attributes:
         waiting: number of requests without a reply.
         direct: the socket for direct calls.
-        hand_overs: the answers to the requests for a hand-over, until ``Host`` has seen them.
+        hand_overs: the answers to the requests to hand over for good, until ``Host`` has seen them.
     """
 
     def __init__(self, runtime: Runtime, directory: SharedDirectory) -> None:
@@ -171,7 +171,7 @@ class Workers(Watched):
             if type(message) is m.ManageRequest and message.action == m.Management.LIMIT:
                 answer.set_result(self._limit(message.members))
             elif type(message) is m.ManageRequest:
-                if message.action in (m.Management.HAND_OVER, m.Management.STEP_ASIDE):
+                if message.action == m.Management.HAND_OVER:
                     self.hand_overs.append(answer)
                     self._drained.renew()
                 runtime.calls.manage(message, answer)
