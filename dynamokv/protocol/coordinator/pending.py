@@ -208,7 +208,10 @@ class PendingRequests(Generic[State]):
         if isinstance(operation, ForwardOp) and operation.asked == [peer]:
             # It goes to the next owner. A restart beside that could apply a write twice.
             self.outdated.pop(id, None)
+        turn = operation.turn
         effects = operation.on_failure(self.state, peer, reason, untouched=untouched)
+        if operation.turn < turn:
+            heapq.heappush(self._timers, (operation.turn, id))
         return self._account(id, operation, effects, now)
 
     def refresh(self, id: int, peer: bytes, epoch: int) -> list[Effect]:

@@ -188,7 +188,6 @@ class PutOp:
                 text = "the put was sent to a member that does not own its keys: retry the call"
                 return self._end(FailedCode.UNAVAILABLE, text)
             return self._replicate(state, keys, (owners,), None)
-        self.is_paused = False
         self.abstains = state.doubt.covers(map(partition_of, self.keys))
         # This node's own copy counts as that of any other owner: for the attempt that asked for it.
         rows: list[Row] = []
@@ -205,6 +204,7 @@ class PutOp:
     def _begin_again(self, state: NodeState, rows: list[Row]) -> list[Effect]:
         """A new attempt, for which no earlier answer counts."""
         self.id, self.stored = self._new_id(), False
+        self.is_paused = False
         self.hinted.clear()
         effects = self._replicate(state, self.keys, state.owner_sets(self.keys), rows)
         return effects + self._settle(state)
@@ -448,9 +448,10 @@ class PutOp:
     def _pause(self, state: NodeState) -> list[Effect]:
         """The level is out of reach: wait for a restart, or fail."""
         turn = next_attempt(state, self.request, self.deadline, has_waited=self.has_waited)
-        if not turn or not state.writable:
+        is_overload = any(NotAsked.NO_CREDIT.value in why for why in self.quorum.failed.values())
+        if not turn or is_overload or not state.writable:
             return self._end(FailedCode.INDETERMINATE, "")
-        self.id, self.turn = self._new_id(), turn
+        self.turn = turn
         self.is_paused = self.has_waited = True
         return []
 

@@ -125,6 +125,13 @@ def test_a_put_under_way_sends_the_same_version_to_the_owner_that_returns() -> N
     assert type(reply(lone.receive(lone.peers[1], m.Replicated(second.id)))) is m.PutDone
 
 
+def test_an_acknowledgement_that_follows_the_end_of_its_link_ends_the_pause() -> None:
+    lone = member(up=[0])
+    id = request_id(lone.put())
+    assert no_reply(lone.step(e.PeerDown(lone.peers[0])) + lone.durable())
+    assert type(reply(lone.receive(lone.peers[0], m.Replicated(id)))) is m.PutDone
+
+
 def test_a_put_that_may_have_been_applied_does_not_begin_again() -> None:
     client = Asking(restart_seconds=10.0)
     [owner] = sent(m.PutRequest, client.step(e.Request(1, put_request())))
