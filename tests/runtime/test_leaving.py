@@ -15,6 +15,7 @@ import pytest
 import dynamokv
 from dynamokv import NodeConfig, limits
 from dynamokv.runtime import hand_over
+from dynamokv.runtime.servers.base import Program
 from dynamokv.runtime.shared.directory import SharedDirectory
 from tests.support.ports import free_addresses
 from tests.support.small_rings import small_environment
@@ -142,6 +143,18 @@ def test_gunicorn_recycles_and_reloads_its_worker_and_then_shuts_down(first, tmp
         until(lambda: not Path("/proc", recycled).exists(), "the old worker has ended", 60)
         assert ask()[1] == member
     until(lambda: members(first) == [first.node_id], "it has left")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reloads", [False, True])
+def test_a_late_worker_joins_again_only_after_a_reload(reloads, first, tmp_path, monkeypatch):
+    """One that was still loading at the shutdown joined as a new member, and was then stopped."""
+    monkeypatch.setattr(Program, "is_stopping", lambda _: True)
+    monkeypatch.setattr(Program, "stops_to_reload", reloads)
+    with embedded(first, tmp_path / "host", shared=True) as worker:
+        old = worker.node_id
+    with embedded(first, tmp_path / "host", shared=True) as late:
+        assert (late.node_id != old) is reloads
 
 
 @pytest.mark.slow

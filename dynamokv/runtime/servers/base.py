@@ -39,7 +39,10 @@ class Program:
     Attributes:
         name: as ``status()`` shows it.
         master: the process of which this one is a worker, if any. Set by ``observe``.
+        stops_to_reload: ``is_stopping`` is also true at a reload.
     """
+
+    stops_to_reload = False
 
     def __init__(self, name: str, role: Role = Role.SERVER) -> None:
         self.name, self.role = name, role

@@ -9,6 +9,8 @@ from dynamokv.runtime.servers.base import PreForkServer, spawned_process
 class Hypercorn(PreForkServer):
     """A reload sets the same event, and so counts as a shutdown."""
 
+    stops_to_reload = True
+
     def is_stopping(self) -> bool | None:
         event = getattr(spawned_process(), "_kwargs", {}).get("shutdown_event")
         return None if event is None else bool(event.is_set())

@@ -43,7 +43,7 @@ class SharedExit:
         if self._program.is_stopping() and not directory.is_used(by_others=True):
             if await self._is_needed_now():
                 await self._worker.drain(for_good=self._for_good)
-            if await self._is_last():
+            if await self._is_last() and self._program.stops_to_reload:
                 directory.drained.clear()
         elif (
             await self._is_last()
