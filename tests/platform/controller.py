@@ -4,7 +4,8 @@
   told to stop, or dies. One that fails its liveness probe ends the run, since nothing here hangs.
 - A host that is told to stop gets SIGKILL when the grace period ends.
 - Only a drain respects the disruption budget. No operation waits for the hosts that the one before
-  it has told to stop.
+  it has told to stop, unless it stops all others. The last host to stop keeps the data, so its
+  disk must be one that returns.
 - One crash is outstanding at a time: until the host is ready again, or, if its disk is lost, until
   the ring has had ``remove_after`` and a grace period to restore the copies.
 """
@@ -132,6 +133,11 @@ class Platform:
 
     def play(self, operation: Operation) -> None:
         """Carry out an operation, until all hosts are ready, or ``excuses.fatal``."""
+        if operation.kind is Kind.RESTART_ALL or (operation.kind, len(self.pods)) == (
+            Kind.DRAIN,
+            1,
+        ):
+            self._until(lambda: not self._stopping, "hosts to end")
         if operation.crash:
             self._until(lambda: not self._crashed, "the last crash to be over")
         self.log(f"== {operation}")

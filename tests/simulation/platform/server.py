@@ -72,6 +72,8 @@ class Server:
             return "no process runs the member"
         if self._socket is None:
             return self.member.core.why_not_ready()
+        if not self.worker.ready:
+            return "the worker has not reached the member yet"
         health = judge(self.member.core.life)
         return "" if health.ready else health.reason
 
