@@ -9,6 +9,8 @@ Rules:
     - A partition that loses an owner, or lacks copies, goes to the members that are there. Its move
       is replaced if it waits for an absent member. It gets fewer than ``n`` owners that way only
       if no member is awaited.
+    - A partition never shrinks to owners that need an absent one for a quorum. Such a move would
+      wait until that member is removed, and then fail all requests.
     - Members that stop for good are replaced all at once, and nothing is rebalanced meanwhile.
     - When their time is short, a partition *shrinks* to the owners that stay, which copies nothing.
       Without such an owner it moves to a single member. Other copies wait until that is done.
@@ -63,7 +65,8 @@ class Presence(NamedTuple):
 
 
 def replan(record: RingRecord, presence: Presence) -> dict[int, Owners]:
-    """The next owners of partitions that should begin a move, also in place of a copying one."""
+    """The next owners of partitions that should begin a move, also in place of a copying one.
+    If they are the present owners, the copying move is only aborted."""
     return Replanning(record, presence).moves()
 
 
@@ -88,6 +91,8 @@ class Replanning:
             before = owners if move is None else move.next_owners
             following = planned.get(partition, before)
             following = self._shrunk(partition, following) or self._way_back(owners, following)
+            if self._loses_quorum(owners, following):
+                following = owners
             if set(following) != set(before):
                 found[partition] = following
         return found
@@ -178,6 +183,11 @@ class Replanning:
             return False
         missing = set(move.next_owners) - set(owners) - self.available - self.presence.awaited
         return bool(missing) or not _has_quorum(move.next_owners, self.present)
+
+    def _loses_quorum(self, owners: Owners, following: Owners) -> bool:
+        """Whether a partition that serves would shrink to owners that cannot."""
+        serves = len(following) < len(owners) and _has_quorum(owners, self.present)
+        return serves and not _has_quorum(following, self.present)
 
     def _has_sources(self, owners: Owners) -> bool:
         """Whether the owners that are up have every acknowledged write among them."""

@@ -131,3 +131,9 @@ def test_plans_are_stable_and_end_with_all_copies_on_members_that_stay(seed):
     for owners in record.owners:
         assert not {*owners} & {*ids(*exiting)}
         assert 2 * len(staying.intersection(owners)) > len(owners) >= min(3, len(staying))
+
+
+def test_a_shrinking_move_that_needs_an_absent_owner_is_aborted():
+    record = settled_record(3).begun({0: ids(1, 2)})
+    assert planned(record, down=[2]) == {0: {0, 1, 2}}
+    assert planned(record, down=[2], awaited=[2]) == {}

@@ -36,6 +36,7 @@ class Attendance:
         self._state = state
         self._notices: dict[NodeId, tuple[StopNotice, float]] = {}
         self._awaited_until: dict[NodeId, float] = {}
+        self._crashed_at: dict[NodeId, float] = {}
 
     def on_notice(self, member: NodeId, notice: StopNotice) -> None:
         self._notices[member] = notice, self._state.clock.monotonic() + NOTICE_SECONDS
@@ -46,8 +47,15 @@ class Attendance:
         seconds = RESTART_SECONDS if member in state.stopping else limits.JOINT_SECONDS
         if state.is_member(member):
             self._awaited_until.setdefault(member, state.clock.monotonic() + seconds)
+            if member not in state.stopping and member not in self._notices:
+                self._crashed_at.setdefault(member, state.clock.monotonic())
+
+    def has_crash_since(self, since: float) -> bool:
+        """Whether a member has gone without a word since then, and is still down."""
+        return any(at >= since for at in self._crashed_at.values())
 
     def on_return(self, member: NodeId) -> list[Effect]:
+        self._crashed_at.pop(member, None)
         if self._awaited_until.pop(member, None) is not None:
             self._notices.pop(member, None)
         return []
@@ -57,6 +65,7 @@ class Attendance:
         state, until = self._state, self._state.clock.monotonic() + RESTART_SECONDS
         down = [member for member in state.member_ids if member not in state.up]
         self._awaited_until = {member: self._awaited_until.get(member, until) for member in down}
+        self._crashed_at = {m: at for m, at in self._crashed_at.items() if m in down}
         self._notices = {m: it for m, it in self._notices.items() if state.is_member(m)}
 
     def presence(self) -> Presence:

@@ -404,8 +404,8 @@ class Changes:
         self._planned = None if next_owners else basis
         if replaced := [partition for partition in next_owners if after.moves[partition]]:
             yield lambda record: record.aborted(replaced)
-        if next_owners:
-            yield lambda record: record.begun(next_owners)
+        if begun := {p: it for p, it in next_owners.items() if it != after.owners[p]}:
+            yield lambda record: record.begun(begun)
 
     def _gone(self, after: RingRecord, topology: RingRecord, _: float) -> Iterable[Step]:
         """Members that leave or are lost, and own nothing any more. One that begins to leave stays

@@ -13,6 +13,8 @@ quorum without it.
 
 Rules:
     - It asks to leave only while another member stays. If all stop, each keeps its data.
+    - If the only one that stays has just crashed, it waits for its restart. That member alone
+      would have no majority.
     - It first listens for a moment, because a platform stops many members at once.
     - The call goes on while copies advance or partitions move, also beyond the grace period. What
       has moved is in the record, so a kill undoes none of it.
@@ -28,6 +30,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from dynamokv.protocol.effects import Effect, Origin, Report, Send
+from dynamokv.protocol.membership.attendance import RESTART_SECONDS
 from dynamokv.protocol.membership.changes import Changes
 from dynamokv.protocol.membership.removals import too_few_without
 from dynamokv.protocol.membership.replies import done, refused
@@ -187,7 +190,8 @@ class HandOver:
         """Why waiting is of no use; empty if it is."""
         state, presence = self._state, self._changes.attendance.presence()
         if not (presence.heirs(record) - {state.node_id} or presence.awaited):
-            return NO_HEIR
+            may_return = self._changes.attendance.has_crash_since(stop.began - RESTART_SECONDS)
+            return "" if stop.for_good and may_return else NO_HEIR
         if not self._is_mixed or _is_leaving(record, state.node_id):
             return ""
         if stop.for_good:

@@ -282,3 +282,14 @@ def test_a_low_limit_on_background_work_does_not_hold_a_hand_over_up():
     stop(ring, HAND_OVER, *stopping)
     ring.cluster.run(2.0)
     assert staying.state.load.background_rate.bytes_per_second <= 2_000
+
+
+def test_members_that_stop_wait_for_the_only_heir_if_it_has_just_crashed():
+    """They closed after a second, and the heir returned to a ring without a majority."""
+    ring, *stopping, heir = ring_of(3)
+    ring.cluster.kill(heir)
+    calls = begin(ring, HAND_OVER, *stopping)
+    ring.cluster.run(12.0)
+    ring.members = [ring.cluster.start(heir.machine)]
+    assert finish(ring, calls, 6.0) == [{}, {}]
+    ring.check()

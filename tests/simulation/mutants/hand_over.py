@@ -219,4 +219,16 @@ HAND_OVER = (
         Edit(set_pace, "is_hurried and has_leaver", "False"),
         stops.test_a_low_limit_on_background_work_does_not_hold_a_hand_over_up,
     ),
+    _mutant(
+        "a partition shrinks to a dead owner and a live one",
+        _SERVES,
+        Edit(Replanning.moves, "self._loses_quorum(owners, following)", "False"),
+        plans.test_a_shrinking_move_that_needs_an_absent_owner_is_aborted,
+    ),
+    _mutant(
+        "nobody waits for an heir that has crashed",
+        _SERVES,
+        Edit(HandOver._obstacle, "stop.for_good and may_return", "False"),
+        stops.test_members_that_stop_wait_for_the_only_heir_if_it_has_just_crashed,
+    ),
 )
