@@ -155,6 +155,13 @@ def test_it_needs_the_vote_of_every_member():
     assert member.receive(SECOND, COMMIT) == []
 
 
+def test_a_member_that_has_not_met_the_other_ring_follows_the_commit():
+    member = unwritten()
+    member.receive(SECOND, PREPARE)
+    assert of(e.JoinFailed, member.receive(SECOND, COMMIT))
+    assert member.node.life.ring_addresses == (SEED,)
+
+
 def test_a_late_vote_does_not_count():
     member = unwritten(2)
     yes = vote(member)

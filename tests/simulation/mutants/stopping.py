@@ -28,8 +28,8 @@ STOPPING: Final = (
         (
             Edit(
                 MemberNode._coordinate,
-                "if self.life.replaced or state.closing:",
-                "if self.life.replaced:",
+                "if self.life.replaced or state.closing",
+                "if self.life.replaced",
             ),
         ),
         trial=shown_by(
