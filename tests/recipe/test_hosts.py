@@ -11,7 +11,7 @@ from tests.recipe.sites import SITES
 
 
 def play(program, *arguments, tmp_path):
-    if obstacle := machines.obstacle():
+    if obstacle := machines.obstacle(machines.TOOLS.keys() - {"nft"}):
         pytest.skip(obstacle)
     command = [
         *machines.UNSHARE,
