@@ -27,7 +27,7 @@ WRONG_ARGUMENTS = [
     (["member", "127.0.0.1:0", "--replace", "lost"], "replace"),
     (["leave"], "ADDRESS"),
     (["remove", "127.0.0.1:1"], "MEMBER"),
-    (["recover", "127.0.0.1:1"], "MEMBER"),
+    (["recover"], "ADDRESS"),
     (["plan", "127.0.0.1:1", "--joining", "many"], "joining"),
     (["status"], "ADDRESS"),
     (["status", "nonsense"], "host:port"),

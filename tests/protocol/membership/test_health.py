@@ -1,8 +1,11 @@
 """Which hosts get requests, and what a member says of its ring."""
 
+import pytest
+
+from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.protocol.membership.health import START_SECONDS, judge, phase_of
 from dynamokv.wire.messages import Management
-from tests.protocol.membership.changing_ring import ChangingRing, core_of, record_of
+from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order, record_of
 
 
 def health(process, **known):
@@ -90,3 +93,22 @@ def test_a_member_that_has_stepped_aside_is_ready_when_it_owns_all_again():
     second = ring.back(second)
     ring.cluster.run_until(lambda: health(second).ready, 30)
     assert record_of(first).replicas == record_of(second).replicas == 2
+
+
+@pytest.mark.parametrize("survivor", ["voter", "other", "stepped aside"])
+def test_the_cure_that_the_last_of_two_hosts_names_makes_it_ready(survivor):
+    ring = ChangingRing(2)
+    left, lost = in_order(ring)[:: 1 if survivor == "voter" else -1]
+    if survivor == "stepped aside":
+        assert ring.result(left, ring.call(left, Management.STEP_ASIDE, left.address)) == {}
+        ring.cluster.stop(left)
+    ring.kill(lost)
+    if survivor == "stepped aside":
+        ring.members = [left := ring.back(left)]
+    ring.cluster.run(15)
+    assert not health(left).ready
+    assert RECOVER_ADVICE in health(left).reason
+    ticket = ring.call(left, Management.RECOVER, lost.address, accept_loss=True)
+    assert ring.result(left, ticket) == {}
+    ring.cluster.run_until(lambda: not health(left).reason, 30)
+    ring.check()
