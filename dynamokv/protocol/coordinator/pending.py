@@ -7,6 +7,8 @@ which decide for themselves.
 Rules:
     - Replies to unknown ids are dropped. Otherwise a late reply could complete another request.
     - Requests pass admission control here (``overload/admission.py``).
+    - While the ring changes, a member whose queue is long still takes a few requests. The change
+      has made that queue, and refusing a light load would not shorten it.
     - Each message that a request sends to a peer takes credit (``overload/credit.py``). Without
       credit it fails at once, as if the peer were unreachable.
     - A request of the application that fails may wait for another attempt (``retries.py``).
@@ -17,11 +19,11 @@ from __future__ import annotations
 import heapq
 from abc import abstractmethod
 from collections.abc import Callable, Collection
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 from dynamokv import limits
 from dynamokv.protocol.coordinator.forward import ForwardOp
-from dynamokv.protocol.coordinator.retries import FailedCall, Retries, with_advice
+from dynamokv.protocol.coordinator.retries import FailedCall, Retries, is_recent, with_advice
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Reply, Send, answer
 from dynamokv.protocol.overload.admission import BEHIND, Refusal
 from dynamokv.protocol.process_state import NotAsked, ProcessState
@@ -31,6 +33,9 @@ from dynamokv.wire.keys import partition_of
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import HEAVY_ANSWERS, Trait, having
+
+LIGHT_LOAD_REQUESTS: Final = 16
+"""With fewer requests in flight, they are not what keeps a member busy."""
 
 OperationState = TypeVar("OperationState", bound=ProcessState, contravariant=True)
 
@@ -156,7 +161,7 @@ class PendingRequests(Generic[State]):
             # Reads that only wait to repair give way to new requests.
             self._shed(now)
             refusal = admission.refusal(size, reads=reads)
-        if operation.origin.peer and state.load.queue_delay.is_behind(now):
+        if operation.origin.peer and state.load.queue_delay.is_behind(now) and _sheds_load(state):
             refusal = BEHIND
         if refusal:
             origin = operation.origin
@@ -438,3 +443,9 @@ def _charge(
             instead = operation.on_failure(state, peer, why_not, untouched=True)
             charged += _charge(state, operation, instead, now)
     return charged
+
+
+def _sheds_load(state: ProcessState) -> bool:
+    """Whether a member with a long queue refuses the next request."""
+    is_changing = any(is_recent(state, at) for at in state.changed_at.values())
+    return not is_changing or state.load.admission.requests >= LIGHT_LOAD_REQUESTS

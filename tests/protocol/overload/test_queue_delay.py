@@ -7,6 +7,7 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.coordinator.pending import LIGHT_LOAD_REQUESTS
 from dynamokv.protocol.overload.queue_delay import WINDOW_SECONDS, QueueDelay
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, RefusedReason
@@ -200,6 +201,19 @@ def test_a_node_that_does_not_keep_up_refuses_to_coordinate_for_others() -> None
     assert only(m.Fetched, lone.receive(lone.peers[0], m.Fetch(4, 1, 1000, [lone.row], [])))
     assert not told(5, late_ms - 20), "one that was quick is enough"
     assert not told(6, late_ms)
+
+
+def test_a_node_that_is_busy_with_a_change_of_the_ring_takes_a_light_load() -> None:
+    """During a scale-in, a site with 25 requests a second got ``Overloaded``."""
+    lone = SingleNode(restart_seconds=10.0)
+    way = Way(lone.state.load.queue_delay, CLIENT)
+    for way_ms in (1, 500, 600):
+        lone.wait(limits.QUEUE_INTERVAL_SECONDS * 1.1)
+        way.arrive(lone.state.clock.monotonic(), way_ms)
+    for id in range(1, LIGHT_LOAD_REQUESTS + 3):
+        lone.receive(CLIENT, get_request(id=id, budget_ms=60_000))
+    assert lone.state.load.admission.requests == LIGHT_LOAD_REQUESTS
+    assert lone.state.counters["overloaded_queue"] == 2
 
 
 def test_a_way_that_is_slow_is_no_sign_of_too_much_work() -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.coordinator import read_repair
+from dynamokv.protocol.coordinator import pending, read_repair
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.overload.admission import Admission
@@ -19,7 +19,7 @@ from dynamokv.protocol.overload.hedging import Hedging
 from dynamokv.protocol.overload.queue_delay import QueueDelay
 from dynamokv.protocol.overload.retry_budget import RetryBudget
 from tests.protocol.coordinator import test_get
-from tests.protocol.overload import test_answer_times, test_hedging
+from tests.protocol.overload import test_answer_times, test_hedging, test_queue_delay
 from tests.simulation import overload_trials
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
@@ -35,6 +35,14 @@ LOAD: Final = (
             ),
         ),
         trial=overload_trials.large_values,
+    ),
+    Mutant(
+        "a light load is shed while the ring changes",
+        "a hand-over costs no request",
+        (Edit(pending._sheds_load, "not is_changing", "True"),),
+        trial=shown_by(
+            test_queue_delay.test_a_node_that_is_busy_with_a_change_of_the_ring_takes_a_light_load
+        ),
     ),
     Mutant(
         "credit is never taken",
