@@ -7,7 +7,8 @@
   it has told to stop, unless it stops all others. The last host to stop keeps the data, so its
   disk must be one that returns.
 - One crash is outstanding at a time: until the host is ready again, or, if its disk is lost, until
-  the ring has had ``remove_after`` and a grace period to restore the copies.
+  the ring has had ``remove_after`` and a grace period to restore the copies. That time counts from
+  the last start of a member, because the leader counts only the absence that it has seen itself.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ RESTORE_SECONDS = 90.0
 
 
 class Hosts(Protocol):
-    """The machines under a platform. Only ``wait`` and ``probe`` may take time."""
+    """The machines under a platform. Only ``wait``, ``probe`` and ``kill`` may take time."""
 
     def now(self) -> float:
         """Monotonic seconds."""
@@ -211,6 +212,7 @@ class Platform:
             if name in self.ready():
                 self.log(f"{name}: {operation.kind}")
                 replace(name)
+                self._count_again()
                 self.idle(gap * self.random.random())
         self.idle(5 * self.random.random())
 
@@ -322,6 +324,7 @@ class Platform:
         self.log(f"{pod.name}: starts")
         self.hosts.start(pod.name)
         pod.running = True
+        self._count_again()
         probe = self.manifest.readiness
         pod.readiness_at = now + probe.initial_delay + probe.period * self.random.random()
         if first := self.manifest.startup or self.manifest.liveness:
@@ -389,6 +392,9 @@ class Platform:
         if self.excuses.holds(Excuse.RING_OF_TWO):
             self.log(f"excused: {Excuse.DISK_OF_TWO}")
             self.excuses.note(Excuse.DISK_OF_TWO, now, holds=True)
+
+    def _count_again(self) -> None:
+        self._restored_at = max(self._restored_at, self.hosts.now() + RESTORE_SECONDS)
 
     def _follow_crash(self, *, struck: bool = False) -> None:
         """Begin and end the outages that the outstanding crash excuses."""

@@ -62,6 +62,7 @@ class SimulatedHosts:
 
     def kill(self, name: str) -> None:
         self.servers[name].kill()
+        self.wait(self.cluster.network.notice_ns / SECOND)  # until its connections have closed
 
     def runs(self, name: str) -> bool:
         return self.servers[name].runs
