@@ -20,8 +20,9 @@ def scale_in(manifest, hosts, megabytes, sessions, seed, folder, report):
     figure = "the scale-in did not end"
     with deployed(manifest, folder / "site", Random(seed), report) as (platform, users):
         platform.deploy(before)
-        report.log(f"storing {sessions:,} sessions and {megabytes:,} MB")
+        report.log(f"storing {sessions:,} sessions")
         _for_each(sessions, lambda _: users.log_in())
+        report.log(f"storing {megabytes:,} MB")
         _for_each(megabytes, lambda number: users.request(f"/fill/{number}", write=True))
         if (stored := _cached_megabytes(users, megabytes)) < megabytes:
             report.find(f"the cache took only {stored:,.1f} MB")
@@ -31,6 +32,7 @@ def scale_in(manifest, hosts, megabytes, sessions, seed, folder, report):
             platform.settle()
             seconds = time.monotonic() - began
             platform.idle(AFTERMATH_SECONDS)
+        report.log("reading the cache")
         figure = (
             f"from {before} hosts to {after} in {seconds:.1f} s of {manifest.grace_period:g}; "
             f"{_cached_megabytes(users, megabytes):,.0f} of {stored:,.0f} MB are still cached"

@@ -98,6 +98,7 @@ class Users:
 
     def read_everything(self):
         """At the end. A session that cannot be read at the second attempt is lost."""
+        self._report.log(f"reading all {len(self._sessions):,} sessions")
         unreadable = []
 
         def check(session):
