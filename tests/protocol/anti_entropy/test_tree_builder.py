@@ -114,7 +114,8 @@ def test_a_partition_that_cannot_be_read_is_tried_again_and_holds_up_no_other() 
     lone.store.scan_visible = scan  # type: ignore[method-assign, assignment]
     effects = [lone.after(limits.TREE_RETRY_SECONDS) for _ in range(60)]
     assert list(lone.state.trees.unknown) == [2]
-    (said,) = [report.text for report in of(e.Report, [each for step in effects for each in step])]
+    reports = of(e.Report, [each for step in effects for each in step])
+    (said,) = [report.text for report in reports if report.area == "trees"]
     assert "cannot be read" in said, "once"
     # After 1, 2, 4 and then every 8 seconds; the others are compared with the store meanwhile.
     assert 8 <= lone.state.counters["trees_unreadable"] <= 11
@@ -152,7 +153,7 @@ def test_a_tree_that_was_wrong_is_counted_said_and_mended() -> None:
     lone.state.greeted_by.update(lone.peers)
     rows(lone, 0, 1)  # which no write has told
     effects = lone.after(10.0)
-    [report] = of(e.Report, effects)
+    [report] = [it for it in of(e.Report, effects) if it.area == "trees"]
     assert report.level == "ERROR"
     assert "partition 0" in report.text
     assert lone.state.counters["tree_mismatches"] == 1

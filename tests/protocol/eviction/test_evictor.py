@@ -123,6 +123,7 @@ def test_a_member_of_an_earlier_release_is_not_asked():
     earlier.core._messages[m.TopologyRequest] = lambda peer, _: [
         dispatch.Send(peer, m.Features(Feature.USE_TIMES - 1))
     ]
+    cache.first.state.features.forget(earlier.state.node_id)
     old = cache.fill_to_start()
     cache.run(2.5)
     cache.push()

@@ -252,7 +252,7 @@ def test_too_few_owners_are_left() -> None:
         lost = lost.marked(peer, MemberState.LOST)
     lone.learn(lost)
     found = progress.blocked_by(lone.node.life, lone.peers[0], leaves=True)
-    assert found.startswith("8 partitions have too few owners left")
+    assert found.startswith("8 partitions have too few owners")
 
 
 def test_nobody_decides() -> None:

@@ -52,7 +52,8 @@ def test_the_other_one_of_two_goes_on_alone(number: int, crashes: bool) -> None:
     ring.members = [other]
     if crashes:
         ring.cluster.run(REMOVE_SECONDS - 1.0)
-        assert type(ring.cluster.ask(other, get_of("key 1"))) is m.Failed, "it waits for the other"
+        reply = ring.cluster.ask(other, get_of("key 1", budget_ms=100))
+        assert type(reply) is m.Failed, "it waits for the other"
     ring.cluster.run(4.0 if crashes else 0.5)
     ring.check()
     ring.write()
