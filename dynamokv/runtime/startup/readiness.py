@@ -36,7 +36,7 @@ on_start: ContextVar[Callable[[Any], None] | None] = ContextVar("on_start", defa
 def all_linked(state: ProcessState, *, member: bool) -> bool:
     """Whether a process that is ready reaches all of its peers. ``member``: as in ``Startup``."""
     assert state.topology is not None
-    peers = [one.node_id for one in state.topology.members]
+    peers = state.member_ids  # without lost ones, to which no link is kept
     if member and state.node_id not in peers:
         return True  # it has left, and needs no links
     linked = (state.linked & state.greeted_by) - state.slow if member else state.linked
