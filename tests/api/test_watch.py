@@ -101,7 +101,7 @@ def test_a_watch_without_a_majority_raises_and_continues_after_healing(ring, kin
     began = ring.seconds
     with pytest.raises(dynamokv.ReadFailed, match="no majority"):
         next(watch)
-    assert ring.seconds - began < 7
+    assert ring.seconds - began < dynamokv.NodeConfig().request_timeout + 2
     bucket_of(ring[0], kind).put("k", 1)
     ring.heal()
     assert next(watch).value == 1

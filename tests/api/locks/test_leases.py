@@ -200,7 +200,7 @@ def test_acquire_warns_and_fails_at_its_timeout_while_the_ring_is_unreachable(ri
 
 def test_acquire_without_a_timeout_warns_and_waits_for_the_ring(ring, caplog):
     ring.partition([ring[0]])
-    ring.cluster.schedule.after(5 * 10**9, ring.cluster.network.heal)
+    ring.cluster.schedule.after(15 * 10**9, ring.cluster.network.heal)
     with ring[0].lock("job") as lock:
         assert lock.held
     assert caplog.text.count("cannot take the lock 'job'") == 1

@@ -205,7 +205,7 @@ def test_a_process_that_always_wants_the_lock_does_not_starve_a_distant_one(ring
     class Again(ThreadFuture):
         def __init__(self, place):
             super().__init__()
-            self.set_result = lambda _: compete(place)
+            self.set_result = lambda _: place.session.state == "up" and compete(place)
 
     distant = ring.client()
     Attempts(distant, delay=0.002)

@@ -141,7 +141,9 @@ def test_a_next_owner_is_no_fallback_replica(joint: bool) -> None:
     ((fallback, _),) = sent(m.Hint, lone.begin()).items()
     partition = row_keys.partition_of(lone.row)
     owners = lone.topology.owners[partition]
-    record = lone.topology.begun({partition: (NodeId(fallback), *owners[1:])})
+    leaves = next(it for it in owners if it != lone.state.node_id and it in lone.state.up)
+    staying = [owner for owner in owners if owner != leaves]
+    record = lone.topology.begun({partition: (NodeId(fallback), *staying)})
     lone.learn(record.joint([partition]) if joint else record)
     effects = lone.begin(ticket=2)
     assert (fallback in sent(m.Replicate, effects)) is joint
