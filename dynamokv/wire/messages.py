@@ -212,7 +212,7 @@ class Management(IntEnum):
     LEAVE_IF_SPARE = 6
     """``LEAVE``, but refused unless ``n`` other members stay."""
     HAND_OVER = 7
-    """The member that is asked stops for good, and has only its grace period to leave."""
+    """The member that is asked stops permanently, and has only its grace period to leave."""
     STEP_ASIDE = 8
     """The member that is asked stops, and will return with its disk."""
 
