@@ -127,15 +127,6 @@ def test_settings_have_to_be_those_of_the_ring(tmp_path: Path) -> None:
         dynamokv.join(shared=True, data_dir=tmp_path, cluster="blog")
 
 
-def test_what_the_application_keeps_in_the_directory_stays(tmp_path: Path) -> None:
-    """Also if the ring has given up the member."""
-    (tmp_path / "notes.txt").write_text("mine")
-    with dynamokv.join(shared=True, data_dir=tmp_path) as kv:
-        host = kv._session.running().host  # type: ignore[attr-defined]
-        assert host.member.on_place_lost is None
-    assert (tmp_path / "notes.txt").read_text() == "mine"
-
-
 def threads_in_child(kv: dynamokv.Node, end: Connection) -> None:
     with ThreadPoolExecutor(4) as pool:
         end.send(list(pool.map(kv.get, ["key"] * 8)))

@@ -113,22 +113,42 @@ def test_seeds_that_have_all_left_return_to_their_ring(tmp_path):
             assert seed.status()["cluster_id"] == stays.status()["cluster_id"]
 
 
+def lose_place(kv, leader):
+    """The ring gives up a member that says so, as it does one behind a cut."""
+
+    def say_goodbye(runtime):
+        member = runtime.host.member if kv.config.shared else runtime
+        goodbye = ChangeRequest(0, member.node_id, MemberState.LOST)
+        member.executor.perform([Send(bytes.fromhex(leader.node_id), goodbye)])
+        member.flush()
+
+    kv._session.view(say_goodbye)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("shared", [False, True])
 def test_a_member_that_kept_running_joins_again_under_the_same_handle(first, tmp_path, shared):
-    def get_lost(runtime):
-        """The ring gives up a member that says so, as it does one behind a cut."""
-        member = runtime.host.member if shared else runtime
-        goodbye = ChangeRequest(0, member.node_id, MemberState.LOST)
-        member.executor.perform([Send(bytes.fromhex(first.node_id), goodbye)])
-        member.flush()
-
     folder = tmp_path / "b"
     with dynamokv.join(seeds=[first.address], data_dir=folder, shared=shared, **SETTINGS) as kv:
         old = kv.node_id
-        kv._session.view(get_lost)
+        (folder / "notes.txt").write_text("mine")
+        lose_place(kv, first)
         until(lambda: kv.node_id != old, "it has joined again", 60)
         until(lambda: kv.status()["healthy"], "it has its links")
         assert kv.get("key", timeout=30) == "value"
         until(lambda: {*first.status()["members"]} == {first.node_id, kv.node_id}, "it is known")
     assert (folder / "removed" / "CURRENT").exists()
+    assert (folder / "notes.txt").read_text() == "mine"
+
+
+@pytest.mark.slow
+def test_what_the_application_keeps_in_the_directory_stays(first, tmp_path):
+    """Without ``remove_after``, the member was removed on purpose, so its store stays too."""
+    folder = tmp_path / "b"
+    with dynamokv.join(seeds=[first.address], data_dir=folder, shared=True, n=2) as kv:
+        (folder / "notes.txt").write_text("mine")
+        lose_place(kv, first)
+        until(lambda: kv.status()["state"] == "replaced", "it has lost its place", 60)
+    assert (folder / "notes.txt").read_text() == "mine"
+    assert (folder / "CURRENT").exists()
+    assert not (folder / "removed").exists()
