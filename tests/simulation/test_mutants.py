@@ -22,6 +22,7 @@ from tests.simulation.mutants.patch import Edit, Misfit, Mutant
 from tests.simulation.mutants.protocol import PROTOCOL
 from tests.simulation.mutants.read_leases import READ_LEASES
 from tests.simulation.mutants.removals import REMOVALS
+from tests.simulation.mutants.retries import RETRIES
 from tests.simulation.mutants.ring import RING
 from tests.simulation.mutants.run import KINDS, MUTANTS, hunt_all, try_seed
 from tests.simulation.mutants.storage import STORAGE
@@ -161,18 +162,11 @@ def test_the_short_runs_of_leases_find_a_mutant(name: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.unmeasured
-@pytest.mark.parametrize("mutant", [*REMOVALS, *HAND_OVER, *HEALTH], ids=lambda mutant: mutant.name)
-def test_a_rule_of_departures_is_missed_by_its_scenario(mutant: Mutant) -> None:
+@pytest.mark.parametrize(
+    "mutant", [*REMOVALS, *HAND_OVER, *HEALTH, *GROWTH, *RETRIES], ids=lambda mutant: mutant.name
+)
+def test_a_rule_of_routine_operations_is_missed_by_its_scenario(mutant: Mutant) -> None:
     """The scenarios are tests themselves, so they are known to pass without a mutant."""
-    assert mutant.trial is not None
-    with mutant.applied():
-        assert mutant.trial(0)[1]
-
-
-@pytest.mark.slow
-@pytest.mark.unmeasured
-@pytest.mark.parametrize("mutant", GROWTH, ids=lambda mutant: mutant.name)
-def test_a_rule_of_growth_is_missed_by_its_scenario(mutant: Mutant) -> None:
     assert mutant.trial is not None
     with mutant.applied():
         assert mutant.trial(0)[1]

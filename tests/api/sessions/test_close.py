@@ -22,6 +22,7 @@ from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.errors import ClosedError, DataDirLocked, DynamoKVError, UsageError
 from dynamokv.ports import Row
+from dynamokv.protocol.coordinator import retries
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import MemoryEngine
 from tests.support.ports import free_addresses
@@ -345,6 +346,7 @@ class SlowEngine(MemoryEngine):
 
 def test_a_closing_member_refuses_requests_at_once(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(limits, "CLOSE_SECONDS_MAX", 20.0)  # longer than any stall
+    monkeypatch.setattr(retries, "is_recent", lambda *_: False)  # the put waits for no restart
     SlowEngine.free.set()
     SlowEngine.waits.clear()
     config = NodeConfig.load(engine=SlowEngine, data_dir=tmp_path)
