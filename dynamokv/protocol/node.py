@@ -221,6 +221,7 @@ class MemberNode:
             ),
             stops.StopNotice: life.hand_over.on_notice,
             stops.CopyProgress: life.hand_over.on_progress,
+            stops.Absence: life.changes.removals.on_absence,
             **self.reach.vitals.handlers,
             m.RecoverRequest: life.recovery.on_request,
             m.RecoverState: life.recovery.on_state,

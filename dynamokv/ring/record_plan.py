@@ -73,16 +73,17 @@ def newcomers(topology: RingRecord) -> Counter[NodeId]:
     )
 
 
-def depends_on(record: RingRecord, node_id: NodeId) -> bool:
+def depends_on(record: RingRecord, node_id: NodeId, *, or_soon: bool = False) -> bool:
     """Whether a ring with data directories is too small for a majority without this member: it is
-    the only voter, or one of at most two owners of a partition that should have more."""
+    the only voter, or one of at most two owners of a partition that should have more.
+    ``or_soon``: also if it is only copying such a partition yet."""
     residents = voters_of(record)
     if record.n == 1 or not record.durable or node_id not in residents or len(residents) == 1:
         return False
     if record.n == 2 < len(residents):
         return False
-    joint = (move.next_owners for move in record.moves if move and move.phase is MovePhase.JOINT)
-    groups = {*record.owners, *joint}
+    moves = (move for move in record.moves if move and (or_soon or move.phase is MovePhase.JOINT))
+    groups = {*record.owners, *(move.next_owners for move in moves)}
     return record.voters == (node_id,) or any(node_id in it and len(it) <= 2 for it in groups)
 
 

@@ -48,7 +48,7 @@ from dynamokv.wire.probes import Probe, ProbeAck, ProbeFor, ProbeNack
 from dynamokv.wire.read_leases import LeaseMessage
 from dynamokv.wire.rivals import Rival, Yield
 from dynamokv.wire.rounds import Agreed, BusyRound, Horizons, Round
-from dynamokv.wire.stops import CopyProgress, StopNotice
+from dynamokv.wire.stops import Absence, CopyProgress, StopNotice
 from dynamokv.wire.uses import AskUses, Uses
 from dynamokv.wire.vitals import ClockLead, Vitals
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
@@ -215,6 +215,8 @@ class Management(IntEnum):
     """The member that is asked stops permanently, and has only its grace period to leave."""
     STEP_ASIDE = 8
     """The member that is asked stops, and will return with its disk."""
+    HAND_OVER_ON_GUESS = 9
+    """``HAND_OVER``, although perhaps only a worker ends, and not its host."""
 
 
 class RefusedReason(IntEnum):
@@ -556,6 +558,7 @@ Message: TypeAlias = (
     | SlowDown
     | StopNotice
     | CopyProgress
+    | Absence
     | Vitals
     | ClockLead
     | ChangeRequest

@@ -46,7 +46,7 @@ from dynamokv.wire.messages import Message
 from dynamokv.wire.probes import Probe, ProbeFor
 from dynamokv.wire.rivals import Rival, Yield, YieldStep
 from dynamokv.wire.rounds import BusyRound, Round
-from dynamokv.wire.stops import CopyProgress, StopNotice
+from dynamokv.wire.stops import Absence, CopyProgress, StopNotice
 from dynamokv.wire.uses import AskUses, Uses
 from dynamokv.wire.vitals import ClockLead, Vitals
 from dynamokv.wire.votes import Accept, Prepare
@@ -306,12 +306,13 @@ _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
     (93, rounds.BusyRound, (NUMBER, NUMBER, NUMBER, NUMBER, NUMBERS, BLOBS, ROWS)),
     (94, AskUses, (NUMBER, ROWS)),
     (95, Uses, (NUMBER, NUMBERS)),
-    (96, StopNotice, (FLAG, FLAG)),
+    (96, StopNotice, (FLAG, FLAG, FLAG)),
     (97, CopyProgress, (NUMBER,)),
     (98, Vitals, (NUMBER, FLAG)),
     (99, ClockLead, (NUMBER,)),
     (100, Rival, (FLAG, TEXT, NUMBER, NUMBER, FLAG, NODE_ID, TEXT, FLAG)),
     (101, Yield, (NUMBER, YIELD_STEP, TEXT)),
+    (102, Absence, (NODE_ID, NUMBER)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}

@@ -1,5 +1,5 @@
-"""Messages of a member that stops in order (``protocol/membership/hand_over.py``). They are sent
-only to members with ``Feature.HAND_OVER``."""
+"""Messages about members that stop (``hand_over`` and ``removals`` in ``protocol/membership``).
+They are sent only to members with ``Feature.HAND_OVER``."""
 
 from __future__ import annotations
 
@@ -8,13 +8,22 @@ from dynamokv.classes import NamedTuple
 
 class StopNotice(NamedTuple):
     """The sender is about to stop. ``for_good``: it will not return with its disk. ``is_urgent``:
-    there is no time to keep the number of copies."""
+    there is no time to keep the number of copies. ``is_guess``: perhaps only a worker ends, and its
+    host runs a member again in a moment."""
 
     for_good: bool
     is_urgent: bool
+    is_guess: bool
 
 
 class CopyProgress(NamedTuple):
     """The answer of a member that takes partitions over. ``steps`` grows while its copies do."""
 
     steps: int
+
+
+class Absence(NamedTuple):
+    """For a member that has just started: another one has been away for this time."""
+
+    member: bytes
+    away_ms: int

@@ -7,8 +7,8 @@
   it has told to stop, unless it stops all others. The last host to stop keeps the data, so its
   disk must be one that returns.
 - One crash is outstanding at a time: until the host is ready again, or, if its disk is lost, until
-  the ring has had ``remove_after`` and a grace period to restore the copies. That time counts from
-  the last start of a member, because the leader counts only the absence that it has seen itself.
+  the ring has had ``remove_after`` and a grace period to restore the copies. That time begins again
+  when members restart, because the ring counts it only while most of them run.
 """
 
 from __future__ import annotations
@@ -324,7 +324,8 @@ class Platform:
         self.log(f"{pod.name}: starts")
         self.hosts.start(pod.name)
         pod.running = True
-        self._count_again()
+        if pod.name in self._joined:
+            self._count_again()
         probe = self.manifest.readiness
         pod.readiness_at = now + probe.initial_delay + probe.period * self.random.random()
         if first := self.manifest.startup or self.manifest.liveness:

@@ -149,12 +149,13 @@ MESSAGES: tuple[Message, ...] = (
     rounds.BusyRound(169, 170, rounds.RoundStep.CONFIRM, 171, [0, 172], [b"r" * 16] * 2, ROWS),
     uses.AskUses(173, ROWS),
     uses.Uses(174, [0, 175]),
-    stops.StopNotice(True, True),
+    stops.StopNotice(True, True, True),
     stops.CopyProgress(176),
     vitals.Vitals(177, True),
     vitals.ClockLead(178),
     rivals.Rival(True, "rival", 177, 178, True, b"c" * 16, "rival:1", True),
     rivals.Yield(179, rivals.YieldStep.COMMIT, "rival:1"),
+    stops.Absence(b"d" * 16, 180),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -144,12 +144,13 @@ TAGS = [
     (93, "BusyRound", "id epoch step time partitions roots keys"),
     (94, "AskUses", "id keys"),
     (95, "Uses", "id ages_ms"),
-    (96, "StopNotice", "for_good is_urgent"),
+    (96, "StopNotice", "for_good is_urgent is_guess"),
     (97, "CopyProgress", "steps"),
     (98, "Vitals", "time_ms full"),
     (99, "ClockLead", "ahead_ms"),
     (100, "Rival", "is_answer cluster partitions n durable cluster_id address stays"),
     (101, "Yield", "attempt step address"),
+    (102, "Absence", "member away_ms"),
 ]
 
 
@@ -220,6 +221,7 @@ def test_every_message_has_one_tag() -> None:
                 "LEAVE_IF_SPARE": 6,
                 "HAND_OVER": 7,
                 "STEP_ASIDE": 8,
+                "HAND_OVER_ON_GUESS": 9,
             },
         ),
         (atomic.Action, {"READ": 0, "WRITE": 1, "INCREMENT": 2, "TOUCH": 3}),

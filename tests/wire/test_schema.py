@@ -434,7 +434,7 @@ OTHER_ANSWERS = {
 NOTICES = {
     *("Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons", "Mark"),
     *("LeaseRequest", "LeaseReturned", "WritesSettled", "StopNotice", "CopyProgress"),
-    *("Rival", "Yield"),
+    *("Rival", "Yield", "Absence"),
     *("Vitals", "ClockLead"),
 }
 

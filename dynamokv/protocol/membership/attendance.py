@@ -9,6 +9,7 @@ Rules:
     - The notice of a member that is down stays, and is urgent: that member was killed.
     - A member that has closed without a notice is probably restarting, and is awaited for some
       seconds. So is one that has not been reached yet. One that has crashed is awaited for one.
+    - The host of a member that stops on a guess may come back, also as a new member.
 """
 
 from __future__ import annotations
@@ -28,6 +29,9 @@ NOTICE_SECONDS: Final = 3.0
 RESTART_SECONDS: Final = 6.0
 """A web server replaces the worker that runs a member within this time."""
 
+REJOIN_SECONDS: Final = 2 * RESTART_SECONDS
+"""After a wrong guess, a host is in the ring again within this time."""
+
 
 class Attendance:
     """The attendance as one member sees it. Times are monotonic seconds."""
@@ -37,9 +41,19 @@ class Attendance:
         self._notices: dict[NodeId, tuple[StopNotice, float]] = {}
         self._awaited_until: dict[NodeId, float] = {}
         self._crashed_at: dict[NodeId, float] = {}
+        self._guessed_at: dict[NodeId, float] = {}
 
     def on_notice(self, member: NodeId, notice: StopNotice) -> None:
-        self._notices[member] = notice, self._state.clock.monotonic() + NOTICE_SECONDS
+        now = self._state.clock.monotonic()
+        self._notices[member] = notice, now + NOTICE_SECONDS
+        self._guessed_at.pop(member, None)
+        if notice.is_guess and member != self._state.node_id:
+            self._guessed_at[member] = now
+
+    def may_come_back(self) -> set[NodeId]:
+        """The members, also former ones, that have just been stopping on a guess."""
+        since = self._state.clock.monotonic() - REJOIN_SECONDS
+        return {member for member, at in self._guessed_at.items() if at > since}
 
     def on_peer_down(self, member: NodeId) -> None:
         """Its connection broke."""
@@ -67,6 +81,7 @@ class Attendance:
         self._awaited_until = {member: self._awaited_until.get(member, until) for member in down}
         self._crashed_at = {m: at for m, at in self._crashed_at.items() if m in down}
         self._notices = {m: it for m, it in self._notices.items() if state.is_member(m)}
+        self._guessed_at = {m: self._guessed_at[m] for m in self.may_come_back()}
 
     def presence(self) -> Presence:
         state, now = self._state, self._state.clock.monotonic()

@@ -1,9 +1,9 @@
 """Hand-over: a member that stops in order leaves a ring that serves.
 
 The member tells all others that it stops (``attendance``), and waits until the ring record does not
-need it any more. The leader plans the moves (``ring/replanning.py``). A member that stops *for
-good* leaves the ring. One that keeps its disk only *steps aside*, and only where the others are no
-quorum without it.
+need it any more. The leader plans the moves (``ring/replanning.py``). A member that stops
+permanently leaves the ring. One that keeps its disk only *steps aside*, and only where the others
+are no quorum without it.
 
 ::
 
@@ -15,7 +15,10 @@ Rules:
     - It asks to leave only while another member stays. If all stop, each keeps its data.
     - If the only one that stays has just crashed, it waits for its restart. That member alone
       would have no majority.
-    - It first listens for a moment, because a platform stops many members at once.
+    - It also waits for a host that has stopped on a guess, which may be the only one that stays.
+      Members that both guess do not wait for each other, unless one has left already.
+    - It first listens for a moment, because a platform stops many members at once. And a record
+      that makes it an owner again may be under way.
     - The call goes on while copies advance or partitions move, also beyond the grace period. What
       has moved is in the record, so a kill undoes none of it.
     - A leader of an earlier release plans no hand-over. It is asked for a leave that keeps ``n``
@@ -61,12 +64,14 @@ class OwnStop:
     """The stop of this member. Times are monotonic seconds.
 
     Attributes:
+        is_guess: no caller knows that the host stops.
         callers: those that wait for its end.
         active_at: the last progress, or the end.
         progress: by member, the last count that has shown progress.
     """
 
     for_good: bool
+    is_guess: bool
     began: float
     active_at: float
     callers: list[Origin]
@@ -98,19 +103,20 @@ class HandOver:
         self._ask_leader = ask_leader
 
     def leaving_since(self) -> float | None:
-        """When this member began to hand over for good, if it is doing so."""
+        """When this member began to leave the ring, if it is doing so."""
         stop = self.stop
         return stop.began if stop is not None and stop.for_good and stop.callers else None
 
-    def begin(self, origin: Origin, *, for_good: bool) -> list[Effect]:
+    def begin(self, origin: Origin, *, for_good: bool, is_guess: bool) -> list[Effect]:
         """Hand over, or wait with those that have asked before."""
         state, now = self._state, self._state.clock.monotonic()
         assert state.topology is not None
         if self.stop is None or not self.stop.callers:
-            if not (for_good or depends_on(state.topology, state.node_id)):
+            if not (for_good or depends_on(state.topology, state.node_id, or_soon=True)):
                 return [done(origin, {})]
-            self.stop = OwnStop(for_good, now, now, [])
+            self.stop = OwnStop(for_good, is_guess, now, now, [])
         self.stop.for_good |= for_good
+        self.stop.is_guess &= is_guess
         self.stop.callers.append(origin)
         self.due = now
         return self.tick(now)
@@ -149,7 +155,7 @@ class HandOver:
     def _notify(self, stop: OwnStop, record: RingRecord, now: float) -> list[Effect]:
         state, me = self._state, self._state.node_id
         is_urgent = now - stop.began >= URGENT_SHARE * state.settings.grace_period
-        notice = StopNotice(stop.for_good, is_urgent)
+        notice = StopNotice(stop.for_good, is_urgent, stop.is_guess)
         peers = sorted(state.member_ids_up() - {me})
         effects = state.features.ask(peers, now)
         # A member that is only now asked for its release gets its notice before any request.
@@ -173,7 +179,7 @@ class HandOver:
     def _review(self, stop: OwnStop, record: RingRecord, now: float) -> list[Effect]:
         state, me = self._state, self._state.node_id
         if not (stop.for_good or depends_on(record, me)):
-            return self._end(stop, "")
+            return self._end(stop, "") if now - stop.began >= REPEAT_SECONDS else []
         if obstacle := self._obstacle(stop, record):
             return self._end(stop, obstacle)
         left = sum(me in owners for owners in record.owners)
@@ -190,13 +196,19 @@ class HandOver:
         """Why waiting is of no use; empty if it is."""
         state, presence = self._state, self._changes.attendance.presence()
         if not (presence.heirs(record) - {state.node_id} or presence.awaited):
-            may_return = self._changes.attendance.has_crash_since(stop.began - RESTART_SECONDS)
-            return "" if stop.for_good and may_return else NO_HEIR
+            return "" if stop.for_good and self._expects_heir(stop) else NO_HEIR
         if not self._is_mixed or _is_leaving(record, state.node_id):
             return ""
         if stop.for_good:
             return too_few_without(state, record, state.node_id)
         return "another member runs an earlier release, which cannot go on alone: upgrade it"
+
+    def _expects_heir(self, stop: OwnStop) -> bool:
+        attendance = self._changes.attendance
+        expected = attendance.may_come_back()
+        if stop.is_guess:
+            expected.difference_update(self._state.member_ids)
+        return bool(expected) or attendance.has_crash_since(stop.began - RESTART_SECONDS)
 
     @property
     def _is_mixed(self) -> bool:

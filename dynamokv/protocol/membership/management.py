@@ -47,6 +47,8 @@ PLANS_MAX: Final = 2 * limits.REPLICAS_MAX
 LEARN_SECONDS: Final = 3.0
 """Within this time after a start, a member learns of the records that it has missed."""
 
+_STOPS: Final = (Management.HAND_OVER, Management.HAND_OVER_ON_GUESS, Management.STEP_ASIDE)
+
 _STATES: Final[dict[int, int]] = {
     Management.LEAVE: MemberState.LEAVING,
     Management.LEAVE_IF_SPARE: LEAVING_IF_SPARE,
@@ -103,7 +105,7 @@ class Manager:
             return refused(origin, "this process has not joined a ring yet: wait until it is ready")
         if not self.state.is_member(self.state.node_id):
             return _not_here(origin)
-        if request.action in (Management.HAND_OVER, Management.STEP_ASIDE):
+        if request.action in _STOPS:
             return self._hand_over(origin, request)
         if request.action == Management.RECOVER:
             return self._recovery.begin(origin, request)
@@ -144,13 +146,14 @@ class Manager:
         return self.tick(self.state.clock.monotonic(), anyway=True)
 
     def _hand_over(self, origin: Origin, request: ManageRequest) -> list[Effect]:
-        me, for_good = self.state.node_id, request.action == Management.HAND_OVER
+        me, for_good = self.state.node_id, request.action != Management.STEP_ASIDE
         if request.members not in ([me.hex()], [self.state.settings.address]):
             return refused(origin, "only a member's own host can say that it stops: see leave()")
         if for_good:
             self._restarted_at = -math.inf
             self._end_background(me)
-        return self.hand_over.begin(origin, for_good=for_good)
+        is_guess = request.action == Management.HAND_OVER_ON_GUESS
+        return self.hand_over.begin(origin, for_good=for_good, is_guess=is_guess)
 
     def forget(self, ticket: int) -> list[Effect]:
         if (origin := Origin(LOCAL, ticket)) in self._waiting:

@@ -4,8 +4,11 @@ The step is that of ``remove()``. This module only decides when it is safe witho
 Every member counts the time, so that another leader can go on; the leader's setting applies.
 
 Rules:
-    - The time counts while this node runs and reaches most members, and restarts otherwise. A node
-      that was paused or cut off cannot tell who was away. It also restarts when the member returns.
+    - The time counts while this node runs and reaches most members. A node that was paused, or cut
+      off for ``remove_after``, cannot tell who was away, and begins again. So it does when the
+      member returns.
+    - A member that starts is told the time by the others. Otherwise recycled workers and deploys
+      would keep a dead member in the ring.
     - A link to its address is no return if another process has answered there last.
     - The failure detector has declared the member down. So no other member reaches it either.
     - ``n`` members that can be reached stay in the ring. A member that neither owns nor votes is
@@ -24,14 +27,16 @@ from collections.abc import Collection
 from typing import Final
 
 from dynamokv.errors import RECOVER_ADVICE
-from dynamokv.protocol.effects import Effect, Report
+from dynamokv.protocol.effects import Effect, Report, Send
 from dynamokv.protocol.membership.alerts import why_undecidable
 from dynamokv.protocol.membership.lost_owners import without_quorum
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.wire.features import Feature
 from dynamokv.wire.probes import ProbedState
+from dynamokv.wire.stops import Absence
 
 PAUSE_SECONDS: Final = 3.0
 PAUSE_SHARE: Final = 0.1
@@ -82,21 +87,46 @@ class Removals:
         texts = [
             f"member {peer.hex()[:8]} was away, and has been removed from the ring" for peer in gone
         ]
-        counts = self._reaches_most(record) and not self._was_paused(now)
-        since = self._away_since if counts else {}
-        away = self._away(record, also=self._displaced)
-        self._away_since = {peer: since.get(peer, now) for peer in away}
-        if counts or self._was_paused(now):
-            self._cut_off_since = now
-        self._ticked_at = now
-        is_cut_off = now - self._cut_off_since >= state.settings.remove_after
+        is_cut_off = self._count(record, now)
         before, self._logged = self._logged, {}
         for peer in self._away_since:
             if is_cut_off or self._seconds_left(peer, now) <= 0:
                 self._logged[peer] = why = self._obstacle(record, peer, now)
                 if why and why != before.get(peer) and state.detector is not None:
                     texts.append(f"member {state.address_of(peer)} is away, and stays: {why}")
-        return [Report("ring", "WARNING", text) for text in texts]
+        return [Report("ring", "WARNING", text) for text in texts] + self._tell_returned(now)
+
+    def _count(self, record: RingRecord, now: float) -> bool:
+        """Advance the times. Returns whether this node has been cut off for ``remove_after``."""
+        counts, was_paused = self._reaches_most(record), self._was_paused(now)
+        if counts or was_paused:
+            self._cut_off_since = now
+        is_cut_off = now - self._cut_off_since >= self.state.settings.remove_after
+        since = {} if was_paused or is_cut_off else self._away_since
+        uncounted = 0.0 if counts else now - self._ticked_at
+        away = self._away(record, also=self._displaced)
+        self._away_since = {peer: min(now, since.get(peer, now) + uncounted) for peer in away}
+        self._ticked_at = now
+        return is_cut_off
+
+    def _tell_returned(self, now: float) -> list[Effect]:
+        features, peers = self.state.features, sorted(self._returned_at.keys() & self.state.up)
+        absences = [
+            Absence(member, int(1000 * (now - since)))
+            for member, since in self._away_since.items()
+            if self._is_declared_down(member)
+        ]
+        told = [peer for peer in peers if features.supports(peer, Feature.HAND_OVER)]
+        asks = features.ask(peers, now) if absences else []
+        return asks + [Send(peer, absence) for peer in told for absence in absences]
+
+    def on_absence(self, _: bytes, message: Absence) -> list[Effect]:
+        """Take the time over, of a member that this process has never reached."""
+        member = NodeId(message.member)
+        if member in self._away_since and member not in self.state.seen_up:
+            since = self.state.clock.monotonic() - message.away_ms / 1000
+            self._away_since[member] = min(since, self._away_since[member])
+        return []
 
     def due(self, record: RingRecord, now: float) -> NodeId | None:
         """A member to give up in the record that follows this one."""

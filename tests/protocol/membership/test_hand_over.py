@@ -3,7 +3,7 @@
 import pytest
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.membership.attendance import NOTICE_SECONDS, RESTART_SECONDS
+from dynamokv.protocol.membership.attendance import NOTICE_SECONDS, REJOIN_SECONDS, RESTART_SECONDS
 from dynamokv.protocol.membership.hand_over import NO_HEIR
 from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_plan import stepped_aside
@@ -18,6 +18,7 @@ from tests.testing.simulation.clusters import held, put, values
 pytestmark = pytest.mark.slow
 
 HAND_OVER, STEP_ASIDE = Management.HAND_OVER, Management.STEP_ASIDE
+ON_GUESS = Management.HAND_OVER_ON_GUESS
 
 
 def ring_of(count, **settings):
@@ -190,7 +191,7 @@ def test_a_member_stays_that_learns_only_after_its_restart_that_it_is_leaving():
 def test_two_callers_wait_for_one_hand_over_and_no_other_member_can_ask():
     ring, other, _, leaving = ring_of(3)
     assert "leave()" in ring.result(other, ring.call(other, HAND_OVER, leaving.address))
-    assert core_of(other).life.hand_over.on_notice(b"a client", StopNotice(True, True)) == []
+    assert not core_of(other).life.hand_over.on_notice(b"a client", StopNotice(True, True, True))
     tickets = [ring.call(leaving, action, leaving.address) for action in (HAND_OVER, STEP_ASIDE)]
     assert [ring.result(leaving, ticket) for ticket in tickets] == [{}, {}]
     assert core_of(leaving).life.left
@@ -293,3 +294,50 @@ def test_members_that_stop_wait_for_the_only_heir_if_it_has_just_crashed():
     ring.members = [ring.cluster.start(heir.machine)]
     assert finish(ring, calls, 6.0) == [{}, {}]
     ring.check()
+
+
+def test_a_member_that_stops_on_its_way_back_is_not_made_an_owner():
+    ring, first, second = ring_of(2)
+    stop(ring, STEP_ASIDE, second)
+    again = ring.back(second)
+    ring.cluster.run_until(lambda: again.ready, 3.0)
+    assert ring.result(again, ring.call(again, STEP_ASIDE, again.address)) == {}
+    ring.cluster.run(5.0)
+    assert stepped_aside(record_of(first)) == {again.state.node_id}
+    ring.cluster.stop(again)
+    ring.check()
+
+
+# --- on a guess -----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("action", [HAND_OVER, ON_GUESS])
+def test_the_last_member_waits_for_a_host_that_has_left_on_a_wrong_guess(action):
+    ring, last, recycled = ring_of(2)
+    stop(ring, ON_GUESS, recycled)
+    call = ring.call(last, action, last.address)
+    ring.cluster.run(RESTART_SECONDS)
+    ring.join("n3")
+    ring.members.remove(last)
+    assert finish(ring, {last: call}, 6.0) == [{}]
+    ring.check()
+
+
+def test_of_members_that_stop_at_once_only_those_that_are_sure_wait():
+    ring, sure, *guessing = ring_of(3)
+    guesses = begin(ring, ON_GUESS, *guessing)
+    ring.cluster.run(0.1)
+    calls = begin(ring, HAND_OVER, sure)
+    assert finish(ring, guesses, 1.0) == [NO_HEIR] * 2
+    ring.cluster.run(REJOIN_SECONDS - 1.0)
+    assert calls[sure] not in sure.replies
+    assert finish(ring, calls, 2.0) == [NO_HEIR]
+
+
+def test_a_link_that_returns_without_having_broken_keeps_the_notice():
+    ring, first, second = ring_of(2)
+    begin(ring, STEP_ASIDE, second)
+    ring.cluster.run(0.1)
+    attendance = core_of(first).life.changes.attendance
+    attendance.on_return(second.state.node_id)
+    assert attendance.presence().pausing == {second.state.node_id}

@@ -12,6 +12,7 @@ from dynamokv.protocol.membership.progress import changes
 from dynamokv.protocol.membership.removals import RETURN_SECONDS, Removals
 from dynamokv.ring.record import MemberState
 from dynamokv.wire.messages import Management
+from dynamokv.wire.stops import Absence
 from tests.protocol.joining import seeking
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order, record_of
 
@@ -172,6 +173,27 @@ def test_the_time_in_which_the_ring_was_split_does_not_count():
     ring.cluster.run(2 * AFTER - 2.0)
     assert is_member(second, away)
     assert is_member(leader, away)
+
+
+def test_restarts_of_the_others_do_not_keep_a_dead_member_in_the_ring():
+    """As under ``--max-requests``. During each of them, only half of the members are up."""
+    ring, *_, away = ring_of(4, remove_after=40.0)
+    ring.kill(away)
+    for turn in range(6):
+        ring.cluster.run(8.0)
+        assert turn > 3 or is_member(ring.members[0], away)
+        ring.kill(recycled := ring.members[0])
+        ring.cluster.run(1.5)
+        ring.members.append(ring.back(recycled))
+    assert not is_member(ring.members[0], away)
+
+
+def test_a_member_believes_its_own_eyes_before_the_time_that_it_is_told():
+    ring, leader, other, _, away = ring_of(4, remove_after=100.0)
+    ring.kill(away)
+    ring.cluster.run(ENOUGH)
+    removals(leader).on_absence(other.state.node_id, Absence(away.state.node_id, 200_000))
+    assert "remove_after ends in 9" in why(leader, away)
 
 
 # --- the conditions -------------------------------------------------------------------------------

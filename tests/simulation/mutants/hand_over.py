@@ -13,6 +13,7 @@ from dynamokv.ring.record import choose_voters
 from dynamokv.ring.replanning import Presence, Replanning
 from tests.protocol.eviction import test_shedding as shedding
 from tests.protocol.membership import test_hand_over as stops
+from tests.protocol.membership import test_removals
 from tests.protocol.range_transfer import test_copies, test_leftovers
 from tests.ring import test_replanning as plans
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
@@ -228,7 +229,38 @@ HAND_OVER = (
     _mutant(
         "nobody waits for an heir that has crashed",
         _SERVES,
-        Edit(HandOver._obstacle, "stop.for_good and may_return", "False"),
+        Edit(Attendance.has_crash_since, "at >= since", "False"),
         stops.test_members_that_stop_wait_for_the_only_heir_if_it_has_just_crashed,
+    ),
+    _mutant(
+        "nobody waits for a host that has left on a guess",
+        _SERVES,
+        Edit(HandOver._expects_heir, "bool(expected)", "False"),
+        stops.test_the_last_member_waits_for_a_host_that_has_left_on_a_wrong_guess,
+        stops.HAND_OVER,
+    ),
+    _mutant(
+        "members that guess wait for each other",
+        _RETURNS,
+        Edit(HandOver._expects_heir, "stop.is_guess", "False"),
+        stops.test_of_members_that_stop_at_once_only_those_that_are_sure_wait,
+    ),
+    _mutant(
+        "a member on its way back stops without a notice",
+        _SERVES,
+        Edit(HandOver.begin, "or_soon=True", "or_soon=False"),
+        stops.test_a_member_that_stops_on_its_way_back_is_not_made_an_owner,
+    ),
+    _mutant(
+        "a member that starts is not told who is away",
+        _SERVES,
+        Edit(Removals.on_absence, "message.away_ms", "0"),
+        test_removals.test_restarts_of_the_others_do_not_keep_a_dead_member_in_the_ring,
+    ),
+    _mutant(
+        "each restart beside a dead member begins its time again",
+        _SERVES,
+        Edit(Removals._count, "was_paused or is_cut_off", "not counts"),
+        test_removals.test_restarts_of_the_others_do_not_keep_a_dead_member_in_the_ring,
     ),
 )

@@ -44,7 +44,7 @@ REMOVALS: Final = (
     Mutant(
         "the time of a split counts",
         _TIME,
-        (Edit(Removals.tick, "self._reaches_most(record) and ", ""),),
+        (Edit(Removals._count, "self._reaches_most(record)", "True"),),
         trial=shown_by(scenarios.test_the_time_in_which_the_ring_was_split_does_not_count),
     ),
     Mutant(
