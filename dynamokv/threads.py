@@ -10,6 +10,10 @@ suspends them.
 
 uWSGI's signal handlers finalize Python on whichever thread gets the signal. On one of these threads
 they would wait for the main thread for ever. So under uWSGI, these threads block its signals.
+
+Python 3.12, unlike 3.11 and 3.13, starts no thread once the main thread has ended. But a worker
+that exits may have to open the shared member, to hand its data over. So there, these threads are
+started through Python's C API.
 """
 
 from __future__ import annotations
@@ -22,7 +26,7 @@ from contextlib import suppress
 from mmap import mmap
 from typing import Any, Final
 
-from dynamokv import forks
+from dynamokv import forks, gil
 from dynamokv.errors import UsageError
 
 START_BYTES: Final = 12 << 20
@@ -33,6 +37,9 @@ _own: set[int] = set()
 
 _greenlets: set[Any] = set()
 """The library's running threads that are greenlets."""
+
+_entries: list[object] = []
+"""The C functions that threads have begun in. They must outlive their threads."""
 
 
 class OwnThread(threading.Thread):
@@ -50,7 +57,11 @@ class OwnThread(threading.Thread):
             mmap(-1, START_BYTES).close()
         except OSError as error:
             raise RuntimeError(f"not enough memory to start a thread: {error.strerror}") from error
-        super().start()
+        try:
+            super().start()
+        except RuntimeError as error:
+            if not (is_refused_at_exit(error) and _start_in_c(self)):
+                raise
 
     def run(self) -> None:
         _own.add(threading.get_ident())
@@ -65,6 +76,30 @@ class OwnThread(threading.Thread):
         finally:
             _greenlets.discard(current)
             _own.discard(threading.get_ident())
+
+
+def is_refused_at_exit(error: Exception) -> bool:
+    """Whether Python 3.12 has refused a thread that could still run."""
+    is_exiting = vars(threading).get("_SHUTTING_DOWN", False) and not sys.is_finalizing()
+    return sys.version_info[:2] == (3, 12) and is_exiting and "shutdown" in str(error)
+
+
+def _start_in_c(thread: Any) -> bool:
+    """Start a thread of Python 3.12, by that version's private names. Returns whether it runs."""
+    start = gil.c_function("PyThread_start_new_thread", "long", "void_p", "void_p")
+    if start is None:
+        return False
+    import ctypes  # optional, but ``c_function`` has found it
+
+    entry = ctypes.CFUNCTYPE(None, ctypes.c_void_p)(lambda _: thread._bootstrap())
+    _entries.append(entry)
+    starting = vars(threading)["_limbo"]
+    starting[thread] = thread
+    if start(entry, None) == -1:
+        del starting[thread]
+        return False
+    thread._started.wait()
+    return True
 
 
 def on_own_thread() -> bool:

@@ -18,13 +18,13 @@ import asyncio
 import contextlib
 import ipaddress
 import socket
-import threading
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import TypeAlias
 
 from dynamokv import limits
 from dynamokv.logs import get_logger
+from dynamokv.threads import OwnThread
 
 log = get_logger("dynamokv.transport")
 
@@ -94,11 +94,8 @@ class HostNames:
         while self._queue and self._under_way < limits.LOOKUPS_MAX:
             host = self._queue.popleft()
             self._under_way += 1
-            thread = threading.Thread(
-                target=self._work, args=(host,), name="dynamokv-look-up", daemon=True
-            )
             try:
-                thread.start()
+                OwnThread("dynamokv-look-up", self._work, host).start()
             except RuntimeError as error:  # the thread limit is reached
                 self._loop.call_soon(self._settle, host, (), str(error))
 

@@ -31,6 +31,7 @@ import zmq
 from dynamokv import resources
 from dynamokv.errors import ResourceExhausted
 from dynamokv.limits import MiB
+from dynamokv.threads import is_refused_at_exit
 
 _close: Callable[[int], object] = os.close
 """``close`` that keeps the GIL, unless this Python was built without ``ctypes``."""
@@ -113,7 +114,8 @@ def _try_threads_and_memory() -> None:
     except OSError as error:
         raise ResourceExhausted("out of memory: ZeroMQ cannot be started") from error
     except (RuntimeError, MemoryError) as error:
-        raise resources.no_thread("ZeroMQ", error) from error
+        if not is_refused_at_exit(error):  # that does not concern the threads of libzmq
+            raise resources.no_thread("ZeroMQ", error) from error
     finally:
         ended = [over.acquire(timeout=THREAD_SECONDS) for over in started]
     if not all(ended):
