@@ -14,6 +14,7 @@ import subprocess
 import threading
 import time
 from collections import deque
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 from urllib.parse import urlencode
@@ -51,6 +52,7 @@ class Container:
     def __init__(self, machine, folder, environment):
         self.machine, self.requests = machine, set()
         self._folder, self._environment = folder, environment
+        self._killing = threading.Lock()
         script = f"""mount --bind "$0" /var/lib
             mount -t tmpfs -o size=64m shm /dev/shm
             hostname {machine.name}
@@ -59,7 +61,8 @@ class Container:
         self._process = self._spawn(*machine.enter, *unshare, "sh", "-ec", script, machine.disk)
 
     def runs(self):
-        return self._process.poll() is None
+        with self._killing:
+            return self._process.poll() is None
 
     def stop(self, hook):
         """Run the hook, and send SIGTERM. That waits for the requests under way, because gunicorn
@@ -78,11 +81,12 @@ class Container:
                 os.kill(server, number)
 
     def kill(self):
-        if self.runs():
-            os.killpg(self._process.pid, signal.SIGKILL)
-            self._process.wait()
-            with suppress(ChildProcessError):  # the orphaned server, after all of its workers
-                os.waitpid(-self._process.pid, 0)
+        with self._killing:
+            if self._process.poll() is None:
+                os.killpg(self._process.pid, signal.SIGKILL)
+                self._process.wait()
+                with suppress(ChildProcessError):  # the orphaned server, after all of its workers
+                    os.waitpid(-self._process.pid, 0)
 
     def _server(self):
         """gunicorn's process id, once it handles signals: until then, a first process ignores
@@ -111,7 +115,12 @@ class Container:
 
 
 class Containers:
-    """The ``Hosts`` of one site, whose files and logs are in ``folder``."""
+    """The ``Hosts`` of one site, whose files and logs are in ``folder``.
+
+    Attributes:
+        on_overdue: gets the name of a host whose grace period has ended, and the function that
+            kills it. A thread of its own calls it, because slow probes hold the platform's loop up.
+    """
 
     now = staticmethod(time.monotonic)
     wait = staticmethod(pass_time)
@@ -119,6 +128,8 @@ class Containers:
     def __init__(self, manifest, folder, random, log):
         self._manifest, self._folder, self._random, self._log = manifest, folder, random, log
         self._machines, self._containers = {}, {}
+        self.on_overdue = lambda name, kill: kill()
+        self._cleaner = ThreadPoolExecutor(1)
         self._addresses = deque(f"{NETWORK}.{number}" for number in range(1, 254))
         (folder / "history").mkdir(parents=True)
         for name, text in FILES.items():
@@ -141,7 +152,15 @@ class Containers:
         self._containers[name] = Container(self._machines[name], self._folder, self._environment)
 
     def terminate(self, name):
-        _in_background(self._containers[name].stop, self._manifest.pre_stop)
+        container = self._containers[name]
+
+        def watch():
+            pass_time(self._manifest.grace_period + POLL_SECONDS)
+            if container.runs():
+                self.on_overdue(name, container.kill)
+
+        _in_background(watch)
+        _in_background(container.stop, self._manifest.pre_stop)
 
     def kill(self, name):
         """Half of the time the node has failed, and no peer is told that its connections ended."""
@@ -158,7 +177,7 @@ class Containers:
             self._publish()
             machines.remove(machine)
             self._addresses.append(machine.host)
-            shutil.rmtree(machine.disk)
+            self._cleaner.submit(shutil.rmtree, machine.disk)
 
     def probe(self, name, probe):
         try:
@@ -205,6 +224,7 @@ class Containers:
             container.kill()
         for name in list(self._machines):
             self.discard(name)
+        self._cleaner.shutdown()
 
     def _publish(self):
         seeds = self._manifest.options["seeds"]

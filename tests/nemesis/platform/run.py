@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import itertools
 import time
+import traceback
 from collections import Counter
 from contextlib import closing, contextmanager
 from dataclasses import replace
+from functools import partial
 from random import Random
 
 from tests.nemesis import history
@@ -17,11 +19,14 @@ from tests.nemesis.workloads.counters import Counters
 from tests.nemesis.workloads.locks import Locks
 from tests.platform.controller import Platform, Stuck
 from tests.platform.manifest import read_manifest
-from tests.platform.operations import draw
+from tests.platform.operations import Kind, draw
 
 SITES = {"example": 2, "no-hook": 1, "lasting-disks": 1}
 """With their shares of a run's time."""
 NEEDED = (("sessions", "begun"), ("counters", "increments"), ("locks", "holders"))
+COMPLETE_SECONDS = 1800
+"""A run of this length must play every kind of operation."""
+DRAWS = 200
 
 
 def manifest_of(site):
@@ -40,6 +45,7 @@ def deployed(manifest, folder, random, report):
     with closing(Containers(manifest, folder, Random(random.random()), report.log)) as hosts:
         leaves = manifest.options["leave_on_exit"] == "true"
         platform = Platform(hosts, manifest, Random(random.random()), leaves=leaves, log=report.log)
+        hosts.on_overdue = partial(_kill_overdue, platform)
         users = Users(platform, report, Random(random.random()))
         try:
             yield platform, users
@@ -52,6 +58,40 @@ def deployed(manifest, folder, random, report):
             report.count("sites", "checked")
     report.counts["operations and events"].update(platform.counts)
     _check_history(folder, report)
+
+
+def _kill_overdue(platform, name, kill):
+    platform.log(f"{name}: SIGKILL, end of the grace period")
+    platform.counts["end of the grace period"] += 1
+    platform.excuses.kills.append((time.monotonic(), name))
+    kill()
+    platform.excuses.kills.append((time.monotonic(), name))
+
+
+class Deck:
+    """Draws operations, first those that are still due. A run has time for only a few dozen, so
+    chance alone would leave some out.
+
+    Attributes:
+        due: kinds of operations, and the numbers of hosts to scale to.
+    """
+
+    def __init__(self, site, hosts_max):
+        self._hosts_max = hosts_max
+        self.due = {*Kind, 1, hosts_max} if site == "example" else set(Kind)
+        if site == "lasting-disks":
+            self.due.remove(Kind.SCALE)  # it would never be a ring of two again
+
+    def draw(self, random, hosts, *, leaves):
+        for _ in range(DRAWS):
+            operation = draw(random, hosts, leaves=leaves, hosts_max=self._hosts_max)
+            covered = {operation.kind, operation.hosts if operation.kind is Kind.SCALE else None}
+            # At the largest size, no deploy has room for its new hosts.
+            is_early = self._hosts_max in covered and self.due & {Kind.SURGE, Kind.BLUE_GREEN}
+            if covered & self.due and not is_early:
+                break
+        self.due -= covered
+        return operation
 
 
 def _check_history(folder, report):
@@ -70,24 +110,30 @@ def run(seconds, seed, sites, hosts_max, folder, report):
     numbers = itertools.count(1)
     for site in sites:
         end = time.monotonic() + seconds * SITES[site] / sum(SITES[each] for each in sites)
+        deck = Deck(site, hosts_max)
         while time.monotonic() < end:
             name = f"{next(numbers)}-{site}"
             report.log(f"==== site {name}")
             random = Random(f"{seed} {name}")
-            with deployed(manifest_of(site), folder / name, random, report) as (platform, users):
-                # A site with lasting disks never shrinks, so it begins small.
-                platform.deploy(None if platform.leaves else 2)
-                with users.at_work():
-                    _operate(platform, random, hosts_max, end)
-    for topic, what in NEEDED:
+            try:
+                with deployed(manifest_of(site), folder / name, random, report) as deployment:
+                    _operate(*deployment, random, deck, end)
+            except Exception:  # the other sites, and the counts, are still of use
+                report.find(f"the platform itself has failed: {traceback.format_exc()}")
+                break
+    kinds = [*Kind, "crash"] if seconds >= COMPLETE_SECONDS and "example" in sites else []
+    for topic, what in (*NEEDED, *(("operations and events", kind) for kind in kinds)):
         if not report.counts[topic][what]:
             report.find(f"too little happened: {topic} counted no {what}")
 
 
-def _operate(platform, random, hosts_max, end):
-    while not platform.excuses.fatal:
-        platform.idle(random.choice((0, 1, 5)))
-        platform.play(draw(random, len(platform.pods), leaves=platform.leaves, hosts_max=hosts_max))
-        if time.monotonic() >= end:
-            break
-    platform.settle()
+def _operate(platform, users, random, deck, end):
+    # A site with lasting disks never shrinks, so it begins small.
+    platform.deploy(None if platform.leaves else 2)
+    with users.at_work():
+        while not platform.excuses.fatal:
+            platform.idle(random.choice((0, 1, 5)))
+            platform.play(deck.draw(random, len(platform.pods), leaves=platform.leaves))
+            if time.monotonic() >= end:
+                break
+        platform.settle()

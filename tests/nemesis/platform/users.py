@@ -82,6 +82,12 @@ class Users:
         self._sessions.append(session := Session(answer[1], value))
         return session
 
+    def log_in_many(self, count):
+        answer = self.request(f"/sessions/{count}", write=True)
+        for key in answer[0].split() if answer else ():
+            self._report.count("sessions", "begun")
+            self._sessions.append(Session(f"sessionid={key}", key))
+
     def read(self, session):
         """Returns whether the site answered."""
         if answer := self.request("/session", session.cookie, write=False):

@@ -5,6 +5,8 @@ import socket
 import sys
 from pathlib import Path
 
+from django.conf import settings
+from django.contrib.sessions.backends.cache import KEY_PREFIX
 from django.core.cache import cache
 from django.http import HttpResponse
 from django.urls import path
@@ -40,6 +42,14 @@ def session(request, value=None):
     return HttpResponse(before)
 
 
+def log_in_many(request, count):
+    """Stores sessions in one call, as Django's engine would one by one. Each holds its own key."""
+    keys = [os.urandom(16).hex() for _ in range(count)]
+    sessions = {KEY_PREFIX + key: {"value": key} for key in keys}
+    failed = cache.set_many(sessions, settings.SESSION_COOKIE_AGE)
+    return HttpResponse(" ".join(keys), status=500 if failed else 200)
+
+
 def counter(request, action, key):
     counters = cache.store.atomic("counters")
     calls = {"incr": lambda: counters.incr(key), "get": lambda: counters.get(key, 0)}
@@ -60,9 +70,8 @@ def hold_lock(request):
 
 
 def fill(request, megabyte):
-    for key in _keys(megabyte):
-        cache.set(key, os.urandom(ENTRY_BYTES), timeout=None)
-    return HttpResponse()
+    failed = cache.set_many({key: os.urandom(ENTRY_BYTES) for key in _keys(megabyte)}, None)
+    return HttpResponse(status=500 if failed else 200)
 
 
 def cached_bytes(request, megabyte):
@@ -80,6 +89,7 @@ def handler500(request):
 urlpatterns = [
     path("session", session),
     path("session/<value>", session),
+    path("sessions/<int:count>", log_in_many),
     path("counter/<action>/<key>", counter),
     path("lock", hold_lock),
     path("fill/<megabyte>", fill),
