@@ -455,10 +455,9 @@ class PutOp:
         self.is_paused = self.has_waited = True
         return []
 
-    def _finish(self, state: NodeState) -> list[Effect]:
-        self.done = True
+    def _receipt(self) -> Message:
         quorum = self.quorum
-        done = PutDone(
+        return PutDone(
             self.origin.id,
             self.epoch,
             quorum.needed,
@@ -468,6 +467,10 @@ class PutOp:
             self.contexts,
             self.errors,
         )
+
+    def _finish(self, state: NodeState) -> list[Effect]:
+        self.done = True
+        quorum, done = self.quorum, self._receipt()
         if not (state.grants.leases or state.copies.partitions) or quorum.sloppy:
             return [answer(self.origin, done)]
         if not meets_quorum_reads(self.request.level, *state.owner_sets(self.keys)):

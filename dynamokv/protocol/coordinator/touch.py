@@ -25,7 +25,16 @@ from dynamokv.wire import record as records
 from dynamokv.wire.messages import Failed, GetDone, GetRequest, Message, PutRequest, Touch
 
 _HERE: Final = Origin(LOCAL, 0)
-"""The origin of the read and of the write: their answers come here as ``Reply`` effects."""
+"""The origin of the read: its answer comes here as a ``Reply`` effect."""
+
+
+class TouchWrite(PutOp):
+    """The write of a touch. It answers the caller itself, because an answer that waits for a read
+    lease outlasts its operation."""
+
+    def _receipt(self) -> Message:
+        quorum, shown = self.quorum, [records.without_values(self.records[0])]
+        return GetDone(self.origin.id, self.epoch, quorum.needed, quorum.replicas(), shown, [])
 
 
 class TouchOp:
@@ -39,7 +48,6 @@ class TouchOp:
         self.origin = origin
         self.request = request
         self._new_id = new_id
-        self._touched = records.ABSENT
         get = GetRequest(0, 0, request.budget_ms, request.level, False, [request.name])
         self._part: GetOp | PutOp = GetOp(id, _HERE, get, now, new_id)
         self.deadline = self._part.deadline
@@ -65,44 +73,42 @@ class TouchOp:
         return self._part.waits_for(peer)
 
     def _advance(self, state: NodeState, effects: list[Effect]) -> list[Effect]:
-        """After the read follows the write, and after the write the answer."""
+        """After the read follows the write."""
         passed: list[Effect] = []
+        is_reading = type(self._part) is GetOp
         for effect in effects:
-            if type(effect) is not Reply:
+            if not is_reading or type(effect) is not Reply:
                 passed.append(effect)
             elif type(effect.message) is GetDone:
                 passed += self._extend(state, effect.message)
-            elif type(effect.message) is Failed:
-                passed += self._end(effect.message)
             else:
-                quorum = self._part.quorum
-                passed += self._answer(self._part.epoch, quorum.needed, quorum.replicas())
+                assert type(effect.message) is Failed
+                passed += self._end(effect.message)
         part = self._part
         self.id, self.turn, self.epoch = part.id, part.turn, part.epoch
+        if not is_reading:
+            self.done, self.has_failed = part.done, part.has_failed
         return passed
 
     def _extend(self, state: NodeState, read: GetDone) -> list[Effect]:
         request, wall_ms, now = self.request, state.clock.wall_ms(), state.clock.monotonic()
         (found,) = read.records
-        self._touched = records.extended(found, wall_ms, wall_ms + request.ttl_ms)
-        if self._touched is found:
-            return self._answer(read.epoch, read.needed, read.replicas)
+        touched = records.extended(found, wall_ms, wall_ms + request.ttl_ms)
+        if touched is found:
+            shown = [found and records.without_values(found)]
+            return self._end(read._replace(records=shown, seals=[]))
         budget_ms = max(1, round((self.deadline - now) * 1000))
         level, names = request.level, [request.name]
         write = PutRequest(0, 0, budget_ms, level, False, False, 0, names, [b""], [])
-        key, made = state.locate(request.name)[0], NewVersion(self._touched, b"")
-        put = PutOp.resumed(
-            self.id, _HERE, write, now, self._new_id, key=key, made=made, may_reissue=False
+        key, made = state.locate(request.name)[0], NewVersion(touched, b"")
+        put = TouchWrite.resumed(
+            self.id, self.origin, write, now, self._new_id, key=key, made=made, may_reissue=False
         )
         # The budget was rounded. With a later deadline than this request's, the put's last timer
         # would fire forever.
         put.deadline = put.turn = self.deadline
         self._part = put
         return self._advance(state, put.start(state))
-
-    def _answer(self, epoch: int, needed: int, replicas: list[bytes]) -> list[Effect]:
-        shown = [self._touched and records.without_values(self._touched)]
-        return self._end(GetDone(0, epoch, needed, replicas, shown, []))
 
     def _end(self, message: GetDone | Failed) -> list[Effect]:
         self.done, self.has_failed = True, type(message) is Failed

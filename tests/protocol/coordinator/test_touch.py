@@ -10,7 +10,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.tombstone_gc.horizons import KeptOut, has_ended
 from dynamokv.testing.simulation.clocks import START_MS
-from dynamokv.types import Actor
+from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import partition_of
@@ -28,6 +28,7 @@ from tests.protocol.single_node import (
     sent,
 )
 from tests.ring.records import ids, owned_by, ring_record, with_all_voters
+from tests.simulation.leased_ring import LeasedRing
 
 SOON, LATER = START_MS + 1_000, START_MS + 60_000
 
@@ -204,3 +205,15 @@ def test_a_value_that_lasts_has_not_ended() -> None:
     lone = SingleNode()
     lasting = expiring(0)
     assert has_ended(lone.state.horizons, lone.row, lasting) is None
+
+
+def test_a_touch_is_answered_when_the_lease_of_a_dead_holder_ends() -> None:
+    """The held answer went to nobody, and the touch ended as Indeterminate at its timeout."""
+    ring = LeasedRing()
+    writer, _, holder = ring.owners
+    ring.write(holder, ttl_ms=60_000)
+    ring.make_copy(holder)
+    ring.cluster.kill(holder)
+    touch = m.Touch(0, 0, 5_000, Consistency.QUORUM, 120_000, ring.name)
+    assert type(ring.call(writer, touch)) is m.GetDone
+    assert writer.state.counters["lease_waits"] == 1
