@@ -18,6 +18,8 @@ Rules:
       first exchange is progress for all copies. Repeated exchanges are not, because they may fail
       forever.
     - A copy that is in doubt is not done. It may lack what this node has acknowledged as an owner.
+    - A damaged copy is no source for itself while another owner may repair it. That owner would
+      drop the last readable rows.
     - A copy is reported as complete when it is on the disk, whatever the durability.
     - Reports are repeated until the topology changes, because they may be lost. They name the
       version that they are about.
@@ -251,6 +253,9 @@ class PartitionCopies:
         owners, needed = state.owners[partition], 1
         if copy.joint:
             quorum = replicas_needed(Consistency.QUORUM, len(owners))
-            is_source = state.node_id in owners and not state.grants.outdated
+            is_whole = not (
+                state.trees.unreadable.has_loss(partition) and state.other_owners(partition)
+            )
+            is_source = state.node_id in owners and not state.grants.outdated and is_whole
             needed = len(owners) - quorum + 1 - is_source
         return len(copy.equal & state.horizons.heard) >= needed

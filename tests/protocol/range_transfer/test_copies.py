@@ -13,10 +13,11 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.keys import name_of, partition_of
 from tests.protocol.anti_entropy.pair import held, row
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring, reports
-from tests.protocol.single_node import get_request, of, put_request
+from tests.protocol.single_node import SingleNode, get_request, of, put_request
+from tests.ring.records import ids, joint_with, owned_by
 from tests.support.quarantined_ring import QuarantineDisk
 from tests.testing.simulation.clusters import put
 
@@ -180,6 +181,20 @@ def test_a_write_of_the_damaged_row_lets_the_copy_continue() -> None:
     cluster.run_until(lambda: newcomer.ready, 60.0)
     for name in NAMES:
         assert newcomer.state.reader.visible(newcomer.state.locate(name)[0])
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_only_a_readable_copy_becomes_the_only_one(is_damaged: bool) -> None:
+    """A damaged owner of two went on alone. The other returned, and dropped the last good copy."""
+    lone = SingleNode(up=[1])
+    pair = owned_by(lone.topology, *ids(0, 1))
+    lone.learn(pair)
+    if is_damaged:
+        lone.store.disk.damaged = {lone.row}
+        lone.state.damaged_read([partition_of(lone.row)])
+    lone.learn(joint_with(pair, *ids(0)))
+    lone.after(UPKEEP_SECONDS)
+    assert lone.node.life.copies.moving[partition_of(lone.row)].done != is_damaged
 
 
 # --- A new owner skips an owner that makes no progress, but not one that it is slow to ask.

@@ -245,6 +245,12 @@ MOVES: Final = (
         (Edit(PartitionCopies._is_proved, "- quorum + 1 -", "-"),),
     ),
     Mutant(
+        "a damaged owner is its own source",
+        "a partition shrinks only to a copy that can be read",
+        (Edit(PartitionCopies._is_proved, " and is_whole", ""),),
+        trial=shown_by(test_copies.test_only_a_readable_copy_becomes_the_only_one, True),
+    ),
+    Mutant(
         "a source may be of an earlier version",
         "a source knows the joint record",
         (Edit(request_gate.has_to_wait, "known < message.epoch or", ""),),
