@@ -187,6 +187,11 @@ class Batcher:
         for batch in [*self._open.values(), *self._atomic.values()]:
             batch.calls = [call for call in batch.calls if call[0] != ticket]
 
+    def take_back(self, ticket: int) -> list[tuple[int, Any]]:
+        """The calls of a batch that was not applied; none if the ticket is not a batch's."""
+        batch = self._under_way.pop(ticket, None)
+        return [] if batch is None else batch.calls
+
     def reply(self, ticket: int, reply: Any) -> bool:
         """Distribute the reply of a batch to its calls. Returns False if the ticket is not a
         batch's."""

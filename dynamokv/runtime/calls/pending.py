@@ -15,9 +15,11 @@ from typing import Any, Final, Protocol
 
 from dynamokv.errors import ClosedError
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.coordinator.retries import NOT_SERVED, Retries
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.runtime.calls.batcher import Batcher
 from dynamokv.runtime.calls.call_queue import UNSEEN_BYTES, CallQueue
+from dynamokv.runtime.calls.held import REJOINING, HeldCalls
 from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.latency import Window
 from dynamokv.runtime.timers import DeadlineTimer
@@ -27,9 +29,6 @@ from dynamokv.wire.schema import Trait, having, is_write
 
 CLOSED: Final = "this handle was closed: open a new one"
 UNDER_WAY: Final = "the handle was closed while the request was under way"
-REJOINING: Final = (
-    "this member was removed from the ring while it was away, and is joining again: retry later"
-)
 
 
 class ReplyFuture(Protocol):
@@ -57,7 +56,6 @@ class Calls:
     Attributes:
         queue: the calls that wait for their turn.
         reads, writes: latencies of finished calls.
-        is_rejoining: another process of this handle is about to serve its calls.
     """
 
     def __init__(
@@ -84,7 +82,9 @@ class Calls:
         self._waiters: dict[int, tuple[ReplyFuture, float, Window]] = {}
         self._polls: dict[int, ReplyFuture] = {}
         self._ticket = 0
-        self._closed = self.is_rejoining = False
+        self._closed = False
+        self._state = state
+        self._held: HeldCalls | None = None
         self._queue_timer = DeadlineTimer(loop, self._run_queue)
         self._batcher = Batcher(state, executor.request, self._answer, self._queue_timer.within)
         # Called at the end of a round: sends the open batches.
@@ -109,7 +109,7 @@ class Calls:
     def submit(self, request: Any, waiter: ReplyFuture) -> int:
         """Start or queue a call. ``waiter`` gets its reply. Returns the ticket for ``forget``."""
         if self._closed:
-            return self._refuse_new(waiter)
+            return self._hold_or_refuse(request, waiter)
         self._ticket = ticket = self._ticket + 1
         waiters = self._waiters
         window = self._windows[type(request)] or (self.writes if is_write(request) else self.reads)
@@ -157,6 +157,8 @@ class Calls:
 
     def forget(self, ticket: int) -> None:
         """Drop a cancelled call, so that no other caller gets its reply."""
+        if self._held is not None:
+            self._held.forget(ticket)
         if self._waiters.pop(ticket, None) is not None and not self.queue.remove(ticket):
             self._batcher.forget(ticket)
             self._executor.step(e.Forget(ticket))
@@ -167,6 +169,20 @@ class Calls:
         """Deliver the core's reply to a request of this process."""
         if ticket > 0 or not self._batcher.reply(ticket, message):
             self._answer(ticket, message)
+
+    def hold(self, retries: Retries) -> HeldCalls:
+        """Keep new calls for the next member of this handle, and those that wait for a retry."""
+        self._closed = True
+        self._held = held = HeldCalls(self._loop, self._state.settings.restart_seconds)
+        now = self._state.clock.monotonic()
+        for shared, call in [*retries.waiting.items()]:
+            if call.failure.code in NOT_SERVED:
+                left_ms = round((call.deadline - now) * 1000)
+                for ticket, request in self._batcher.take_back(shared) or [(shared, call.request)]:
+                    if found := self._waiters.pop(ticket, None):
+                        held.add(ticket, request._replace(budget_ms=left_ms), found[0])
+        self._executor.perform(retries.close())
+        return held
 
     def close(self) -> None:
         """Fail all unanswered calls, and refuse new ones."""
@@ -184,9 +200,16 @@ class Calls:
         self._polls.clear()
         self.queue.clear()
 
+    def _hold_or_refuse(self, request: Any, waiter: ReplyFuture) -> int:
+        if self._held is None:
+            return self._refuse_new(waiter)
+        self._ticket += 1
+        self._held.add(self._ticket, request, waiter)
+        return self._ticket
+
     def _refuse_new(self, waiter: ReplyFuture) -> int:
-        if self.is_rejoining:
-            waiter.set_result(m.Failed.because(0, m.FailedCode.UNAVAILABLE, REJOINING))
+        if self._held is not None:
+            waiter.set_result(REJOINING)
         else:
             waiter.set_exception(ClosedError(CLOSED))
         return 0

@@ -8,6 +8,7 @@ ring has yielded. Otherwise it was removed on purpose, or its place was given aw
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
@@ -28,6 +29,7 @@ async def rejoin(lost: Runtime, config: NodeConfig, timeout: float) -> Runtime:
     """Close a member that has lost its place, and join the same ring again. Repeated until it
     succeeds or is cancelled."""
     life = lost.member.life
+    lost.before_close = None  # it has nothing to hand over
     if not life.yielding.successor:
         log.warning(
             "this member was away for too long, and the ring has removed it: joining again as a "
@@ -35,10 +37,17 @@ async def rejoin(lost: Runtime, config: NodeConfig, timeout: float) -> Runtime:
         )
     others = life.ring_addresses
     await finish_requests(lost)
-    await _close(lost)
     seeds = tuple(dict.fromkeys([*config.seeds, *others]))
     # Without ``expect_members``, it cannot found a ring of its own by mistake.
     config = replace(config, seeds=seeds, expect_members=None, replace=None)
+    with closing(lost.calls.hold(lost.member.pending.retries)) as held:
+        await _close(lost)
+        successor = await _open(config, timeout)
+        held.pass_to(successor.calls)
+    return successor
+
+
+async def _open(config: NodeConfig, timeout: float) -> Runtime:
     while True:
         try:
             return await open_node(config, timeout)
@@ -49,10 +58,9 @@ async def rejoin(lost: Runtime, config: NodeConfig, timeout: float) -> Runtime:
 
 async def _close(lost: Runtime) -> None:
     """Close it to the end, even if this is cancelled: the sockets have to be free."""
-    lost.calls.is_rejoining = True
-    closing = asyncio.create_task(lost.close())
+    task = asyncio.create_task(lost.close())
     try:
-        await asyncio.shield(closing)
+        await asyncio.shield(task)
     except asyncio.CancelledError:
-        await closing
+        await task
         raise

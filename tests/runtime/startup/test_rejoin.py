@@ -1,10 +1,14 @@
 """Members whose ring yields join the other one, and their applications keep their handles."""
 
+import asyncio
 from contextlib import suppress
+from dataclasses import replace
 
 import pytest
+import pytest_asyncio
 
 import dynamokv
+from dynamokv.runtime.startup import rejoin
 from tests.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -49,3 +53,57 @@ def test_a_host_that_has_left_founds_no_ring_though_it_is_the_only_seed(tmp_path
             seed.close()
     with pytest.raises(dynamokv.JoinTimeout, match="was in a ring before"):
         dynamokv.join(address, seeds=[address], timeout=1.5, **settings)
+
+
+@pytest_asyncio.fixture
+async def rejoining(tmp_path, monkeypatch):
+    """A member whose only peer is down. ``begin()`` makes it join again, which ``go_on`` ends."""
+    is_opening, go_on, open_node = asyncio.Event(), asyncio.Event(), rejoin.open_node
+
+    async def open_later(config, timeout):
+        is_opening.set()
+        await go_on.wait()
+        return await open_node(replace(config, data_dir=tmp_path / "new", seeds=()), timeout)
+
+    async def begin():
+        kv._session._on_place_lost()
+        await is_opening.wait()
+
+    monkeypatch.setattr(rejoin, "open_node", open_later)
+    async with dynamokv.AsyncNode(data_dir=tmp_path / "old", partitions=8) as kv:
+        peer = dynamokv.AsyncNode(data_dir=tmp_path / "peer", partitions=8, seeds=[kv.address])
+        async with peer:
+            peer._session.running().before_close = None  # it does not step aside
+        with pytest.raises(dynamokv.QuorumError):
+            await kv.get("key", timeout=0.2)
+        yield kv, begin, go_on
+
+
+@pytest.mark.asyncio
+async def test_calls_wait_for_the_new_member_within_their_timeouts(rejoining):
+    """They raised Unavailable at once."""
+    kv, begin, go_on = rejoining
+    puts = [asyncio.create_task(kv.put(key, 1, timeout=60)) for key in "abc"]
+    await begin()
+    puts += [asyncio.create_task(kv.put(key, 1, timeout=60)) for key in "de"]
+    with pytest.raises(dynamokv.Unavailable, match="joining again"):
+        await kv.put("f", 1, timeout=0.3)
+    puts.pop().cancel()
+    go_on.set()
+    await asyncio.gather(*puts)
+    assert [key for key in "abcdef" if await kv.get(key)] == [*"abcd"]
+
+
+@pytest.mark.parametrize("has_lasted", [False, True])
+@pytest.mark.asyncio
+async def test_no_call_waits_after_a_close_or_once_the_join_has_lasted(rejoining, has_lasted):
+    kv, begin, _ = rejoining
+    if has_lasted:
+        state = kv._session.running().state
+        state.settings = state.settings._replace(restart_seconds=0)
+    await begin()
+    get = asyncio.create_task(kv.get("key", timeout=600))
+    if not has_lasted:
+        await asyncio.create_task(kv.aclose())
+    with pytest.raises(dynamokv.Unavailable, match="joining again"):
+        await asyncio.wait_for(get, 30)
