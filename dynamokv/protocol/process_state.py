@@ -44,6 +44,7 @@ class Settings(NamedTuple):
     partitions: int = limits.PARTITIONS_DEFAULT
     n: int = 3
     expect_members: int | None = None
+    join_timeout: float = 30.0
     hedge_after: float = 0.03
     request_timeout: float = 10.0
     restart_seconds: float = 10.0  # a longer absence is an outage, for which calls do not wait

@@ -59,7 +59,9 @@ def settle_seconds(state: ProcessState, *, some_are_silent: bool) -> float:
         return SILENT_SECONDS if some_are_silent else SETTLE_SECONDS
     if not state.settings.finds_address:
         return 0.0
-    return RECYCLE_SECONDS if some_are_silent else CALL_SECONDS
+    seconds = RECYCLE_SECONDS if some_are_silent else CALL_SECONDS
+    # The longer wait must not use up a short timeout.
+    return max(CALL_SECONDS, min(seconds, state.settings.join_timeout / 2))
 
 
 def shared_seed(state: ProcessState) -> str:

@@ -171,13 +171,13 @@ async def _member(
         copies.close()
         engine.close()
         raise
-    address = _own_address(known, config.advertise or own.advertise or bound)
     node = boot.member(
         known,
         core_settings(
             config,
-            address=address,
+            address=_own_address(known, config.advertise or own.advertise or bound),
             finds_address=is_auto(config.address),
+            join_timeout=timeout,
             zone=config.zone or "",
             durable=config.data_dir is not None and not in_memory,
             has_witnesses=config.data_dir is not None,

@@ -100,3 +100,10 @@ def test_a_silent_ring_is_waited_for_until_empty_hosts_have_its_addresses():
     assert not decided(host.after(10 * GONE_SECONDS))
     host.receive(LINK, NO_RING)
     assert decided(host.after(0.5))
+
+
+def test_a_ring_is_founded_beside_a_silent_seed_within_a_short_timeout():
+    cluster = plain_cluster()
+    hosts = [cluster.member(name, **LISTED, join_timeout=6.0) for name in ("n1", "n2")]
+    cluster.run(6.0)
+    assert_one_ring(hosts, 2)
