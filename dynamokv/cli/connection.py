@@ -11,9 +11,11 @@ Rules:
 from __future__ import annotations
 
 import argparse
+import asyncio
 import re
 import shlex
 from collections.abc import Sequence
+from dataclasses import replace
 from os import environ, fsencode
 from pathlib import Path
 from typing import Any, Final, TypeAlias
@@ -152,17 +154,28 @@ def _opened(ring: Sequence[str], settings: dict[str, Any], waits: bool) -> Store
         settings.setdefault("timeout", in_url.get("timeout", CONNECT_SECONDS))
         member, timeout = load(url, settings)
         assert isinstance(member, dynamokv.NodeConfig)
-        if "seeds" in in_url and not _is_running(member, or_starting=waits):
-            return dynamokv.connect(config=client_of(member), timeout=timeout or CONNECT_SECONDS)
+        timeout = timeout or CONNECT_SECONDS
+        if "seeds" in in_url and (client := _client_instead(member, timeout, waits=waits)):
+            return dynamokv.connect(config=client, timeout=timeout)
     return dynamokv.from_url(url, **settings).start()
 
 
-def _is_running(member: dynamokv.NodeConfig, *, or_starting: bool) -> bool:
-    """Whether a process of this host runs this shared member."""
-    from dynamokv.runtime.shared.directory import SharedDirectory  # few commands need it
+def _client_instead(
+    member: dynamokv.NodeConfig, timeout: float, *, waits: bool
+) -> dynamokv.ClientConfig | None:
+    """The settings of a client, unless a process of this host runs this shared member. Raises
+    ``AddressInUse`` for the URL of a second site."""
+    from dynamokv.runtime.shared.directory import SharedDirectory  # few commands need these
+    from dynamokv.runtime.startup.other_site import check_command
 
     directory = SharedDirectory(member)
-    return directory.is_taken() and (or_starting or directory.start() is None)
+    if directory.is_taken() and (waits or directory.start() is None):
+        return None
+    own = asyncio.run(check_command(member, directory.is_taken, timeout / 2))
+    client = client_of(member)
+    if waits or not own or own in client.nodes:
+        return client
+    return replace(client, nodes=(*client.nodes, own))  # it may be the last member, and no seed
 
 
 def _from_settings(file: str | None) -> Sequence[str]:

@@ -20,6 +20,7 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.config import NodeConfig
 from dynamokv.ports import Bound, Stat
 from dynamokv.protocol.doubt.catching_up import doubt_status
+from dynamokv.protocol.failure_detector.members import MemberVerdict
 from dynamokv.protocol.failure_detector.reachability import (
     loop_lag_of,
     member_status,
@@ -86,6 +87,8 @@ def _joining(topology: RingRecord, filling: Collection[NodeId]) -> set[NodeId]:
 
 def _member(state: NodeState, member: RingMember) -> dict[str, Any]:
     verdict, why, since = member_status(state, member.node_id)
+    if member.node_id in state.displaced:
+        verdict, why = MemberVerdict.DOWN, "another process has answered at its address"
     return {
         "address": member.address,
         "zone": member.zone,
@@ -180,7 +183,14 @@ def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[dict[str, A
         disk_error=runtime.committer.last_error,
         storage=runtime.committer.engine.stats(),
     )
+    found["data_dir"] = data_dir_of(config)
     return {**found, "keys_error": runtime.keys_error, "server": detect(config.server).name}, levels
+
+
+def data_dir_of(config: NodeConfig) -> str:
+    """The absolute path of the data directory, in valid UTF-8; empty without one."""
+    path = config.data_dir.absolute() if config.data_dir else ""
+    return os.fsencode(path).decode(errors="replace")
 
 
 def phase_of(core: MemberNode) -> str:

@@ -6,6 +6,8 @@ the member of its host as soon as that stops.
 Rules:
     - The evidence is a member at that address with the same secret and cluster name. Any other
       program there is an ordinary conflict of ports, which may pass.
+    - A directory of the same path means the same URL, and so the same site: a sidecar without the
+      member's volume, or the container that replaces it. Earlier releases do not name their path.
     - The refusal is noted in the directory, and holds for that cluster and address. Once the
       member has stopped, nothing else tells this process from its replacement.
     - A directory that has had a place in the ring is not refused: the other one may be the
@@ -22,21 +24,30 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from dynamokv.addresses import split_address
 from dynamokv.config import NodeConfig, client_of
 from dynamokv.errors import AddressInUse, ConfigError, JoinError
+from dynamokv.ring.record import addresses_of
+from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.startup import own_address, seeds
 from dynamokv.runtime.startup.client import open_client
 from dynamokv.runtime.startup.own_address import OwnAddress
+from dynamokv.runtime.status import data_dir_of
 from dynamokv.storage.files import LOCK_NAME
 from dynamokv.transport import host_names
+from dynamokv.wire import codec
+from dynamokv.wire.messages import StatusReply, StatusRequest
 
 REFUSED: Final = "REFUSED"
 
 ANSWER_SECONDS: Final = 2.0
 """A member on this host answers within this time."""
+
+STATUS_SECONDS: Final = 5.0
+PAUSE_SECONDS: Final = 0.01
+"""How long the ring is asked for that member's status, and the time between two requests."""
 
 
 @asynccontextmanager
@@ -60,10 +71,11 @@ async def check_member(
             (directory / REFUSED).unlink()
 
 
-async def check_command(config: NodeConfig, is_taken: Callable[[], bool], timeout: float) -> None:
-    """The same for a process that does not run the member. ``is_taken``: whether another does."""
+async def check_command(config: NodeConfig, is_taken: Callable[[], bool], timeout: float) -> str:
+    """The same for a process that does not run the member. ``is_taken``: whether another does.
+    Returns the address of this host's member, if that is known."""
     if (directory := config.data_dir) is None or config.replace:
-        return
+        return ""
     names = host_names.HostNames(asyncio.get_running_loop(), host_names.look_up)
     try:
         async with asyncio.timeout(timeout):
@@ -71,7 +83,7 @@ async def check_command(config: NodeConfig, is_taken: Callable[[], bool], timeou
             host, port = split_address(own.bind)
             bound = seeds.processes(own.bind, await names.find(host)) if port else ()
     except (ConfigError, TimeoutError):
-        return  # a client needs no address
+        return ""  # a client needs no address
 
     def is_foreign() -> bool:
         is_used = not is_taken() and any(map(own_address.is_in_use, bound))
@@ -82,16 +94,40 @@ async def check_command(config: NodeConfig, is_taken: Callable[[], bool], timeou
         is_foreign() and await _is_served(config, own) and is_foreign()
     ):
         raise _refuse(directory, config, own)
+    return _advertised(config, own) if port else ""
+
+
+def _advertised(config: NodeConfig, own: OwnAddress) -> str:
+    return config.advertise or own.advertise or own.bind
 
 
 async def _is_served(config: NodeConfig, own: OwnAddress) -> bool:
-    address = config.advertise or own.advertise or own.bind
+    """Whether a member answers at this address, from a directory of another path."""
+    address, mine = _advertised(config, own), data_dir_of(config)
     try:
         client = await open_client(replace(client_of(config), nodes=(address,)), ANSWER_SECONDS)
     except JoinError:
         return False
-    await client.close()
-    return True
+    try:
+        return bool((await _status_at(client, address)).get("data_dir", mine) != mine)
+    except TimeoutError:
+        return True
+    finally:
+        await client.close()
+
+
+async def _status_at(client: Runtime, address: str) -> dict[str, Any]:
+    """A client asks the members in turn. If the ring has none at this address, any will do."""
+    is_listed = address in addresses_of(client.state.topology).values()
+    async with asyncio.timeout(STATUS_SECONDS):
+        while True:
+            answer = client.loop.create_future()
+            client.calls.submit(StatusRequest(0, 0, round(ANSWER_SECONDS * 1000)), answer)
+            if type(reply := await answer) is StatusReply:
+                status: dict[str, Any] = codec.decode(reply.document)["status"]
+                if status["address"] == address or not is_listed:
+                    return status
+            await asyncio.sleep(PAUSE_SECONDS)
 
 
 def _is_open(directory: Path) -> bool:

@@ -8,6 +8,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.host import member_of_host
+from dynamokv.cli import main
 from dynamokv.runtime.startup import other_site
 
 pytestmark = pytest.mark.slow
@@ -95,3 +96,28 @@ def test_a_command_of_root_leaves_the_directory_to_the_application(production, t
     with pytest.raises(dynamokv.AddressInUse):
         command(**production[1], data_dir=tmp_path / "app" / "ring")
     assert (tmp_path / "app" / "ring").stat().st_uid == 1000
+
+
+def test_the_command_line_does_not_write_to_production(production, tmp_path, capsys):
+    member, settings = production
+    url = f"dynamokv://{tmp_path}/staging?address={member.address}&seeds={settings['seeds'][0]}"
+    assert main(["put", url, "key", "1"]) != 0
+    assert "cluster=staging" in capsys.readouterr().err
+    assert member.get("key") is None
+
+
+def test_another_volume_at_the_same_path_is_a_sidecar_or_a_replacement(production, tmp_path):
+    member, settings = production
+    member.put("key", 1)
+    (tmp_path / "ring").rename(tmp_path / "out of sight")
+    assert command(**settings, data_dir=tmp_path / "ring") == 1
+    with pytest.raises(dynamokv.AddressInUse):
+        server(**settings, data_dir=tmp_path / "ring")
+    assert not (tmp_path / "ring" / other_site.REFUSED).exists()
+
+
+def test_the_note_has_its_documented_format(production, tmp_path):
+    member, settings = production
+    with pytest.raises(dynamokv.AddressInUse):
+        server(**settings, data_dir=tmp_path / "staging")
+    assert (tmp_path / "staging" / "REFUSED").read_text() == f"dynamokv {member.address}\n"
