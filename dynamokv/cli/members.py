@@ -141,7 +141,7 @@ def _lost_members(store: connection.Store) -> dict[str, str]:
     """The addresses, by id, of the members that are down for all of ``WATCH_SECONDS``. Empty as
     soon as no majority is missing."""
     until, answered = time.monotonic() + WATCH_SECONDS, set[str]()
-    while _may_lack_majority(status := store.status()):
+    while _may_lack_majority(status := _settled_status(store)):
         members = status["members"].items()
         answered.update(node_id for node_id, it in members if it["state"] == "up")
         if time.monotonic() < until:
@@ -155,6 +155,15 @@ def _lost_members(store: connection.Store) -> dict[str, str]:
         else:
             return {node_id: it["address"] for node_id, it in members if node_id not in answered}
     return {}
+
+
+def _settled_status(store: connection.Store) -> dict[str, Any]:
+    """Good news is asked for twice: a new process at the address of a lost member passes for that
+    member until it has said who it is."""
+    if _may_lack_majority(status := store.status()):
+        return status
+    time.sleep(POLL_SECONDS)
+    return store.status()
 
 
 def _may_lack_majority(status: dict[str, Any]) -> bool:

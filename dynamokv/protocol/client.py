@@ -4,6 +4,8 @@ Rules:
     - The seeds are kept for the client's whole life. If no member can be reached, the client asks
       the seeds for the topology. If only some can be reached, it asks one of them. So it finds its
       ring even after every member has moved.
+    - A seed may say that it is a member whose new address the topology lacks. The client then
+      calls that member there, for as long as it answers.
     - The client adopts a newer topology from any answer that carries one.
     - A ring of the same name may be founded again, as after a restart in memory. The client follows
       it only while no member of the old one is reachable: at once if the new ring has all their
@@ -120,6 +122,8 @@ class ClientNode:
         self._has_met_other_ring = False
         # The members whose links have broken since a process of this ring has answered.
         self._broken: set[bytes] = set()
+        # The members that are called at the address of a seed.
+        self._moved: set[NodeId] = set()
         # The state with a topology that never changes, for other threads.
         self._snapshot = copy(state)
         self._attempt_ids = count(self.pending.last_id + _ATTEMPT_IDS)
@@ -232,8 +236,26 @@ class ClientNode:
             return [e.JoinFailed(message.reason, message.detail)]
         if type(message) is m.WrongCluster:
             return self._on_stranger(peer)
+        if type(message) is m.Identified:
+            return self._on_moved(NodeId(message.node_id), self._seeds.get(peer))
         self.state.counters["unexpected_messages"] += 1
         return []
+
+    def _on_moved(self, member: NodeId, address: str | None) -> list[Effect]:
+        """At the address of another member, it is reached under that one's name already."""
+        known = addresses_of(self.state.topology)
+        if address is None or address in known.values() or member not in known:
+            return []
+        self._moved.add(member)
+        self.state.connecting[member] = self.state.clock.monotonic() + LINK_SECONDS
+        return [e.Connect(member, address)]
+
+    def _forget_moves(self) -> list[Effect]:
+        """A member that is no longer at the seed may be back at its address in the topology."""
+        state = self.state
+        gone = self._moved.difference(state.up, state.connecting)
+        self._moved -= gone
+        return [e.Connect(it, state.address_of(it)) for it in state.member_ids if it in gone]
 
     def _on_topology(self, peer: bytes, fields: list[Any]) -> list[Effect]:
         state = self.state
@@ -358,6 +380,7 @@ class ClientNode:
         up = [member for member in state.member_ids if member in state.up]
         self._asked_epoch = 0
         state.connecting = {peer: end for peer, end in state.connecting.items() if end > now}
+        effects += self._forget_moves()
         is_seeking = not up or self._doubts_since < inf
         pause = limits.SEEK_SECONDS if is_seeking else limits.UPKEEP_SECONDS
         self._next_topology_request = now + pause

@@ -97,7 +97,7 @@ def test_the_printed_command_brings_the_ring_back(host, tmp_path, capsys, monkey
 
         capsys.readouterr()
         until(commands, "the check names a command")
-        assert RECOVER_ADVICE in kv.status()["majority_lost"]
+        until(lambda: RECOVER_ADVICE in kv.status()["majority_lost"], "the status names it")
         with dynamokv.connect(seeds) as client:
             # A call that went to the empty host got no answer, so that recover waited for ever.
             assert all(client.plan()["of"] for _ in range(6))
@@ -109,6 +109,26 @@ def test_the_printed_command_brings_the_ring_back(host, tmp_path, capsys, monkey
         assert empty.get("key") == "kept"
         assert main(words) == 0
         assert "nothing was changed" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("at", [1, 3], ids=["of a lost member", "of no seed"])
+def test_it_brings_back_a_last_host_that_has_another_address(at, tmp_path, monkeypatch):
+    monkeypatch.setattr("dynamokv.cli.members.WATCH_SECONDS", 0.5)
+    addresses = sorted(free_addresses(4))
+
+    def url(name, number):
+        query = f"address={addresses[number]}&seeds={','.join(addresses[:3])}&partitions=8"
+        return f"dynamokv://{tmp_path}/{name}?{query}"
+
+    with ExitStack() as stack:
+        kv, *_ = [stack.enter_context(in_background(url(it, it))) for it in range(3)]
+        until(lambda: main(["status", "--check", url(0, 0)]) == 0, "the ring is whole")
+        kv.put("key", "kept", consistency="ALL")
+    with in_background(url(0, at)) as kv:
+        assert main(["recover", url(0, at), "--accept-loss", "--timeout", "20"]) == 0
+        until(lambda: kv._session.joining is None, "the host serves")
+        assert kv.get("key") == "kept"
 
 
 def in_background(url):

@@ -66,7 +66,8 @@ def answering(state: NodeState) -> set[NodeId]:
     """The members that count in a quorum now.
 
     A member that has been slow for a second counts as unavailable. Every new connection counts as
-    slow until the first probe is answered. A member in doubt does not count.
+    slow until the first probe is answered. A member in doubt does not count, nor does one at whose
+    address another process has answered.
     """
     now = state.clock.monotonic()
     late = {
@@ -74,7 +75,7 @@ def answering(state: NodeState) -> set[NodeId]:
         for peer in state.slow
         if now - member_status(state, peer).since >= limits.SLOW_MISSES_SECONDS
     }
-    return state.up - late - state.peers_in_doubt
+    return state.up - late - state.peers_in_doubt - state.displaced
 
 
 def levels_in_reach(

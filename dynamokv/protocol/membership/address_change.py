@@ -7,6 +7,8 @@ Rules:
     - If the member decides itself, it first asks who is at its old address. If that is a process
       with the same id, or one that does not say who it is, two processes use copies of one data
       directory, so this one stops. Any other process is a member that has moved as well.
+    - Until the entry is corrected, it tells clients who it is. If most voters are lost, that takes
+      a recovery, for which a client has to reach it.
 """
 
 from __future__ import annotations
@@ -96,6 +98,12 @@ class AddressChange:
         )
         self.changes.want(state.node_id, wanted)
         return effects
+
+    def tell_client(self, peer: bytes) -> list[Effect]:
+        """What follows a topology that has this member elsewhere. A client has no node id."""
+        if len(peer) == len(self.state.node_id) or not self.is_needed:
+            return []
+        return [Send(peer, m.Identified(0, self.state.node_id, self.state.epoch))]
 
     def arrived(self) -> list[Effect]:
         """The entry is correct: disconnect from the seeds."""

@@ -24,7 +24,7 @@ def why_undecidable(state: ProcessState) -> str:
 
 def why_no_majority(state: NodeState) -> str:
     """Which majority is missing with members that are down, and what helps; empty if none is."""
-    record, up = state.topology, state.member_ids_up()
+    record, up = state.topology, state.member_ids_up() - state.displaced
     if record is None or len(up) >= len(record.members):
         return ""
     counted = up - state.peers_in_doubt - ({state.node_id} if state.doubt.partitions else set())
@@ -50,7 +50,7 @@ def with_cure(state: NodeState, text: str) -> str:
 
 def write_copies(state: NodeState) -> int:
     """The fewest owners that a write reaches now."""
-    up = state.member_ids_up()
+    up = state.member_ids_up() - state.displaced
     return min((len(up.intersection(owners)) for owners in set(state.owners)), default=0)
 
 
@@ -71,7 +71,7 @@ def lacks_copies(state: NodeState) -> bool:
 
 def why_unavailable(state: NodeState) -> str:
     """Why some keys have too few owners, and what helps."""
-    silent = set(state.member_ids) - (state.up - state.slow)
+    silent = set(state.member_ids) - (state.up - state.slow - state.displaced)
     faults = (
         (silent, "{} cannot be reached"),
         (state.peers_in_doubt, "{} is in doubt"),

@@ -9,6 +9,7 @@ Rules:
     - A member stays ready while calls wait for owners that have just gone.
     - After that it is ready if any partition has enough owners, because those keys are served.
     - A member that has just started needs all partitions. The other hosts may be starting too.
+      It does not wait for members that are down in a ring which has been running.
 """
 
 from __future__ import annotations
@@ -23,7 +24,8 @@ from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.progress import blocked_by
 from dynamokv.protocol.membership.readiness import why_not_ready
 from dynamokv.ring.record_plan import has_share, newcomers
-from dynamokv.types import Consistency
+from dynamokv.types import Consistency, NodeId
+from dynamokv.wire.probes import ProbedState
 
 START_SECONDS: Final = 30.0
 """How long a member that starts expects the members that it has not seen yet."""
@@ -95,7 +97,17 @@ def _ready_at(life: Lifecycle) -> tuple[int, ...]:
     now, counted, is_starting = state.clock.monotonic(), answering(state), False
     for peer, since in life.reach.missing_since.items():
         if peer not in state.seen_up:
-            is_starting |= now - since < START_SECONDS
+            is_starting |= now - since < START_SECONDS and not _was_missed(life, peer)
         elif now - since < state.settings.restart_seconds:
             counted.add(peer)
     return tuple(levels_in_reach(state, counted, all if is_starting else any))
+
+
+def _was_missed(life: Lifecycle, peer: NodeId) -> bool:
+    """Whether the ring ran without this peer before this member started. Gossip has the boot times
+    of dead members too, and forgets them only if all members stop."""
+    peers, before = life.reach.detector.member_table.peers, life.state.clock.wall_ms()
+    before -= round(START_SECONDS * 1000)
+    return peers[peer].update.state == ProbedState.DOWN and any(
+        it.known and it.update.boot_ms < before for it in peers.values()
+    )

@@ -44,6 +44,7 @@ class HealthLog:
         faults = dict.fromkeys(names, copies) | {
             "the ring has lost a majority": alerts.why_no_majority(state),
             "the seeds are gone": life.seed_check.why_gone(),
+            "new data is refused": state.memory_full.text if state.memory_full else "",
             "writes are refused": life.reach.vitals.why_ahead(),
         }
         return {name: details for name, details in faults.items() if details}

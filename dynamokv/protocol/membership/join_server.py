@@ -19,7 +19,8 @@ Rules:
       directory. It is refused if something still answers under its id at the old address, or keeps
       that connection up without an answer.
     - A member that has moved is connected to at once, because its vote may be needed for the record
-      with its new address.
+      with its new address. While no record can be chosen, all members connect to it, so that a
+      recovery does not take it for lost.
 """
 
 from __future__ import annotations
@@ -90,6 +91,8 @@ class JoinServer:
         self._new_id = new_id
         self._moved_at: dict[NodeId, float] = {}
         self._successor = b""
+        # The members whose places were granted, with their successors, until the voters agree.
+        self._replacing: dict[RingMember, NodeId] = {}
         # Members at whose addresses other processes answer.
         self._reused: set[bytes] = set()
         self._granted: dict[str, NodeId] = {}
@@ -120,7 +123,7 @@ class JoinServer:
             return [] if moved else no(origin, JoinReason.DUPLICATE, alive(known))
         elsewhere = self._not_leading(origin, topology)
         if elsewhere:
-            if self.state.leader() is None and known and known.node_id not in self.state.linked:
+            if known and known.node_id not in self.state.linked and why_undecidable(self.state):
                 elsewhere.append(self._connect(known, request.address))
             return elsewhere
         if request.node_id in self.changes.wanted:
@@ -306,13 +309,23 @@ class JoinServer:
         topology, lost = self.state.topology, holder.node_id
         steps = [voting_without(self.state, topology, [lost])]
         self._successor = request.node_id if holder.durable else b""
-        self.state.counters["members_replaced"] += 1
-        text = (
-            f"member {lost.hex()[:8]} at {holder.address} is replaced by "
-            f"{request.node_id.hex()[:8]}, which copies its data from the other members"
-        )
+        self._replacing[holder] = NodeId(request.node_id)
         steps.append(lambda record: record.marked(lost, MemberState.LOST))
-        return [Report("ring", "WARNING", text), *self._grant(origin, request, steps)]
+        return self._grant(origin, request, steps)
+
+    def report_replaced(self, topology: RingRecord) -> list[Effect]:
+        """Count and log the replacements that this new topology has made."""
+        effects, living = list[Effect](), addresses_of(topology)
+        for lost in [it for it in self._replacing if it.node_id not in living]:
+            self.state.counters["members_replaced"] += 1
+            text = (
+                f"member {lost.node_id.hex()[:8]} at {lost.address} is replaced by "
+                f"{self._replacing.pop(lost).hex()[:8]}, which copies its data from the others"
+            )
+            effects.append(Report("ring", "WARNING", text))
+        wanted = self.changes.wanted
+        self._replacing = {lost: new for lost, new in self._replacing.items() if new in wanted}
+        return effects
 
     def _grant(self, origin: Origin, request: JoinRequest, before: list[Step]) -> list[Effect]:
         new = member_of(request)

@@ -402,6 +402,7 @@ class Lifecycle:
             if peer != state.node_id and old.get(peer) != address:
                 self.join_server.moved.pop(peer, None)
                 effects.append(e.Connect(peer, address))
+        effects += self.join_server.report_replaced(topology)
         return effects + self.changes.answers() + self._become_ready()
 
     def on_topology_stored(self, event: e.TopologyStored) -> list[Effect]:
@@ -435,7 +436,8 @@ class Lifecycle:
             return [Send(peer, m.JoinAnswer(message.id, m.JoinReason.MISMATCH, text))]
         if self.seeker is not None:
             return self.seeker.on_topology_request(state, Origin(peer, message.id))
-        return [Send(peer, m.TopologyReply(message.id, self.gossip.topology_for(peer)))]
+        reply = m.TopologyReply(message.id, self.gossip.topology_for(peer))
+        return [Send(peer, reply), *self.move.tell_client(peer)]
 
     # --- places and votes -------------------------------------------------------------------------
 

@@ -36,12 +36,23 @@ def test_hosts_stay_ready_for_the_partitions_that_have_a_majority():
     ring.kill(*ring.members[3:])
     ring.cluster.run(15)
     assert all(health(member).ready and health(member).reason for member in ring.members)
-    ring.kill(first := ring.members[0])
-    first = ring.back(first)
+    ring.kill(*(stopped := ring.members))
+    first, *_ = map(ring.back, stopped)
     ring.cluster.run(5)
     assert not health(first).ready, "the others may be starting too"
     ring.cluster.run(START_SECONDS)
     assert health(first).ready
+
+
+def test_recycled_members_do_not_wait_for_those_that_the_ring_has_lost():
+    ring = ChangingRing(5)
+    ring.kill(*ring.members[3:])
+    ring.cluster.run(START_SECONDS)
+    for member in ring.members:
+        ring.kill(member)
+        recycled = ring.back(member)
+        ring.cluster.run(1)
+        assert health(recycled).ready
 
 
 def test_a_newcomer_to_a_ring_that_lacks_copies_is_ready_when_it_owns_all():

@@ -3,10 +3,12 @@
 from types import SimpleNamespace
 
 from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.ports import Bound
 from dynamokv.protocol.coordinator.retries import may_recover
 from dynamokv.protocol.membership.health import judge
 from dynamokv.protocol.membership.health_log import WARN_SECONDS
-from tests.protocol.membership.changing_ring import ChangingRing, core_of
+from dynamokv.protocol.overload.memory import memory_full
+from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order
 
 
 def warnings(ring, seconds=WARN_SECONDS + 3):
@@ -63,6 +65,30 @@ def test_empty_hosts_at_the_lost_addresses_do_not_pass_for_a_restart():
     ring.kill(*lost)
     empty = [ring.start(f"new {it.name}", address=it.address) for it in lost]
     assert sum(RECOVER_ADVICE in text for text in warnings(ring, 25)) == 1
+    for _ in range(4000):  # also in the moments in which it tries their addresses again
+        ring.cluster.run(0.0003)
+        if len(first.state.up) > 1:
+            break
+    assert len(first.state.up) > 1
+    assert RECOVER_ADVICE in judge(core_of(first).life).reason
     assert not judge(core_of(first).life).ready
+    ring.cluster.run(0.1)
     assert not may_recover(first.state, SimpleNamespace(names=[b"key"]))
     assert all(RECOVER_ADVICE in judge(core_of(it).life).reason for it in empty)
+
+
+def test_a_full_store_is_logged_once():
+    ring = ChangingRing(1)
+    ring.members[0].state.memory_full = memory_full("n1:1", Bound.of("memory", "its bound", 1))
+    [text] = warnings(ring)
+    assert "n1:1 is full" in text
+
+
+def test_a_replacement_is_logged_only_when_the_voters_have_agreed():
+    ring = ChangingRing()
+    _, away, lost = in_order(ring)
+    ring.kill(away, lost)
+    ring.start("new", replace=lost.address)
+    assert not any("is replaced by" in text for text in warnings(ring, 5))
+    ring.back(away)
+    assert sum("is replaced by" in text for text in warnings(ring, 10)) == 1

@@ -135,7 +135,7 @@ def test_a_new_id_at_the_address_of_a_member_waits_until_that_was_silent_for_lon
         assert "replaces that member if it stays down" in text
         lone.wait(1.0)
     assert not of(e.Report, lone.receive(ROUTE, successor))
-    assert of(e.Report, found_at_its_address(lone, successor))
+    assert not of(e.Report, found_at_its_address(lone, successor)), "it is not agreed yet"
     assert wanted(lone) == {successor.node_id}
     third = next(number for number in range(3) if number not in (LEADER, OTHER))
     lone.step(e.PeerDown(rings.node_id(third)))

@@ -6,12 +6,16 @@ from typing import Final
 
 from dynamokv.protocol.failure_detector.vitals import VitalSigns
 from dynamokv.protocol.membership import health
+from dynamokv.protocol.membership.address_change import AddressChange
+from dynamokv.protocol.membership.join_server import JoinServer
 from tests.protocol.failure_detector import test_vitals as clocks
 from tests.protocol.membership import test_health as scenarios
+from tests.protocol.membership import test_moved_survivors as moved
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 _SERVES: Final = "a host that is ready serves, and counts as an owner"
 _STAYS: Final = "a fault elsewhere takes no host out of the load balancer"
+_CURES: Final = "the command that the checks name brings the survivors back"
 
 HEALTH: Final = (
     Mutant(
@@ -45,6 +49,26 @@ HEALTH: Final = (
         _SERVES,
         (Edit(health._ready_at, "all if is_starting else any", "any"),),
         trial=shown_by(scenarios.test_hosts_stay_ready_for_the_partitions_that_have_a_majority),
+    ),
+    Mutant(
+        "a recycled member waits for members that are lost",
+        _STAYS,
+        (Edit(health._ready_at, "_was_missed(life, peer)", "False"),),
+        trial=shown_by(
+            scenarios.test_recycled_members_do_not_wait_for_those_that_the_ring_has_lost
+        ),
+    ),
+    Mutant(
+        "a member that has moved does not tell clients",
+        _CURES,
+        (Edit(AddressChange.tell_client, "not self.is_needed", "True"),),
+        trial=shown_by(moved.test_a_client_recovers_the_ring_through_the_only_one),
+    ),
+    Mutant(
+        "only the leader connects to a survivor that has moved",
+        _CURES,
+        (Edit(JoinServer.on_join_request, "why_undecidable(self.state)", "False"),),
+        trial=shown_by(moved.test_no_survivor_takes_one_that_has_moved_for_lost),
     ),
     Mutant(
         "a host with a fast clock is ready",
