@@ -62,9 +62,8 @@ def test_no_item_is_lost_when_an_instance_is_killed(tmp_path: Path) -> None:
     small = {"DYNAMOKV_PARTITIONS": PARTITIONS}
     run = run_python(str(FOLDER / "demo.py"), cwd=tmp_path, TMPDIR=str(tmp_path), **small)
     assert run.returncode == 0, run.stderr
-    # On a busy machine, a member says why it is not ready yet.
-    told = [line for line in run.stderr.splitlines() if not line.startswith("not ready after")]
-    assert told == []
+    # On a busy machine, an instance is away for long enough that the others warn of it.
+    assert re.sub(r"member \S+ is (down|slow): .*\n", "", run.stderr) == ""
     assert re.fullmatch(r"all three show all \d{2,} items", run.stdout.splitlines()[-1])
     assert not list(tmp_path.iterdir())
 
