@@ -15,11 +15,10 @@ from typing import Any, Final, Protocol
 
 from dynamokv.errors import ClosedError
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.coordinator.retries import NOT_SERVED, Retries
+from dynamokv.protocol.coordinator.retries import LAST_ATTEMPT_SECONDS, NOT_SERVED, Retries
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.runtime.calls.batcher import Batcher
 from dynamokv.runtime.calls.call_queue import UNSEEN_BYTES, CallQueue
-from dynamokv.runtime.calls.held import REJOINING, HeldCalls
 from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.latency import Window
 from dynamokv.runtime.timers import DeadlineTimer
@@ -29,6 +28,11 @@ from dynamokv.wire.schema import Trait, having, is_write
 
 CLOSED: Final = "this handle was closed: open a new one"
 UNDER_WAY: Final = "the handle was closed while the request was under way"
+REJOINING: Final = m.Failed.because(
+    0,
+    m.FailedCode.UNAVAILABLE,
+    "this member has lost its place in the ring, and is joining again: retry later",
+)
 
 
 class ReplyFuture(Protocol):
@@ -240,3 +244,62 @@ class Calls:
             self.queue.call_ended()
         if not waiter.done():
             waiter.set_result(message)
+
+
+class HeldCalls:
+    """The calls that wait while a member joins again, by the tickets that it gave them.
+
+    None has been applied. As for owners that restart (``protocol/coordinator/retries.py``), a call
+    waits within its timeout, and new calls fail at once when the outage has lasted.
+
+    Args:
+        seconds: for how long new calls begin to wait.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, seconds: float) -> None:
+        self._loop = loop
+        self._until = loop.time() + seconds
+        self._waiting: dict[int, tuple[Any, ReplyFuture, asyncio.TimerHandle]] = {}
+        self._successor: Calls | None = None
+        self._new_tickets: dict[int, int] = {}
+
+    def add(self, ticket: int, request: Any, waiter: ReplyFuture) -> None:
+        """Let a call wait. Another thread may also bring one when the new member runs already."""
+        if self._successor is not None:
+            self._new_tickets[ticket] = self._successor.submit(request, waiter)
+        elif self._loop.time() < self._until:
+            seconds = request.budget_ms / 1000 - LAST_ATTEMPT_SECONDS
+            timer = self._loop.call_later(seconds, self._refuse, ticket)
+            self._waiting[ticket] = request, waiter, timer
+        else:
+            waiter.set_result(REJOINING)
+
+    def forget(self, ticket: int) -> None:
+        """Drop a cancelled call."""
+        if ticket in self._waiting:
+            self._take(ticket)
+        elif self._successor is not None:
+            self._successor.forget(self._new_tickets.pop(ticket, 0))
+
+    def pass_to(self, successor: Calls) -> None:
+        """Start the calls at the new member, with the time that they have left."""
+        self._successor = successor
+        for ticket, (request, _, timer) in [*self._waiting.items()]:
+            if (left := timer.when() - self._loop.time()) > 0:
+                budget_ms = round((left + LAST_ATTEMPT_SECONDS) * 1000)
+                self.add(ticket, request._replace(budget_ms=budget_ms), self._take(ticket))
+
+    def close(self) -> None:
+        """Let no call wait any more."""
+        self._until = self._loop.time()
+        for ticket in [*self._waiting]:
+            self._refuse(ticket)
+
+    def _refuse(self, ticket: int) -> None:
+        if not (waiter := self._take(ticket)).done():
+            waiter.set_result(REJOINING)
+
+    def _take(self, ticket: int) -> ReplyFuture:
+        _, waiter, timer = self._waiting.pop(ticket)
+        timer.cancel()
+        return waiter
