@@ -24,7 +24,7 @@ from dynamokv.protocol.anti_entropy.tree_builder import TreeBuilder
 from dynamokv.protocol.atomic.dispatch import QUESTIONS, REQUESTS, AtomicCoordinator
 from dynamokv.protocol.atomic.replica import on_claim_stored
 from dynamokv.protocol.coordinator.fast_path import FastPath
-from dynamokv.protocol.coordinator.forward import ForwardOp, coordinates_put
+from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.handover import Handover
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingOperation, PendingRequests
@@ -61,6 +61,7 @@ from dynamokv.wire import blocks, marks, rivals, rounds, stops
 from dynamokv.wire import messages as m
 from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.probes import PROBES
+from dynamokv.wire.read_leases import Invalidate
 from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having, is_write
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
 
@@ -211,6 +212,7 @@ class MemberNode:
             m.Replicate: serve(serve_replicate),
             m.Fetch: serve(serve_fetch),
             m.Hint: serve(serve_hint),
+            Invalidate: serve(lambda _, *it: state.answers.invalidate(self.pending.new_id(), *it)),
             m.CopyReport: serve(lambda _, *received: life.changes.on_report(*received)),
             m.SlowDown: partial(on_slow_down, state),
             m.ChangeRequest: lambda peer, message: life.join_server.on_change_request(
@@ -268,9 +270,7 @@ class MemberNode:
             **dict.fromkeys(get_args(VoteAnswer), life.on_vote_answer),
             **dict.fromkeys(get_args(Question), serve(self.anti_entropy.on_question)),
             **dict.fromkeys(get_args(Answer), self.anti_entropy.on_reply),
-            CompareRoots: serve(
-                lambda _, *received: self.anti_entropy.responder.on_roots(*received)
-            ),
+            CompareRoots: serve(lambda _, *it: self.anti_entropy.responder.on_roots(*it)),
             blocks.AskStreams: serve(self.stream_source.offer),
             blocks.FetchBlock: serve(self.stream_source.on_fetch),
             blocks.FetchChanges: serve(self.stream_source.on_fetch_changes),
@@ -476,7 +476,7 @@ class MemberNode:
         now, new_id = state.clock.monotonic(), self.pending.new_id
         kind: Any = _OPERATIONS[type(request)]
         if kind is PutOp and origin.peer == e.LOCAL:
-            owns = coordinates_put(state, request)
+            owns = state.node_id in state.locate(request.names[0])[1]
             if state.doubt.covers(partitions_of(state, request)) or not (state.writable and owns):
                 deadline = now + request.budget_ms / 1000
                 return self.pending.start(ForwardOp(new_id(), origin, request, deadline), now)

@@ -20,7 +20,7 @@ class Feature(IntEnum):
     READ_LEASES = 3
     BUSY_ROUNDS = LARGE_ENTRIES = 4
     USE_TIMES = 5
-    HAND_OVER = YIELDING = VITALS = 6
+    HAND_OVER = YIELDING = VITALS = INVALIDATION = 6
 
 
 FEATURE_LEVEL: Final = max(Feature).value

@@ -15,7 +15,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll
 from dynamokv.wire.blocks import BlockFetched, ChangesFetched
 from dynamokv.wire.messages import Message
-from dynamokv.wire.read_leases import DropCopies, WritesSettled
+from dynamokv.wire.read_leases import DropCopies, Invalidate, WritesSettled
 from dynamokv.wire.rounds import BusyRound, Horizons, Round
 from dynamokv.wire.uses import AskUses
 from dynamokv.wire.votes import Accept, Promise
@@ -47,6 +47,7 @@ _LISTS: Final[dict[type[Any], tuple[str, str]]] = {
     ProposeAll: ("keys", "records"),
     Compared: ("keys", "keys"),
     DropCopies: ("keys", "keys"),
+    Invalidate: ("keys", "records"),
     WritesSettled: ("keys", "keys"),
     BusyRound: ("roots", "keys"),
     AskUses: ("keys", "keys"),

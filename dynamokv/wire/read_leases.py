@@ -76,6 +76,17 @@ class CopiesDropped(NamedTuple):
     id: int
 
 
+class Invalidate(NamedTuple):
+    """From a former owner, with ``Feature.INVALIDATION``: a quorum has stored these records.
+    Answered by ``Replicated`` when no holder of the receiver's leases can show an older one."""
+
+    id: int
+    epoch: int
+    budget_ms: int
+    keys: list[bytes]
+    records: list[bytes]
+
+
 class WritesSettled(NamedTuple):
     """These records were acknowledged to their writers, and their writes began after the sender had
     learned of this ``stamp``."""
@@ -93,5 +104,6 @@ LeaseMessage: TypeAlias = (
     | LeaseReturned
     | DropCopies
     | CopiesDropped
+    | Invalidate
     | WritesSettled
 )

@@ -313,6 +313,7 @@ _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
     (100, Rival, (FLAG, TEXT, NUMBER, NUMBER, FLAG, NODE_ID, TEXT, FLAG)),
     (101, Yield, (NUMBER, YIELD_STEP, TEXT)),
     (102, Absence, (NODE_ID, NUMBER)),
+    (103, read_leases.Invalidate, (NUMBER, NUMBER, DURATION, ROWS, BLOBS)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}
@@ -346,6 +347,7 @@ _PARALLEL: dict[type[Any], tuple[str, ...]] = {
     m.Poll: ("handles", "names"),
     m.News: ("handles", "records", "seals"),
     read_leases.DropCopies: ("keys", "record_digests"),
+    read_leases.Invalidate: ("keys", "records"),
     read_leases.WritesSettled: ("keys", "record_digests"),
 }
 """Lists of a message that must have the same length as its first one. Those in ``_MAY_BE_EMPTY``
@@ -504,6 +506,7 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     m.Fetch: _TO_REPLICA,
     m.Replicate: _TO_REPLICA | Trait.WRITE,
     m.Hint: _TO_REPLICA | Trait.WRITE,
+    read_leases.Invalidate: _TO_REPLICA,
     Claim: _TO_REPLICA,
     ClaimAll: _TO_REPLICA,
     Propose: _TO_REPLICA | Trait.WRITE,

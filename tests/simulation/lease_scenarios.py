@@ -516,7 +516,7 @@ def a_put_outlasts_the_move_of_its_key() -> None:
     ring.hold(writer, holder, m.Replicate)
     for messages in late:
         messages.deliver()
-    ring.run(TERM, lambda: ticket in writer.replies)
+    ring.finish(writer, ticket)
 
 
 def _while_the_key_moves() -> tuple[LeasedRing, Process, list[Process], Process]:

@@ -156,6 +156,7 @@ MESSAGES: tuple[Message, ...] = (
     rivals.Rival(True, "rival", 177, 178, True, b"c" * 16, "rival:1", True),
     rivals.Yield(179, rivals.YieldStep.COMMIT, "rival:1"),
     stops.Absence(b"d" * 16, 180),
+    read_leases.Invalidate(181, 182, 183, ROWS, [b"one", b"other"]),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -151,6 +151,7 @@ TAGS = [
     (100, "Rival", "is_answer cluster partitions n durable cluster_id address stays"),
     (101, "Yield", "attempt step address"),
     (102, "Absence", "member away_ms"),
+    (103, "Invalidate", "id epoch budget_ms keys records"),
 ]
 
 

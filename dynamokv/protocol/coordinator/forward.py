@@ -9,7 +9,7 @@ Rules:
       over owners that lag by milliseconds: whichever owner coordinates it, it replaces all that a
       quorum has acknowledged (``put.py``).
     - Such a put also passes over an owner that is about to give the key up. If the move ended
-      first, that coordinator would need all the next owners, and might close before it has them.
+      first, that coordinator would need further round trips, and could not reissue the put.
     - Owners that are slow, or whose answers are long overdue, are tried last. A client has no
       failure detector, so only this steers it around a stalled member.
     - An owner that has said that it stops is not asked: a write on its way when the connection ends
@@ -294,17 +294,6 @@ def route(
     if type(owners) is JointOwners and kind is PutRequest and request.level in _OVERLAPPING:
         order.sort(key=lambda owner: owner not in owners.next_owners)
     return order, 0
-
-
-def coordinates_put(state: ProcessState, request: PutRequest) -> bool:
-    """Whether a member coordinates a put of its own application. An owner does, unless it is about
-    to give the key up to owners of which one is down, and another owner stays."""
-    owners = state.locate(request.names[0])[1]
-    if type(owners) is JointOwners and request.level in _OVERLAPPING:
-        up = state.up.intersection(owners.next_owners)
-        if len(up) < len(owners.next_owners) and (staying := up.intersection(owners)):
-            return state.node_id in staying
-    return state.node_id in owners
 
 
 def _first_link(state: ProcessState, owners: tuple[NodeId, ...], deadline: float) -> float:

@@ -21,8 +21,9 @@ Rules:
       for it. If the keys have different owners now, each owner gets its keys, and all groups of
       owners have to reach the level.
     - A write that quorum reads have to see also waits for the holders of read leases
-      (``read_leases/answers.py``). A coordinator that is no owner any more does not know them, and
-      needs all owners.
+      (``read_leases/answers.py``). A coordinator that is no owner any more does not know them. Once
+      it has its level, it asks the owners that have acknowledged to wait for them (``Invalidate``).
+      Beside an earlier release, it needs all owners instead.
 
 A put without a context must replace all that was acknowledged before it began, whichever owner
 coordinated that. This node may lack such a write. Quorums overlap, so one of the owners that
@@ -44,6 +45,7 @@ acknowledge this put has the write and shows its context (``Siblings``). The put
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from itertools import chain
 
 from dynamokv.causality.vector_clock import (
     Context,
@@ -74,10 +76,13 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.protocol.process_state import NotAsked
 from dynamokv.protocol.read_leases.answers import Shown
+from dynamokv.ring.record import holders_of
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import record as records
+from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import (
+    Failed,
     FailedCode,
     Hint,
     Message,
@@ -87,6 +92,7 @@ from dynamokv.wire.messages import (
     Replicate,
     Siblings,
 )
+from dynamokv.wire.read_leases import Invalidate
 
 
 class PutOp:
@@ -107,9 +113,11 @@ class PutOp:
         hinted: unreachable owners for which a hint is stored, for the receipt.
         parts: by owner, which records are for it, if the keys have different owners.
         is_paused: an attempt has missed the level, and the next one is due at ``turn``.
+        must_invalidate: this node has lost a key, and the owners have yet to wait for its holders.
     """
 
     is_light = abstains = has_siblings = has_failed = is_paused = has_waited = False
+    must_invalidate = False
 
     def __init__(
         self,
@@ -204,7 +212,7 @@ class PutOp:
     def _begin_again(self, state: NodeState, rows: list[Row]) -> list[Effect]:
         """A new attempt, for which no earlier answer counts."""
         self.id, self.stored = self._new_id(), False
-        self.is_paused = False
+        self.is_paused = self.must_invalidate = False
         self.hinted.clear()
         effects = self._replicate(state, self.keys, state.owner_sets(self.keys), rows)
         return effects + self._settle(state)
@@ -282,8 +290,11 @@ class PutOp:
         """The level of an attempt. A former owner does not know who holds read leases."""
         has_left = not all(state.node_id in owners for owners in owner_sets)
         if has_left and meets_quorum_reads(self.request.level, *owner_sets):
-            self.sloppy = False
-            return Consistency.ALL
+            self.sloppy, self.must_invalidate = False, True
+            asked = state.up.intersection(chain.from_iterable(map(holders_of, owner_sets)))
+            for owner in asked - {state.node_id}:
+                if not state.features.supports(owner, Feature.INVALIDATION):
+                    return Consistency.ALL
         return self.request.level
 
     def _part(self, owner: NodeId) -> tuple[list[bytes], list[bytes]]:
@@ -301,6 +312,8 @@ class PutOp:
         elif peer in self.unreachable:
             # It has restarted at the address of another member, and got that member's hint or part.
             return []
+        elif type(message) is Failed:
+            return self.on_failure(state, peer, message.detail, untouched=False)
         owner = self.fallback_replicas.get(NodeId(peer))
         if owner is None:
             self.has_siblings |= type(message) is Siblings
@@ -442,8 +455,23 @@ class PutOp:
         if verdict is Verdict.WON and self.stored:
             if self.missed and not self.made_again and not self.quorum.sloppy:
                 return self._make_again(state)
+            if self.must_invalidate and len(self.quorum.yes) < len(self.quorum.owners):
+                return self._invalidate(state)
             return self._finish(state)
         return []
+
+    def _invalidate(self, state: NodeState) -> list[Effect]:
+        """Reach the level once more, among the owners that have the records."""
+        self.id, quorum = self._new_id(), self.quorum
+        self.is_paused = self.must_invalidate = False
+        self.spare = []
+        for owner in quorum.owners:
+            quorum.fail(owner, "it has not acknowledged the write")
+        asked = [owner for owner in quorum.yes if owner != state.node_id]
+        quorum.yes = [owner for owner in quorum.yes if owner == state.node_id]
+        budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
+        head = self.id, state.version, budget_ms
+        return [Send(owner, Invalidate(*head, *self._part(owner))) for owner in asked]
 
     def _pause(self, state: NodeState) -> list[Effect]:
         """The level is out of reach: wait for a restart, or fail."""

@@ -9,6 +9,8 @@ Rules:
       of a later generation begins without copies.
     - A holder for which an answer has waited a tenth of the term gets no renewal, so the wait ends.
     - If the request's time is over first, it fails as if the quorum had not answered.
+    - A coordinator that has lost the key does not know its holders. The owners wait for them in its
+      place (``Invalidate``).
     - Holders are told of writes that have ended, so that their next read is local again. Such a
       notice waits for another message to the holder: a reply, a write, or the next grant. A frame
       of its own would cost as much as the read that it might save.
@@ -17,10 +19,11 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
 from math import inf
 from typing import Any, Final, Protocol
 
-from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
+from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer, refuse
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.protocol.read_leases.copies import LeasedCopies
 from dynamokv.protocol.read_leases.grants import GrantedLease, Grants
@@ -28,7 +31,7 @@ from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import is_barrier_row, partition_of
-from dynamokv.wire.read_leases import CopiesDropped, DropCopies
+from dynamokv.wire.read_leases import CopiesDropped, DropCopies, Invalidate
 from dynamokv.wire.schema import code_without_answer
 
 LATE_SHARE: Final = 1 / 25
@@ -58,6 +61,17 @@ class HeldOperation(Protocol):
 
     @property
     def request(self) -> Any: ...
+
+
+@dataclass(slots=True)
+class _Invalidation:
+    """The ``HeldOperation`` that stands for a former owner's put."""
+
+    id: int
+    origin: Origin
+    began: float
+    deadline: float
+    request: Invalidate
 
 
 class Shown:
@@ -140,6 +154,20 @@ class HeldAnswers:
             if holder not in shown.awaited:
                 effects += self._ask(holder, held)
         return effects
+
+    def invalidate(self, id: int, peer: bytes, request: Invalidate) -> list[Effect]:
+        """Wait for the holders in place of a former owner. ``id``: a new one of this member."""
+        try:
+            self._owners(request.keys)
+            for record in request.records:
+                records.decode(record)
+        except (IndexError, ValueError) as error:
+            self._state.counters["poison_records"] += 1
+            return refuse(peer, request.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
+        now, origin = self._state.clock.monotonic(), Origin(peer, request.id)
+        operation = _Invalidation(id, origin, now, now + request.budget_ms / 1000, request)
+        shown = Shown(request.keys, request.records, (), ())
+        return self.answer(operation, m.Replicated(request.id), shown)
 
     def _owners(self, keys: Sequence[bytes]) -> Iterable[NodeId]:
         owners = self._state.owners

@@ -11,8 +11,10 @@ from dynamokv.protocol import effects as e
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
+from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import HINTS, name_of, partition_of, split_hint_row
 from dynamokv.wire.messages import FailedCode
+from dynamokv.wire.read_leases import Invalidate
 from tests.protocol.single_node import (
     ELSE,
     NOW,
@@ -323,11 +325,40 @@ def test_an_owner_that_is_down_when_names_part_has_no_stand_in() -> None:
     assert (done.sloppy, done.hinted) == (False, [down])
 
 
-def test_an_owner_that_stays_coordinates_a_put_beside_an_owner_that_is_down() -> None:
-    """The move ended during the put. The former owner needed all next owners: Indeterminate."""
-    lone = SingleNode(5)
-    before = owned_by(lone.topology, *ids(0, 1, 2))
-    lone.learn(joint_with(before, *ids(2, 3, 4)))
-    assert sent(m.Replicate, lone.put())
-    lone.step(e.PeerDown(node_id(4)))
-    assert [*sent(m.PutRequest, lone.put(ticket=2))] == [node_id(2)]
+def test_a_put_is_forwarded_to_an_owner_that_stays() -> None:
+    for staying in (1, 2, 3):
+        lone = SingleNode(5)
+        lone.learn(joint_with(owned_by(lone.topology, *ids(1, 2, 3)), *ids(staying)))
+        assert [*sent(m.PutRequest, lone.put())] == [node_id(staying)]
+
+
+def former_owner(level: int = Feature.INVALIDATION) -> tuple[SingleNode, list[e.Effect]]:
+    """It loses the key during a put. Members 1 and 2 acknowledge that, and 3 is down."""
+    lone = SingleNode(4, up=[0, 1])
+    lone.state.features.levels.update(dict.fromkeys(lone.peers[:2], level))
+    lone.learn(before := owned_by(lone.topology, *ids(0, 1, 2)))
+    id = request_id(lone.put())
+    effects = lone.refresh(node_id(1), id, owned_by(before, *ids(1, 2, 3)))
+    id = sent(m.Replicate, effects)[node_id(1)].id
+    return lone, effects + acknowledge(lone, node_id(1), id) + acknowledge(lone, node_id(2), id)
+
+
+def test_a_former_owner_finishes_its_put_beside_an_owner_that_is_down() -> None:
+    """It needed all owners, because it does not know their read leases: Indeterminate."""
+    lone, effects = former_owner()
+    (first, request), (second, _) = sent(Invalidate, effects).items()
+    assert no_reply(effects + acknowledge(lone, first, request.id))
+    assert reply(acknowledge(lone, second, request.id)).replicas == [*ids(1, 2)]
+
+
+def test_a_former_owners_put_fails_if_a_lease_outlasts_it() -> None:
+    lone, effects = former_owner()
+    (first, request), _ = sent(Invalidate, effects).items()
+    failure = m.Failed.because(request.id, FailedCode.READ_FAILED, "a lease runs")
+    assert failed(lone.receive(first, failure)) == FailedCode.INDETERMINATE
+
+
+def test_a_former_owner_needs_all_owners_of_an_earlier_release() -> None:
+    _, effects = former_owner(Feature.INVALIDATION - 1)
+    assert not sent(Invalidate, effects)
+    assert failed(effects) == FailedCode.INDETERMINATE

@@ -14,6 +14,7 @@ from dynamokv.wire.keys import BARRIER_BUCKET, LEASE_BUCKET, atomic_name, name_o
 from dynamokv.wire.read_leases import (
     CopiesDropped,
     DropCopies,
+    Invalidate,
     LeaseGranted,
     LeaseReturned,
     WritesSettled,
@@ -265,3 +266,16 @@ def test_a_lock_waits_for_no_holder(written):
     names = (atomic_name(LEASE_BUCKET.encode(), b"%d" % number) for number in range(99))
     written.name_ = next(it for it in names if written.owners_of(it)[0] == written.me)
     assert written.put(write(ttl_ms=1000)).applied
+
+
+def test_an_owner_waits_for_its_holder_in_place_of_a_former_owner(lone):
+    effects = lone.receive(CLIENT, Invalidate(7, lone.state.version, 5000, [lone.row], [NEW]))
+    assert not sent(m.Replicated, effects)
+    dropped = CopiesDropped(sent(DropCopies, effects)[lone.holder_id].id)
+    assert sent(m.Replicated, lone.receive(lone.holder_id, dropped)) == {CLIENT: m.Replicated(7)}
+
+
+def test_a_former_owners_damaged_record_is_refused(lone):
+    for row, record in ((lone.row, b"\1"), (b"\x7f\xff" + NAME, NEW)):
+        request = Invalidate(7, lone.state.version, 5000, [row], [record])
+        assert sent(m.Refused, lone.receive(CLIENT, request))

@@ -414,8 +414,8 @@ _MOVES: Final = (
     ),
     Mutant(
         "a former owner's put needs only a quorum",
-        "a coordinator that does not know the holders needs all owners",
-        (Edit(PutOp._level, "return Consistency.ALL", "pass"),),
+        "a coordinator that does not know the holders lets the owners wait for them",
+        (Edit(PutOp._settle, "self.must_invalidate and", "False and"),),
         trial=when(scenarios.a_put_outlasts_the_move_of_its_key),
     ),
 )

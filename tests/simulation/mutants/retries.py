@@ -61,8 +61,6 @@ RETRIES: Final = (
         "an owner that leaves coordinates puts",
         "a put passes over an owner that is about to give its key up",
         (Edit(forward.route, "owner not in owners.next_owners", "False"),),
-        trial=shown_by(
-            test_put_restarts.test_an_owner_that_stays_coordinates_a_put_beside_an_owner_that_is_down
-        ),
+        trial=shown_by(test_put_restarts.test_a_put_is_forwarded_to_an_owner_that_stays),
     ),
 )

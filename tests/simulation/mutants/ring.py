@@ -171,7 +171,7 @@ REQUESTS: Final = (
         (
             Edit(
                 MemberNode._coordinate,
-                "coordinates_put(state, request)",
+                "state.node_id in state.locate(request.names[0])[1]",
                 "any(state.node_id in group for owners in [state.locate(request.names[0])[1]] "
                 "for group in (owners, getattr(owners, 'next_owners', ())))",
             ),
