@@ -47,6 +47,10 @@ _COPY: Final = Struct(">BQ")
 DROP_ROWS: Final = limits.COLLECT_STEP_ROWS
 """What a drop costs of the background rate, in rows. Writes wait for its syncs."""
 
+URGENT_BEGIN_ROWS: Final = 4
+"""What the beginning of an urgent copy costs of a step, in rows. A busy member takes only a few
+steps a second, and a hand-over may bring it hundreds of partitions."""
+
 
 class Leftovers:
     """The partitions whose rows have to be deleted.
@@ -126,9 +130,11 @@ class Leftovers:
             if page:
                 deletions = self._delete(partition, page)
                 break
-            # In a partition that was here, the store may have passed over many deleted rows.
-            is_urgent = partition in began and state.load.background_rate.pace is Pace.URGENT
-            left = 0 if partition in self._left and not is_urgent else left - limits.TREE_BEGIN_ROWS
+            if partition in began and state.load.background_rate.pace is Pace.URGENT:
+                left -= URGENT_BEGIN_ROWS
+            else:
+                # In a partition that was here, the store may have passed over many deleted rows.
+                left = 0 if partition in self._left else left - limits.TREE_BEGIN_ROWS
             del self.partitions[partition]
             self._dropped.discard(partition)
             if partition in began:

@@ -204,3 +204,14 @@ def test_leftovers_wait_while_the_member_sends_a_stream() -> None:
     assert rows <= set(copying.store.rows)
     copying.settle(1.0)
     assert PARTITION + 1 not in copying.copies.leftovers.partitions
+
+
+@pytest.mark.parametrize(("pace", "left"), [(Pace.PATIENT, 48), (Pace.URGENT, 0)])
+def test_one_step_begins_many_copies_only_if_they_are_urgent(pace: Pace, left: int) -> None:
+    """The only host that stayed took a third of the grace period just to begin its copies."""
+    copying = Copying()
+    copying.state.load.background_rate.pace = pace
+    waiting = copying.copies.leftovers
+    waiting.partitions = dict.fromkeys(range(64))
+    waiting.delete_some(dict.fromkeys(range(64), copying.state.epoch))
+    assert len(waiting.partitions) == left
