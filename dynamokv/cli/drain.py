@@ -59,12 +59,11 @@ async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
         for_good = worker.document.get("settings", {}).get("leave_on_exit") == "True"
         if not worker.needs_hand_over(for_good=for_good):
             return "not_needed"
-        await worker.drain(for_good=for_good)
+        if await worker.drain(for_good=for_good):
+            return "left" if for_good else "stepped_aside"
         await worker.catch_up()
-        if worker.needs_hand_over(for_good=for_good):
-            return "failed"
-        if not for_good:
-            return "stepped_aside"
-        return "not_needed" if worker.state.is_member(worker.node_id) else "left"
+        if not worker.state.is_member(worker.node_id):
+            return "left"  # a worker that was replaced took the answer with it
+        return "not_needed" if len(worker.state.member_ids) == 1 else "failed"
     finally:
         await worker.close()

@@ -1,5 +1,5 @@
 """The hand-over of a member whose application ends, as its process or one of its workers calls it.
-``protocol/hand_over/`` has the rules, and also ends the call if it makes no progress."""
+``protocol/membership/hand_over.py`` has the rules, and ends a call that makes no progress."""
 
 from __future__ import annotations
 
@@ -14,19 +14,28 @@ log = get_logger("dynamokv.ring")
 
 
 def is_needed(runtime: Runtime, *, for_good: bool) -> bool:
-    """Whether ``hand_over`` may have something to do."""
+    """Whether ``hand_over`` may have something to do. The last member of a ring may have to wait
+    for a host that has left by mistake."""
     state, record = runtime.state, runtime.state.topology
-    if record is None or not state.is_member(runtime.node_id) or len(state.member_ids) == 1:
+    if record is None or not state.is_member(runtime.node_id):
         return False
-    return for_good or depends_on(record, runtime.node_id)
+    if for_good:
+        return len(state.member_ids) > 1 or record.epoch > 1
+    return depends_on(record, runtime.node_id, or_soon=True)
 
 
-async def hand_over(runtime: Runtime, *, for_good: bool) -> None:
-    """Let the ring go on without this member, or log why it cannot. ``for_good``: the member
-    leaves; otherwise it will return with its disk."""
+async def hand_over(runtime: Runtime, *, for_good: bool, is_guess: bool = False) -> bool:
+    """Let the ring go on without this member, or log why it cannot. Returns whether it can.
+
+    Args:
+        for_good: the member leaves; otherwise it will return with its disk.
+        is_guess: its application may go on after all.
+    """
     if not is_needed(runtime, for_good=for_good):
-        return
+        return True
     action = Management.HAND_OVER if for_good else Management.STEP_ASIDE
+    if for_good and is_guess:
+        action = Management.HAND_OVER_ON_GUESS
     try:
         await manage(runtime, action, [runtime.node_id.hex()], None)
     except ChangeRefused as error:
@@ -36,3 +45,5 @@ async def hand_over(runtime: Runtime, *, for_good: bool) -> None:
     else:
         what = "left the ring" if for_good else "stepped aside"
         log.info("this member has %s, and the others have its data", what)
+        return True
+    return False

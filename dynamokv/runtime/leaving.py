@@ -30,7 +30,8 @@ class Exit:
     async def run(self) -> None:
         self._has_begun = self.takes_long()
         if self._has_begun and await application_ends(self._program):
-            await hand_over.hand_over(self._runtime, for_good=self._for_good)
+            is_guess = self._program.may_go_on()
+            await hand_over.hand_over(self._runtime, for_good=self._for_good, is_guess=is_guess)
 
 
 async def application_ends(program: Program) -> bool:

@@ -50,7 +50,12 @@ POLL_SECONDS: Final = 0.01
 coordinates are finished."""
 
 
-_DEPARTURES: Final = (Management.LEAVE, Management.HAND_OVER, Management.REMOVE)
+_DEPARTURES: Final = (
+    Management.LEAVE,
+    Management.HAND_OVER,
+    Management.HAND_OVER_ON_GUESS,
+    Management.REMOVE,
+)
 
 
 class RingView(NamedTuple):

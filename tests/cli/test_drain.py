@@ -51,6 +51,20 @@ def test_one_of_two_hosts_steps_aside(other, url):
 
 
 @pytest.mark.slow
+def test_it_stays_aside_when_its_worker_is_recycled(other, url, caplog):
+    """The new worker made it an owner again, so the other host failed when this one stopped."""
+    caplog.set_level("INFO", "dynamokv.ring")
+    with dynamokv.join(url, server="manual"):
+        drain(url)
+    caplog.clear()
+    with dynamokv.join(url, server="manual") as recycled:
+        until(lambda: "has stepped aside" in caplog.text, "it says so again")
+        recycled["key"] = 1
+    other["key"] += 1
+    assert other["key"] == 2
+
+
+@pytest.mark.slow
 def test_a_host_that_does_not_stop_returns_to_the_ring(other, url):
     with dynamokv.join(f"{url}&leave_on_exit=on&grace_period=1&server=manual") as worker:
         worker["key"] = 1

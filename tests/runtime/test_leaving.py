@@ -89,7 +89,7 @@ def test_a_close_waits_for_a_long_hand_over(shared, tmp_path, monkeypatch):
     """It gave up after a fixed time, and never handed over without ``leave_on_exit``."""
     ended = []
 
-    async def slowly(runtime, *, for_good):
+    async def slowly(runtime, *, for_good, is_guess):
         over = asyncio.Event()
         runtime.loop.call_later(2 * limits.CLOSE_SECONDS_MAX, over.set)
         await over.wait()
@@ -188,3 +188,41 @@ def test_an_idle_process_that_is_the_last_knows_that_the_ring_has_grown(tmp_path
         runner.close()
         idle.close()
         until(lambda: members(other) == [other.node_id], "it has left")
+
+
+@pytest.mark.slow
+def test_an_idle_process_that_is_the_last_steps_aside_for_a_second_host(tmp_path):
+    """It found no member to ask, and took the ring for one of a single host."""
+    [address] = free_addresses(1)
+    settings = {"data_dir": tmp_path / "host", "shared": True, "durability": "os"}
+    with (
+        dynamokv.join(address, **settings) as runner,
+        dynamokv.join(address, **settings) as idle,
+        dynamokv.join(seeds=[address], data_dir=tmp_path / "other", durability="os") as other,
+    ):
+        other["key"] = 1
+        runner.close()
+        idle.close()
+        other["key"] += 1
+        assert other["key"] == 2
+
+
+TAKEOVER_AT_EXIT = """
+import atexit, sys, dynamokv
+
+runner, last = dynamokv.join(sys.argv[1]), dynamokv.join(sys.argv[1])
+for number in range(20):
+    last[f"key {number}"] = number
+atexit.register(runner.close)
+"""
+
+
+@pytest.mark.slow
+def test_a_process_that_exits_takes_the_member_over_and_leaves(first, tmp_path):
+    """Python 3.12 refused the threads of the member, so its data was not handed over."""
+    [address] = free_addresses(1)
+    url = f"dynamokv://{tmp_path}/host?address={address}&seeds={first.address}&n=1&leave_on_exit=on"
+    command = [sys.executable, "-c", TAKEOVER_AT_EXIT, url]
+    subprocess.run(command, env=small_environment(DYNAMOKV_DURABILITY="os"), check=True)
+    until(lambda: members(first) == [first.node_id], "it has left")
+    assert [first[f"key {number}"] for number in range(20)] == list(range(20))

@@ -63,9 +63,22 @@ class Program:
         """Whether the application outlives its last process that has the member open."""
         return self.is_stopping() is False
 
+    def may_go_on(self) -> bool:
+        """Whether the end of the application is only a guess."""
+        return self.master is not None and (self.stops_to_reload or not self.is_stopping())
+
 
 class DrainedServer(Program):
-    """``server="manual"``: only the command ``drain`` says that it stops."""
+    """``server="manual"``: only the command ``drain`` says that it stops. Its master is that
+    of the detected program, or else the process that has forked this one."""
+
+    def __init__(self, detected: Program) -> None:
+        super().__init__("manual")
+        self._detected = detected
+
+    def observe(self) -> None:
+        self._detected.observe()
+        self.master = self._detected.master or processes.forked_from()
 
     def is_stopping(self) -> bool:
         return False

@@ -33,16 +33,14 @@ COMMANDS: Final[dict[str, tuple[str, ...]]] = {
 }
 """Programs that run commands, and those of their commands that serve."""
 
-_CLASSES: Final[dict[str, type[Program]]] = {
-    **WEB_SERVERS,
-    "celery": PreForkServer,
-    "manual": DrainedServer,
-}
+_CLASSES: Final[dict[str, type[Program]]] = {**WEB_SERVERS, "celery": PreForkServer}
 _ROLES: Final = {"command": Role.COMMAND, "unknown": Role.UNKNOWN}
 
 
 def detect(setting: str | None = None) -> Program:
     """The program of this process. ``setting``: the value of ``server``."""
+    if setting == "manual":
+        return DrainedServer(detect())
     name = setting or _guess()
     return _CLASSES.get(name, Program)(name, _ROLES.get(name, Role.SERVER))
 

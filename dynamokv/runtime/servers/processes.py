@@ -32,6 +32,12 @@ def identity(process: int | str) -> str:
     return f"{_read(f'{process}/stat').partition(' ')[0]}-{_field(process, _START)}"
 
 
+def forked_from() -> int | None:
+    """The parent, if it has the command line of this process."""
+    parent = os.getppid()
+    return parent if "" != _read("self/cmdline") == _read(f"{parent}/cmdline") else None
+
+
 def children_like_this(parent: int) -> Iterator[int]:
     """The living children with the command line of this process, but for its numbers."""
 

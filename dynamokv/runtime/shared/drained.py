@@ -2,7 +2,8 @@
 
 Rules:
     - A worker of the same server that takes the member over forwards calls, and does not join the
-      ring just before the host stops. Any other process joins.
+      ring just before the host stops. If the member has stepped aside, that worker says so again.
+      Any other process returns to the ring.
     - The mark expires. So a host that does not stop after all returns to the ring.
 """
 
@@ -19,7 +20,7 @@ from dynamokv.storage.files import open_private
 DRAINED: Final = "DRAINED.stamp"
 
 GRACE_PERIODS: Final = 2
-"""The mark lasts so many times the ``grace_period``, within which the platform stops the host."""
+"""The mark lasts for this many grace periods. The platform stops the host within the first."""
 
 
 class DrainMark:
@@ -42,6 +43,10 @@ class DrainMark:
             if self._path.read_bytes() == self._application:
                 return max(0.0, self.seconds - abs(time.time() - self._path.stat().st_mtime))
         return 0.0
+
+    def is_stop_due(self) -> bool:
+        """Whether the mark is in its first grace period."""
+        return self.seconds_left() > self.seconds - self.seconds / GRACE_PERIODS
 
     def clear(self) -> None:
         with suppress(OSError):

@@ -80,6 +80,7 @@ class Host:
         self._wake = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._ending: asyncio.Task[None] | None = None
+        self._stepping_aside: asyncio.Task[bool] | None = None
         # While the member is opened or closed.
         self._changing = asyncio.Lock()
 
@@ -131,6 +132,8 @@ class Host:
         directory.publish(None)
         member.when_place_is_lost(self._on_place_lost)
         self.member = member
+        if directory.drained.is_stop_due() and not directory.config.leave_on_exit:
+            self._stepping_aside = asyncio.create_task(hand_over.hand_over(member, for_good=False))
 
     def _on_built(self, member: Runtime) -> None:
         self._publish_progress(member)
@@ -148,6 +151,8 @@ class Host:
     def _note_leaving(self) -> None:
         """Pass on the knowledge that the member has left or is drained, from process to process."""
         directory, workers = self._directory, self.workers
+        if workers is not None:
+            workers.announce_needs()
         if workers is not None and workers.hand_overs:
             self._returns_at = time.monotonic() + directory.drained.seconds
             workers.hand_overs = [answer for answer in workers.hand_overs if not answer.done()]
@@ -284,6 +289,8 @@ class Host:
     async def _end(self) -> None:
         """Close the member, if this process runs it."""
         member, workers = self.member, self.workers
+        if self._stepping_aside is not None:
+            self._stepping_aside.cancel()
         if member is not None:
             self._note_leaving()
             if workers is not None:
@@ -347,10 +354,10 @@ class WorkerRuntime(DirectWorker):
         """Whether ``drain`` has something to do, as far as this process knows."""
         return hand_over.is_needed(self.host.member or self, for_good=for_good)
 
-    async def drain(self, *, for_good: bool) -> None:
-        """Let the member hand over, in whichever process it runs. Logs why if it cannot."""
+    async def drain(self, *, for_good: bool, is_guess: bool = False) -> bool:
+        """``hand_over``, in whichever process the member runs."""
         await self.catch_up()
-        call = asyncio.create_task(hand_over.hand_over(self, for_good=for_good))
+        call = asyncio.create_task(hand_over.hand_over(self, for_good=for_good, is_guess=is_guess))
         absent = 0
         try:
             while absent < ABSENT_SECONDS:
@@ -359,6 +366,7 @@ class WorkerRuntime(DirectWorker):
                     return call.result()
                 absent = 0 if self.core.linked else absent + 1
             log.warning("the member cannot hand over: %s", self.host.why_absent())
+            return False
         finally:
             call.cancel()
 

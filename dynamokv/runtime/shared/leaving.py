@@ -5,6 +5,7 @@ Rules:
       uses the member. So a worker that is stuck in a request until the kill holds nothing up.
     - Otherwise the last process decides. The one that runs the member waits a moment to be the
       last, because a takeover would use up the grace period.
+    - After ``drain``, it makes sure that a member which has stepped aside has not returned.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ class MemberLink(Protocol):
 
     async def catch_up(self, *, waits: bool = True) -> None: ...
     def needs_hand_over(self, *, for_good: bool) -> bool: ...
-    async def drain(self, *, for_good: bool) -> None: ...
+    async def drain(self, *, for_good: bool, is_guess: bool) -> bool: ...
 
 
 class SharedExit:
@@ -42,17 +43,20 @@ class SharedExit:
         self._has_begun = self._for_good or self._is_needed()
         if self._program.is_stopping() and not directory.is_used(by_others=True):
             if await self._is_needed_now():
-                await self._worker.drain(for_good=self._for_good)
+                await self._drain()
             if await self._is_last() and self._program.stops_to_reload:
                 directory.drained.clear()
-        elif (
-            await self._is_last()
-            and await self._is_needed_now()
-            and await application_ends(self._program)
-            and not directory.is_used()
-        ):
-            await self._worker.drain(for_good=self._for_good)
-            directory.drained.clear()  # after a wrong guess, the next worker joins again at once
+        elif await self._is_last() and await self._is_needed_now():
+            was_drained = directory.drained.is_stop_due()
+            if was_drained and not self._for_good:
+                await self._drain()
+            elif await application_ends(self._program) and not directory.is_used():
+                await self._drain()
+                if not was_drained:
+                    directory.drained.clear()  # after a wrong guess, the next worker joins at once
+
+    async def _drain(self) -> None:
+        await self._worker.drain(for_good=self._for_good, is_guess=self._program.may_go_on())
 
     def _is_needed(self) -> bool:
         return self._worker.needs_hand_over(for_good=self._for_good)

@@ -19,6 +19,7 @@ import zmq
 from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
 from dynamokv.protocol.coordinator.retries import NOT_SERVED
+from dynamokv.runtime.hand_over import is_needed
 from dynamokv.runtime.rate_limits import apply_limits, changed
 from dynamokv.runtime.shared.direct_server import DirectServer
 from dynamokv.runtime.shared.directory import SharedDirectory
@@ -79,7 +80,7 @@ class Workers(Watched):
     Attributes:
         waiting: number of requests without a reply.
         direct: the socket for direct calls.
-        hand_overs: the answers to the requests to hand over for good, until ``Host`` has seen them.
+        hand_overs: the answers to the requests to leave at a stop, until ``Host`` has seen them.
     """
 
     def __init__(self, runtime: Runtime, directory: SharedDirectory) -> None:
@@ -89,6 +90,7 @@ class Workers(Watched):
         self._config = directory.config
         self._settings = described(directory.config)
         self._runtime = runtime
+        self._needs = _needs(runtime)
         self._path = directory.socket
         self._reader = frames.FrameReader()
         assert runtime.state.topology is not None, "a member that serves has one"
@@ -150,9 +152,7 @@ class Workers(Watched):
         if type(message) is m.TopologyRequest and message.id == ASKS_FEATURES:
             self._send(route, m.Features(FEATURE_LEVEL))
         elif type(message) is m.TopologyRequest:
-            if runtime.state.topology is not None and not self._closing:
-                topology = cast("MemberNode", runtime.core).life.gossip.topology_for(route)
-                self._send(route, m.TopologyReply(message.id, topology))
+            self._send_topology(route, message.id)
         elif type(message) is m.Identify:
             state = runtime.state
             self._send(route, m.Identified(message.id, state.node_id, state.epoch))
@@ -171,12 +171,27 @@ class Workers(Watched):
             if type(message) is m.ManageRequest and message.action == m.Management.LIMIT:
                 answer.set_result(self._limit(message.members))
             elif type(message) is m.ManageRequest:
-                if message.action == m.Management.HAND_OVER:
+                if message.action in (m.Management.HAND_OVER, m.Management.HAND_OVER_ON_GUESS):
                     self.hand_overs.append(answer)
                     self._drained.renew()
+                elif message.action == m.Management.STEP_ASIDE and not self._drained.is_stop_due():
+                    self._drained.renew()  # only once, or recycled workers would keep it for ever
                 runtime.calls.manage(message, answer)
             else:
                 runtime.calls.submit(message, answer)
+
+    def announce_needs(self) -> None:
+        """Send the topology to all workers if their exits need another hand-over now. An idle one
+        learns of no change by itself, and may find no member to ask when it exits."""
+        if self._needs != (needs := _needs(self._runtime)):
+            self._needs = needs
+            for route in self._routes:
+                self._send_topology(route, 0)
+
+    def _send_topology(self, route: bytes, id: int) -> None:
+        if self._runtime.state.topology is not None and not self._closing:
+            topology = cast("MemberNode", self._runtime.core).life.gossip.topology_for(route)
+            self._send(route, m.TopologyReply(id, topology))
 
     def _limit(self, change: list[str]) -> Any:
         """Change a rate limit, as a worker says."""
@@ -229,6 +244,10 @@ class Workers(Watched):
             if not self.waiting and self.loop.time() - self._heard_at >= QUIET_SECONDS:
                 break
         self._flush()
+
+
+def _needs(runtime: Runtime) -> tuple[bool, bool]:
+    return is_needed(runtime, for_good=True), is_needed(runtime, for_good=False)
 
 
 def _bind(socket: zmq.Socket[bytes], path: Path) -> None:

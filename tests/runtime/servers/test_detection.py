@@ -1,6 +1,7 @@
 """Which program runs this process. ``tests/servers`` has the real ones."""
 
 import asyncio
+import os
 import sys
 
 import pytest
@@ -53,3 +54,28 @@ def test_the_status_shows_the_guess_or_the_setting(setting, shown, tmp_path, mon
 def test_an_unknown_server_is_refused():
     with pytest.raises(dynamokv.ConfigError, match=r"server.*gunicorn.*'nginx'"):
         dynamokv.NodeConfig(server="nginx")
+
+
+@pytest.mark.parametrize("program", ["gunicorn", "own-server"])
+def test_the_workers_of_a_manual_server_are_one_application(program, monkeypatch):
+    """Each was its own, so a recycled one undid ``drain``."""
+    monkeypatch.setattr(sys, "argv", [program])
+    monkeypatch.setattr(processes, "_read", lambda _: program)
+    server = detect("manual")
+    server.observe()
+    assert server.master == os.getppid()
+
+
+@pytest.mark.parametrize(
+    ("name", "master", "is_stopping", "is_guess"),
+    [
+        ("gunicorn", 7, True, False),
+        ("gunicorn", 7, None, True),
+        ("hypercorn", 7, True, True),
+        ("daphne", None, None, False),
+    ],
+)
+def test_a_worker_knows_whether_it_only_guesses_the_end(name, master, is_stopping, is_guess):
+    program = detect(name)
+    program.master, program.is_stopping = master, lambda: is_stopping
+    assert program.may_go_on() is is_guess
