@@ -167,12 +167,12 @@ class PartitionCopies:
         return effects + self._report_done(done, now) if done else effects
 
     def _delete_leftovers(self, now: float) -> list[Effect]:
-        """Delete some. Missing trees and the streams of this node are more urgent than leftovers
-        that no copy waits for."""
+        """Delete some. Missing trees, the streams of this node and a hand-over are more urgent than
+        leftovers that no copy waits for."""
         trees, leftovers = self.state.trees, self.leftovers
         began = {p: copy.began for p, copy in self.moving.items() if p in leftovers.partitions}
         is_building = trees.unknown and trees.build is not None
-        yields = (is_building or now < self.sends_until) and not began
+        yields = (is_building or now < max(self.sends_until, self._hurried_until)) and not began
         if yields or not self.state.load.background_rate.turn(now, "leftovers"):
             return []
         return leftovers.delete_some(began)

@@ -215,3 +215,14 @@ def test_one_step_begins_many_copies_only_if_they_are_urgent(pace: Pace, left: i
     waiting.partitions = dict.fromkeys(range(64))
     waiting.delete_some(dict.fromkeys(range(64), copying.state.epoch))
     assert len(waiting.partitions) == left
+
+
+def test_leftovers_wait_while_a_member_hands_over() -> None:
+    """Their syncs held up the copies and records that had only the grace period."""
+    copying = Copying(moving_ring().aborted([PARTITION]), store=leftovers(1, PARTITION + 1))
+    copying.copies.hurry()
+    rows = set(copying.store.rows)
+    copying.settle(1.0)
+    assert rows <= set(copying.store.rows)
+    copying.settle(limits.SOURCE_SILENT_SECONDS)
+    assert PARTITION + 1 not in copying.copies.leftovers.partitions
