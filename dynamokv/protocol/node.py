@@ -29,6 +29,7 @@ from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.handover import Handover
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingOperation, PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.retries import FailedCall
 from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.touch import TouchOp
 from dynamokv.protocol.doubt.catching_up import CatchingUp
@@ -457,6 +458,12 @@ class MemberNode:
                 return [e.Forward(origin.id, request)]
             text = self.life.replaced or self.life.yielding.seal or m.CLOSING
             failed = m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text)
+            is_rejoining = self.life.replaced and self.life.rejoins and not self.life.left
+            serves_soon = (is_rejoining or self.life.yielding.seal) and not state.closing
+            if serves_soon and origin.peer == e.LOCAL and type(request) not in _OF_FEEDS:
+                deadline = state.clock.monotonic() + request.budget_ms / 1000
+                call = FailedCall(self.pending.new_id(), request, deadline, failed)
+                return self.pending.retries.on_failed(origin.id, call)
             return [e.answer(origin, failed)]
         if type(request) in REQUESTS:
             return self.atomic.begin(origin, request)

@@ -11,6 +11,7 @@ Rules:
       writes under way, the horizons of collected rows and a damaged store all count as writes.
     - A member that has agreed is *sealed*: it serves nothing, so no write gets between the check
       and the decision. Nobody is sealed while a member is away, and none after a veto.
+    - Calls wait meanwhile, as for owners that restart.
     - A seal lapses, and is lost in a restart. So each member checks its store again at the commit:
       whatever fails, no write is discarded.
     - A member that has missed the commit finds another ring at the addresses of the others, and
@@ -143,7 +144,9 @@ class Yielding:
         return self._tell(message, YieldStep.PREPARE) + self._decide(message)
 
     def _seal(self) -> None:
-        self.seal, self._sealed_until = YIELDS, self.state.clock.monotonic() + SEAL_SECONDS
+        now = self.state.clock.monotonic()
+        self.seal, self._sealed_until = YIELDS, now + SEAL_SECONDS
+        self.state.changed_at.update(dict.fromkeys(self.state.member_ids, now))
 
     def on_step(self, peer: bytes, message: Yield) -> list[Effect]:
         """Handle another member's step."""

@@ -181,6 +181,21 @@ def test_a_sealed_member_takes_no_write_until_its_seal_lapses():
     assert not of(e.JoinFailed, member.receive(SECOND, COMMIT))
 
 
+def test_a_call_waits_for_the_decision():
+    member = unwritten(restart_seconds=0.5)
+    member.after(0.6)
+    member.receive(SECOND, PREPARE)
+    assert member.step(e.Request(1, put_request())) == []
+    member.receive(SECOND, PREPARE._replace(step=YieldStep.VETO))
+    [again] = of(e.Requeue, member.after(0.1))
+    assert of(e.Write, member.step(again.event))
+
+
+def test_the_successor_is_stored_in_its_documented_format():
+    [write] = of(e.Write, unwritten().receive(SECOND, COMMIT))
+    assert list(write.rows) == [(b"\xff\xff\x00successor", b"old:1")]
+
+
 def test_a_veto_lifts_the_seal_for_good():
     member = unwritten()
     assert member.receive(SECOND, vote(member)._replace(step=YieldStep.VETO)) == []

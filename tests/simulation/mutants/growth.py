@@ -78,6 +78,12 @@ GROWTH: Final = (
         trial=shown_by(yields.test_a_sealed_member_takes_no_write_until_its_seal_lapses),
     ),
     Mutant(
+        "a sealed member fails its calls at once",
+        "no call fails while a ring yields",
+        (Edit(Yielding._seal, "self.state.member_ids", "()"),),
+        trial=shown_by(yields.test_a_call_waits_for_the_decision),
+    ),
+    Mutant(
         "two rings yield to each other",
         "one of two rings stays",
         (Edit(Yielding.on_rival, "is_weaker and ", ""),),
