@@ -160,22 +160,17 @@ def test_it_joins_again_under_the_same_handle() -> None:
         assert a.status()["members"].keys() == {a.node_id, b.node_id}
 
 
-def test_calls_fail_meanwhile_and_can_be_tried_again() -> None:
+def test_calls_wait_meanwhile() -> None:
     async def main() -> None:
         async with dynamokv.AsyncNode() as a, dynamokv.AsyncNode(seeds=[a.address]) as b:
             before = b.node_id
             give_up(b._session.running())
-            failed = 0
-            async with asyncio.timeout(15):
+            async with asyncio.timeout(30):
                 while b.node_id == before:
-                    try:
-                        await b.put("key", 1)
-                    except dynamokv.Unavailable:
-                        failed += 1
+                    await b.put("key", 1, timeout=30)
                     await asyncio.to_thread(pass_time, 0.01)
             await b.put("key", 2)
             assert await a.get("key") == 2
-            assert failed
 
     asyncio.run(main())
 
