@@ -183,7 +183,6 @@ def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[dict[str, A
         disk_error=runtime.committer.last_error,
         storage=runtime.committer.engine.stats(),
     )
-    found["data_dir"] = data_dir_of(config)
     return {**found, "keys_error": runtime.keys_error, "server": detect(config.server).name}, levels
 
 
@@ -249,6 +248,7 @@ def status_of(
         "in_doubt": doubt_status(state),
         "full": full,
         "memory_full": bool(full) and not state.settings.durable,
+        "data_dir": data_dir_of(config),
         "durability": config.durability.value,
         "encrypted": config.has_keys,
         "epoch": state.epoch,
