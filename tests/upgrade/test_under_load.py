@@ -86,11 +86,14 @@ class Ring(ExitStack):
         self._workload.check([*self.members.values(), *self._clients])
         for handle in (*self.members.values(), *self._clients):
             assert_understood_all(handle)
+        for client in self._clients:
+            assert not client.metrics()["counters"].get("unexpected_messages")
 
 
 def assert_understood_all(handle):
-    counters = handle.metrics()["counters"]
-    assert counters["frames_rejected"] == counters.get("unexpected_messages", 0) == 0
+    """A message of a later release rejects its frame. ``unexpected_messages`` proves nothing for a
+    member: it also counts the gossip of one that has just left."""
+    assert handle.metrics()["counters"]["frames_rejected"] == 0
 
 
 @pytest.mark.parametrize(
