@@ -98,6 +98,8 @@ class Platform:
     Args:
         leaves: whether the site has ``leave_on_exit``.
         log: is told all that the platform does and sees.
+        has_majority_without: whether the ring can spare a host, where the checker can see that.
+            It only narrows the excuses, and changes no operation.
     """
 
     def __init__(
@@ -108,9 +110,11 @@ class Platform:
         *,
         leaves: bool,
         log: Callable[[str], None],
+        has_majority_without: Callable[[str], bool] = lambda _: False,
     ) -> None:
         self.hosts, self.manifest, self.random = hosts, manifest, random
         self.leaves, self.log = leaves, log
+        self._has_majority_without = has_majority_without
         self.excuses = Excuses()
         self.counts: Counter[str] = Counter()
         self.pods: list[Pod] = []
@@ -365,6 +369,8 @@ class Platform:
             return
         victim = self.random.choice(running)
         few = len(self._holders() - {victim.name}) < 2
+        if any(pod.name in self._joined - {victim.name} for pod in self.pods):
+            few = few and not self._has_majority_without(victim.name)
         self.excuses.note(Excuse.RING_OF_TWO, self.hosts.now(), holds=few)
         self._crashed, self._restored_at = victim.name, math.inf
         self._follow_crash(struck=True)

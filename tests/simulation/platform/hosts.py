@@ -88,6 +88,14 @@ class SimulatedHosts:
     def reload(self, name: str) -> None:
         self.servers[name].replace_worker(self.plan.load_seconds)
 
+    def has_majority_without(self, name: str) -> bool:
+        """Whether all groups of owners and voters with this host have three members or more."""
+        record = self.trace.latest
+        assert record is not None
+        groups = [record.voters, *record.owners, *(it.next_owners for it in record.moves if it)]
+        small = {member for group in groups if len(group) < 3 for member in group}
+        return all(self.trace.host_of(member) != name for member in small)
+
     # --- for servers ------------------------------------------------------------------------------
 
     def open_member(self, machine: Machine) -> Process:

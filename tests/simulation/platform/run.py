@@ -41,7 +41,14 @@ def play(plan: Plan) -> Result:
     manifest = replace(MANIFEST, grace_period=plan.grace_period or MANIFEST.grace_period)
     hosts = SimulatedHosts(plan, manifest)
     trace, random = hosts.trace, Random(f"{plan.seed} platform")
-    platform = Platform(hosts, manifest, random, leaves=plan.leaves, log=trace.log)
+    platform = Platform(
+        hosts,
+        manifest,
+        random,
+        leaves=plan.leaves,
+        log=trace.log,
+        has_majority_without=hosts.has_majority_without,
+    )
     visitors = Visitors(hosts, platform)
     try:
         _operate(platform, hosts, visitors)

@@ -143,7 +143,7 @@ class Server:
         action = m.Management.HAND_OVER if for_good else m.Management.STEP_ASIDE
         if for_good and not self._terminated:
             action = m.Management.HAND_OVER_ON_GUESS
-        if not (for_good or hand_over.is_needed(runtime, for_good=for_good)):
+        if not hand_over.is_needed(runtime, for_good=for_good):
             return
         self._log(f"asks for {action.name}" + ("" if self._terminated else ", by a wrong guess"))
         while member.state.is_member(node_id):

@@ -54,6 +54,9 @@ class Trace:
         self.findings.append(Finding(rule, self._cluster.now_ns, b"", text))
         self.note(f"FINDING: {text}")
 
+    def host_of(self, member: bytes) -> str:
+        return "h" + self._names[member].rstrip("'")
+
     def _watch(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
         if process.committer is None:
             return
