@@ -11,6 +11,7 @@ from django.core.cache import cache
 from django.http import HttpResponse
 from django.urls import path
 
+from dynamokv import Overloaded
 from tests.nemesis.caller import outcome_of
 from tests.nemesis.history import Outcome, Recorder
 from tests.waiting import pass_time
@@ -19,6 +20,7 @@ LOCK_TTL_SECONDS = 2.0
 LOCK_WAIT_SECONDS = 0.5
 LOCK_HOLD_SECONDS = 0.2
 ENTRY_BYTES = 100_000
+BACKOFF_SECONDS = 0.25
 
 recorder = Recorder(Path("history"), f"{socket.gethostname()}.{os.urandom(3).hex()}", origin=0)
 
@@ -45,9 +47,8 @@ def session(request, value=None):
 def log_in_many(request, count):
     """Stores sessions in one call, as Django's engine would one by one. Each holds its own key."""
     keys = [os.urandom(16).hex() for _ in range(count)]
-    sessions = {KEY_PREFIX + key: {"value": key} for key in keys}
-    failed = cache.set_many(sessions, settings.SESSION_COOKIE_AGE)
-    return HttpResponse(" ".join(keys), status=500 if failed else 200)
+    _load({KEY_PREFIX + key: {"value": key} for key in keys}, settings.SESSION_COOKIE_AGE)
+    return HttpResponse(" ".join(keys))
 
 
 def counter(request, action, key):
@@ -70,8 +71,19 @@ def hold_lock(request):
 
 
 def fill(request, megabyte):
-    failed = cache.set_many({key: os.urandom(ENTRY_BYTES) for key in _keys(megabyte)}, None)
-    return HttpResponse(status=500 if failed else 200)
+    _load({key: os.urandom(ENTRY_BYTES) for key in _keys(megabyte)}, None)
+    return HttpResponse()
+
+
+def _load(entries, timeout):
+    """A bulk load saturates the ring, so it backs off when it is told to."""
+    while True:
+        try:
+            assert not cache.set_many(entries, timeout)
+        except Overloaded:
+            pass_time(BACKOFF_SECONDS)
+        else:
+            return
 
 
 def cached_bytes(request, megabyte):
