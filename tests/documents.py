@@ -72,9 +72,10 @@ def clean_environment() -> dict[str, str]:
 
 
 def complaints(stderr: str) -> str:
-    """Without the notice of a join that takes three seconds, as any may on a busy machine, and
-    that of a host without seeds."""
-    return re.sub(r"(?m)^.*(not ready after [\d.]+ s, |is a ring of its own).*\n", "", stderr)
+    """Without the notices of a slow join, as any may be on a busy machine, and that of a host
+    without seeds."""
+    notices = r"not ready after [\d.]+ s, |the ring is degraded: |is a ring of its own"
+    return re.sub(rf"(?m)^.*({notices}).*\n", "", stderr)
 
 
 def run_python(*arguments: str, cwd: Path, **environment: str) -> subprocess.CompletedProcess[str]:

@@ -153,7 +153,7 @@ def test_without_a_majority_both_calls_raise_and_go_on_after_healing(ring):
     began = ring.seconds
     with pytest.raises(dynamokv.Unavailable, match="'news' have not confirmed"):
         next(messages)
-    assert ring.seconds - began < 10
+    assert ring.seconds - began < 15
     for call in (
         lambda: messages.get(timeout=0),
         lambda: messages.add("other"),

@@ -112,7 +112,7 @@ def test_short_waits_without_a_majority_do_not_claim_that_nothing_has_changed(ri
     seen, watch = ring[1].read("k"), ring[1].watch("k")
     next(watch)
     ring.partition([1])
-    ring.advance(8)
+    ring.advance(13)  # past the default timeout
     with pytest.raises(dynamokv.ReadFailed):
         watch.get(timeout=0)
     with pytest.raises(dynamokv.ReadFailed):

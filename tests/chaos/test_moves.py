@@ -141,6 +141,7 @@ def test_a_member_of_another_ring_of_that_name_is_refused(tmp_path: Path) -> Non
     (tmp_path / "a").mkdir()
     (tmp_path / "b").mkdir()
     with Ring(tmp_path / "a") as ring, Ring(tmp_path / "b") as other:
+        ring.members[0].ask("put", "ours", 1, consistency="ALL")  # an unwritten ring would yield
         stranger = other.members[1]
         stranger.ask("put", "whose", "theirs", consistency="ALL")
         other.kill_all()

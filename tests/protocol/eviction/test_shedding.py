@@ -1,5 +1,7 @@
 """A hand-over that would not end in time evicts large cache entries, and nothing else."""
 
+from math import inf
+
 import pytest
 
 from dynamokv.errors import StorageError
@@ -56,8 +58,13 @@ def test_shedding_reports_damage_and_ends_with_the_hand_over():
     def scan(*_):
         raise StorageError("a damaged table")
 
+    cache.run(GRACE / 5)
     leaving.state.reader.scan = scan
-    cache.cluster.run_until(lambda: leaving.state.counters["damaged_reads"] > 0, GRACE)
+    shedding, late = leaving.core.eviction._shedding, leaving.clock.monotonic() + GRACE / 2
+    shedding.upkeep(late)
+    shedding.tick(late)  # alone, because other background jobs would meet the damage first
+    assert leaving.state.counters["damaged_reads"] == 1
+    assert shedding.due < inf
     leaving.core.life.hand_over.stop.callers.clear()
-    cache.run(0.1)
-    assert leaving.core.eviction.due > leaving.clock.monotonic() + 1
+    shedding.tick(shedding.due)
+    assert shedding.due == inf
