@@ -8,6 +8,8 @@ Rules:
       durable on both sides.
     - The rows of a page are taken from the background rate when they are requested, and its bytes
       when it arrives. Otherwise all exchanges would fetch at once, and hold up both event loops.
+    - During a hand-over, pages are small in bytes too. The votes that end it share their links, and
+      would wait behind a full page of every exchange.
     - Rows that are only compared count too, because the peer reads as many.
     - If an answer does not arrive, the same question is sent again, a few times. Then the exchange
       is given up, which costs only the differences that it would have found.
@@ -53,6 +55,10 @@ ANSWER_SECONDS = limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND
 
 COMPARED_ROW_BYTES = limits.BACKGROUND_ROW_BYTES // 8
 """Cost of a row that is compared, for the background rate."""
+
+HURRIED_PAGE_BYTES = 256 * limits.KiB
+HURRIED_FIRST_KEYS = 4
+"""A page during a hand-over, and the keys of the first one, whose size is not known yet."""
 
 
 class PartitionReader:
@@ -142,6 +148,7 @@ class ExchangeSession:
         self._fetch: list[bytes] = []
         self._push: list[bytes] = []
         self._chunk = limits.EXCHANGE_KEYS
+        self._hurried_keys = HURRIED_FIRST_KEYS
         self._equal: set[bytes] = set()
         self._taken = self._new = 0
 
@@ -276,7 +283,9 @@ class ExchangeSession:
             if pending is not None:
                 rows.append((key, pending))
         state.load.background_rate.spend(now, message_bytes(message), len(found) - len(sent.keys))
-        state.counters["copied_bytes"] += sum(map(len, found))
+        size_bytes = sum(map(len, found))
+        state.counters["copied_bytes"] += size_bytes
+        self._hurried_keys = max(1, len(found) * HURRIED_PAGE_BYTES // max(1, size_bytes))
         self.due = math.inf
         stored = ExchangeStored(self.peer, self.partition, self.salt, stored=True)
         return [Write(self._state.reader.stage(rows), stored, stored._replace(stored=False))]
@@ -316,6 +325,7 @@ class ExchangeSession:
         background_rate, version = self._state.load.background_rate, self.version
         if self._fetch:
             keys = self._fetch[: min(self._chunk, background_rate.part_of(limits.TREE_STEP_ROWS))]
+            keys = keys[: self._hurried_keys] if background_rate.has_deadline else keys
             self._taken = len(keys)
             background_rate.spend(now, 0, len(keys))
             return self._send(Fetch(self._new_id(), version, COPY_BUDGET_MS, keys, []), now)

@@ -226,3 +226,14 @@ def test_leftovers_wait_while_a_member_hands_over() -> None:
     assert rows <= set(copying.store.rows)
     copying.settle(limits.SOURCE_SILENT_SECONDS)
     assert PARTITION + 1 not in copying.copies.leftovers.partitions
+
+
+@pytest.mark.parametrize(("size", "expected"), [(100_000, [4, 2, 2, 2]), (100, [4, 6])])
+def test_a_hand_over_fetches_large_rows_in_small_pages(size: int, expected: list[int]) -> None:
+    """Megabytes for each exchange held up the members that had to agree on its end."""
+    pair = Pair({}, {row(number, 0): held(value=bytes(size)) for number in range(10)})
+    pair.one.state.load.background_rate.has_deadline = True
+    pages: list[int] = []
+    pair.lose = lambda message: type(message) is Fetch and pages.append(len(message.keys))
+    pair.run(1.0)
+    assert pages == expected
