@@ -78,8 +78,9 @@ def explained() -> Iterator[None]:
     except Exception as error:
         # Both OSError and zmq.ZMQError have this attribute.
         number = getattr(error, "errno", None)
-        # Python raises this one if it has no memory for a module's bytecode.
-        if type(error) is SystemError and "without exception set" in str(error):
+        # Python raises these if it has no memory for an import.
+        texts = ("without exception set", "without setting an exception")
+        if type(error) is SystemError and str(error).endswith(texts):
             raise ResourceExhausted(_OUT_OF_MEMORY) from error
         if number in NO_DESCRIPTOR:
             text = f"{error}: raise the limit of open files (ulimit -n), or close other files"

@@ -30,6 +30,7 @@ def test_as_many_descriptors_as_there_are() -> None:
         (OSError(errno.ENOMEM, "none"), "out of memory"),
         (MemoryError(), "out of memory"),
         (SystemError("error return without exception set"), "out of memory"),
+        (SystemError("<function> returned NULL without setting an exception"), "out of memory"),
     ],
 )
 def test_a_shortage_is_explained(error: Exception, text: str) -> None:
