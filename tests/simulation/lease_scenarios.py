@@ -241,7 +241,8 @@ def a_grant_is_late() -> None:
 
 def a_holder_returns_after_a_write(*, has_waited: bool) -> None:
     """The write has waited for the end of its lease, or has begun after that."""
-    ring, writer, _, holder = with_a_copy()
+    ring, writer, other, holder = with_a_copy()
+    ring.hold(other, holder, m.Replicate, m.Fetched)  # anti-entropy would bring it the write
     ring.hold(writer, holder, but=(LeaseGranted,))
     requests = ring.hold(holder, writer)
     ring.run(0 if has_waited else 1.2 * TERM)

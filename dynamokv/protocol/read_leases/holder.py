@@ -242,7 +242,11 @@ class LeaseHolder:
 
     def on_features(self, peer: NodeId, level: int) -> None:
         """A member has named its release. That is remembered while it is down."""
-        (self._outdated.add if level < Feature.READ_LEASES else self._outdated.discard)(peer)
+        if level < Feature.READ_LEASES:
+            self._outdated.add(peer)
+            self._forget(self._grantors)  # they were asked before this answer came
+        else:
+            self._outdated.discard(peer)
 
     def on_run(self, peer: NodeId, run: int) -> None:
         """A member names its run. A new one does not know what the last has granted."""

@@ -369,6 +369,12 @@ _RESTARTS: Final = (
         trial=when(scenarios.an_earlier_release_touches_a_key_that_it_does_not_own),
     ),
     Mutant(
+        "leases outlast the news of an earlier release",
+        "they may have been asked for before that member named its release",
+        (Edit(LeaseHolder.on_features, "self._forget(self._grantors)", "pass"),),
+        trial=when(scenarios.an_earlier_release_touches_a_key_that_it_does_not_own),
+    ),
+    Mutant(
         "an assumed holder is asked to drop its copies",
         "an earlier release is sent no message of leases, since it would drop the whole frame",
         (Edit(HeldAnswers._ask, " or held.leases[holder].is_assumed", ""),),
