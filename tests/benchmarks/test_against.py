@@ -25,9 +25,9 @@ def test_runs_alternate_and_each_figure_is_judged_in_its_own_direction(tmp_path,
     monkeypatch.setattr(sustained, "measure", measure)
     monkeypatch.setenv(stores.SETTINGS_VARIABLE, "")
     output = tmp_path / "latest.json"
-    assert main(["sustained", "--against=request_timeout=4", f"--output={output}", "--check"]) == 1
+    assert main(["sustained", "--against=request_timeout=8", f"--output={output}", "--check"]) == 1
     one_round = replace(sustained.FULL, rounds=1)
-    assert runs == [(timeout, one_round) for timeout in (5, 4, 4, 5)]
+    assert runs == [(timeout, one_round) for timeout in (10, 8, 8, 10)]
     rows = json.loads(output.read_text("utf-8"))["rows"]
     assert [(row["name"], row["values"], row["target"], row["verdict"]) for row in rows] == [
         ("sustained.put.ratio.against", [0.8, 0.8], ">= 0.9", "missed"),
