@@ -54,7 +54,7 @@ class Hosts(Protocol):
         """Whether the server has not ended yet."""
 
     def discard(self, name: str) -> None:
-        """The host has ended for good: its disk and its address are gone."""
+        """The host has ended permanently: its disk and its address are gone."""
 
     def probe(self, name: str, probe: Probe) -> bool:
         """Whether the host passes this probe."""

@@ -15,7 +15,7 @@ class Excuse(StrEnum):
     RING_OF_TWO = "a crash that left fewer than two hosts"
     """The survivor cannot tell a crash from a network partition. Lasts until the host is back."""
     DISK_OF_TWO = "a lost disk that left fewer than two hosts"
-    """The same for good. Only this excuses a lost write, or a ring that needs a command."""
+    """The same, permanently. Only this excuses a lost write, or a ring that needs a command."""
     TWO_AWAY = "a crash while a host that keeps its place in the ring was stopped"
     """Without ``leave_on_exit``, these may be two of a key's three owners."""
     ALL_STOPPED = "a restart of all hosts"

@@ -22,7 +22,7 @@ class Kind(StrEnum):
 
 @dataclass(frozen=True)
 class Crash:
-    """SIGKILL for a random host, ``after`` so many seconds of an operation; if that is negative,
+    """SIGKILL for a random host, ``after`` that many seconds of an operation; if that is negative,
     before it. The host, or its replacement, starts ``down`` seconds later."""
 
     after: float
@@ -46,7 +46,7 @@ class Operation:
 
 
 def draw(random: Random, hosts: int, *, leaves: bool, hosts_max: int = HOSTS_MAX) -> Operation:
-    """An operation for a site of so many hosts. Unless it ``leaves``, which is ``leave_on_exit``,
+    """An operation for a site of this size. Unless it ``leaves``, which is ``leave_on_exit``,
     its operator has promised to keep the disks. Nobody throws all disks away at once."""
     kinds = [Kind.DRAIN, Kind.DRAIN, Kind.RECYCLE, Kind.RELOAD, Kind.RESTART_ALL]
     sizes = [size for size in range(1 if leaves else hosts, hosts_max + 1) if size != hosts]
