@@ -7,12 +7,26 @@ from functools import cache
 import pytest
 
 from tests.simulation.collecting_trial import nothing_deleted_returns
+from tests.simulation.mutants.eviction import EVICTION
+from tests.simulation.mutants.growth import GROWTH
+from tests.simulation.mutants.hand_over import HAND_OVER
+from tests.simulation.mutants.health import HEALTH
 from tests.simulation.mutants.patch import shown_by
+from tests.simulation.mutants.read_leases import READ_LEASES
+from tests.simulation.mutants.removals import REMOVALS
+from tests.simulation.mutants.retries import RETRIES
 from tests.simulation.mutants.run import MUTANTS, try_seed
 from tests.simulation.reads_across_rounds import EPISODES, Race
 from tests.simulation.stale_copy import a_read_repairs
 
-AT_ONCE = [name for name, it in MUTANTS.items() if getattr(it.trial, "__name__", "") == "once"]
+PLAYED_ELSEWHERE = (*EVICTION, *GROWTH, *HAND_OVER, *HEALTH, *READ_LEASES, *REMOVALS, *RETRIES)
+"""By ``test_mutants.py``."""
+
+AT_ONCE = [
+    name
+    for name, it in MUTANTS.items()
+    if getattr(it.trial, "__name__", "") == "once" and it not in PLAYED_ELSEWHERE
+]
 
 
 played = cache(nothing_deleted_returns)
