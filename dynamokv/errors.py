@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Any
 
 RECOVER_ADVICE = (
-    "if the missing members are gone for good, run `python -m dynamokv recover $CACHE_URL "
+    "if the missing members will not return, run `python -m dynamokv recover $CACHE_URL "
     "--accept-loss`, which loses the writes that only they hold"
 )
 """The cure that all errors name for a lost majority. It has no quotes, which JSON escapes."""

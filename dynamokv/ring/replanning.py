@@ -11,7 +11,7 @@ Rules:
       if no member is awaited.
     - A partition never shrinks to owners that need an absent one for a quorum. Such a move would
       wait until that member is removed, and then fail all requests.
-    - Members that stop for good are replaced all at once, and nothing is rebalanced meanwhile.
+    - Members that leave are replaced all at once, and nothing is rebalanced meanwhile.
     - When their time is short, a partition *shrinks* to the owners that stay, which copies nothing.
       Without such an owner it moves to a single member. Other copies wait until that is done.
     - Two owners need each other for a quorum, and each has every write. So a partition of two
@@ -42,7 +42,7 @@ class Presence(NamedTuple):
         up: those that can be reached.
         full: those whose disks refuse writes.
         awaited: those that are down, and expected back in a moment.
-        exiting: those that have said that they stop for good.
+        exiting: those that have said that they stop permanently.
         pausing: those that have said that they step aside, and will return with their disks.
         urgent: those of both kinds whose time is short, or over.
     """

@@ -106,7 +106,7 @@ def _check_history(folder, report):
 
 
 def run(seconds, seed, sites, hosts_max, folder, report):
-    """Operate each kind of site for its share of the time. One that is lost is deployed anew."""
+    """Operate each kind of site for its share of the time. One that is lost is deployed again."""
     numbers = itertools.count(1)
     for site in sites:
         end = time.monotonic() + seconds * SITES[site] / sum(SITES[each] for each in sites)

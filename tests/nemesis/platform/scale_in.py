@@ -11,7 +11,7 @@ from tests.nemesis.platform.users import BROWSERS
 from tests.platform.operations import Kind, Operation
 
 AFTERMATH_SECONDS = 3
-"""The users go on for so long after the last of those hosts has ended."""
+"""The users go on this long after the last of those hosts has ended."""
 LOGINS = 500
 SESSIONS_PER_REQUEST = 200
 """The first sessions are real logins. The others are stored in batches, which saves minutes."""

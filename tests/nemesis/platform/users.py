@@ -14,7 +14,7 @@ REST_SECONDS = 0.25
 """Between two requests of a user, on average."""
 COUNTERS = 8
 UNREADABLE_MAX = 20
-"""Each takes a timeout, so the final check gives up after so many sessions."""
+"""Each takes a timeout, so the final check gives up after this many sessions."""
 
 
 @dataclass

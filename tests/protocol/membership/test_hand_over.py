@@ -85,7 +85,7 @@ def is_leaving(member):
     return record_of(member).member(member.state.node_id).state is MemberState.LEAVING
 
 
-# --- for good -------------------------------------------------------------------------------------
+# --- permanently ----------------------------------------------------------------------------------
 
 
 def test_a_ring_shrinks_to_its_last_member_and_fills_up_again():

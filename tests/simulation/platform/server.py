@@ -57,7 +57,7 @@ class Server:
         self._terminated = True
 
     def replace_worker(self, seconds: float) -> None:
-        """The worker that runs the member ends. Another one can open it so much later."""
+        """The worker that runs the member ends. Another one can open it after this time."""
         self._next_worker_after = seconds
 
     def kill(self) -> None:

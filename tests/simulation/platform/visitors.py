@@ -50,7 +50,7 @@ AFTER_EVENT_SECONDS = (0.005, 0.05, 0.5)
 LOCK_TTL_SECONDS = 5.0
 
 FINDINGS_MAX = 5
-"""After so many, the visitors stay away."""
+"""After this many, the visitors stay away."""
 
 
 class Visitors:
