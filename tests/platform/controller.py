@@ -100,6 +100,9 @@ class Platform:
         log: is told all that the platform does and sees.
         has_majority_without: whether the ring can spare a host, where the checker can see that.
             It only narrows the excuses, and changes no operation.
+
+    Attributes:
+        ran_alone: the empty hosts that have run while no host of the ring did.
     """
 
     def __init__(
@@ -118,6 +121,7 @@ class Platform:
         self.excuses = Excuses()
         self.counts: Counter[str] = Counter()
         self.pods: list[Pod] = []
+        self.ran_alone: set[str] = set()
         self._stopping: list[Pod] = []
         self._names = (f"h{number}" for number in itertools.count(1))
         self._spare_disks: list[str] = []
@@ -322,7 +326,18 @@ class Platform:
                 self._probe_liveness(pod, now)
             elif now >= pod.start_at and all(old.name != pod.name for old in self._stopping):
                 self._start(pod, now)
+        if self._crashed and self._joined.isdisjoint(running := self._running()):
+            self.ran_alone.update(running)
         self._follow_crash()
+
+    def _running(self) -> list[str]:
+        return [pod.name for pod in self.pods + self._stopping if pod.running]
+
+    def _is_new_site(self, name: str) -> bool:
+        others = (other for other in self._running() if other in self._joined)
+        return name in self.ran_alone - self._joined and not any(
+            self.hosts.probe(other, self.manifest.readiness) for other in others
+        )
 
     def _start(self, pod: Pod, now: float) -> None:
         self.log(f"{pod.name}: starts")
@@ -343,6 +358,10 @@ class Platform:
         pod.unready = 0 if self.hosts.probe(pod.name, probe) else pod.unready + 1
         if not pod.unready and not pod.ready:
             self.log(f"{pod.name}: ready")
+            if self._is_new_site(pod.name):
+                self.log(f"excused: {Excuse.NEW_SITE}")
+                self.excuses.note(Excuse.NEW_SITE, now, holds=True)
+                return
             pod.ready_since, pod.was_ready = now, True
             self._joined.add(pod.name)
         elif pod.ready and pod.unready >= probe.failure_threshold:

@@ -15,7 +15,9 @@ class Excuse(StrEnum):
     RING_OF_TWO = "a crash that left fewer than two hosts"
     """The survivor cannot tell a crash from a network partition. Lasts until the host is back."""
     DISK_OF_TWO = "a lost disk that left fewer than two hosts"
-    """The same, permanently. Only this excuses a lost write, or a ring that needs a command."""
+    """The same, permanently. It excuses a lost write, and a ring that needs a command."""
+    NEW_SITE = "an empty host that got requests while all hosts of the ring were down"
+    """DNS lists no other host, so it cannot tell this from the first deploy. As fatal."""
     TWO_AWAY = "a crash while a host that keeps its place in the ring was stopped"
     """Without ``leave_on_exit``, these may be two of a key's three owners."""
     ALL_STOPPED = "a restart of all hosts"
@@ -38,9 +40,9 @@ class Excuses:
     counts: Counter[str] = field(default_factory=Counter)
 
     @property
-    def fatal(self) -> bool:
-        """Whether the ring may be lost, so that further operations would prove nothing."""
-        return self.holds(Excuse.DISK_OF_TWO)
+    def fatal(self) -> Excuse | None:
+        """Why the ring may be lost, so that further operations would prove nothing."""
+        return next(filter(self.holds, (Excuse.DISK_OF_TWO, Excuse.NEW_SITE)), None)
 
     def holds(self, excuse: Excuse) -> bool:
         return any(each.excuse is excuse and each.ended == math.inf for each in self.outages)

@@ -93,7 +93,7 @@ def test_a_crash_is_an_excuse_only_in_a_ring_of_two(hosts: int, keeps_disk: bool
     platform, _ = deployed(hosts)
     platform.play(Operation(Kind.RELOAD, hosts, crash=Crash(0.0, 5.0, keeps_disk)))
     assert bool(platform.excuses.outages) == (hosts == 2)
-    assert platform.excuses.fatal == (hosts == 2 and not keeps_disk)
+    assert bool(platform.excuses.fatal) == (hosts == 2 and not keeps_disk)
 
 
 def test_a_host_that_is_never_ready_needs_an_operator() -> None:

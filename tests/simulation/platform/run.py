@@ -11,7 +11,6 @@ from typing import Any
 from dynamokv.limits import LINK_BYTES_PER_SECOND
 from dynamokv.ring.record import VOTERS_MAX, MemberState
 from tests.platform.controller import PROGRESS_DEADLINE_SECONDS, Platform, Stuck
-from tests.platform.excuses import Excuse
 from tests.platform.manifest import read_manifest
 from tests.platform.operations import Kind, Operation
 from tests.simulation.campaign.findings import Finding, Rule
@@ -49,6 +48,7 @@ def play(plan: Plan) -> Result:
         log=trace.log,
         has_majority_without=hosts.has_majority_without,
     )
+    trace.may_found = platform.ran_alone
     visitors = Visitors(hosts, platform)
     try:
         _operate(platform, hosts, visitors)
@@ -89,7 +89,7 @@ def _operate(platform: Platform, hosts: SimulatedHosts, visitors: Visitors) -> N
     for operation in hosts.plan.operations:
         platform.play(operation)
         if platform.excuses.fatal:
-            platform.excuses.counts[f"runs that ended at {Excuse.DISK_OF_TWO}"] += 1
+            platform.excuses.counts[f"runs that ended at {platform.excuses.fatal}"] += 1
             return
         platform.idle(platform.random.choice((0, 1, 10)) * platform.random.random())
     platform.settle()

@@ -27,6 +27,7 @@ class Trace:
     Attributes:
         latest: the newest record that any member has had.
         on_event: called for each line.
+        may_found: the hosts that could not know of the ring. Their own has to yield.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -34,6 +35,7 @@ class Trace:
         self.findings: list[Finding] = []
         self.latest: RingRecord | None = None
         self.on_event: Callable[[], None] = lambda: None
+        self.may_found: set[str] = set()
         self._cluster = cluster
         self._names: dict[bytes, str] = {}
         self._hosts: dict[str, str] = {}
@@ -77,7 +79,8 @@ class Trace:
 
     def _compare(self, process: Process, record: RingRecord) -> None:
         if self.latest is not None and record.cluster_id != self.latest.cluster_id:
-            self.report(Rule.MEMBERSHIP, f"{process.name} is in a second ring")
+            if process.name not in self.may_found:
+                self.report(Rule.MEMBERSHIP, f"{process.name} is in a second ring")
         elif record.epoch not in self._records:
             self._records[record.epoch] = record
             self.latest = self._records[max(self._records)]
