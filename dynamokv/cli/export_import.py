@@ -151,6 +151,12 @@ def import_arguments(parser: argparse.ArgumentParser) -> None:
         "--text", action="store_true", help="Redis only: store values as str (default: bytes)"
     )
     _add_adapter(parser, "Redis only: copy this library's keys to where its adapter reads them")
+    parser.add_argument(
+        "--no-evict",
+        dest="evict",
+        action="store_false",
+        help="with --for: never evict the imported entries, for a cache that has eviction off",
+    )
     add_overwrite(parser)
     add_share(parser, 1.0)
 
@@ -159,6 +165,8 @@ def import_(arguments: argparse.Namespace) -> int:
     _check_redis_arguments(arguments, "import")
     if arguments.adapter:
         return _import_for(arguments)
+    if not arguments.evict:
+        raise UsageError("--no-evict applies only with --for")
     if is_redis_url(arguments.file):
         return _import_redis(arguments)
     if arguments.match is not None or arguments.text:
@@ -208,7 +216,7 @@ def _import_for(arguments: argparse.Namespace) -> int:
             arguments.file,
             match="*" if arguments.match is None else arguments.match,
             progress=report,
-            **_options(arguments, "adapter", "key_prefix"),
+            **_options(arguments, "adapter", "key_prefix", "evict"),
         )
     show(arguments, _moved(done, "the ring"), done._asdict())
     return 0

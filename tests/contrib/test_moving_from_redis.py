@@ -1,6 +1,8 @@
 """Each library writes to a real Redis, and our adapter reads after an import. And the way back."""
 
 import asyncio
+import io
+import json
 import pickle
 import random
 import zlib
@@ -17,6 +19,8 @@ from dynamokv.backup.exchange.layouts import (
     UNKNOWN_VALUE,
     WINDOW,
 )
+from dynamokv.cli import main
+from tests.backup.test_django_redis import herd_pickle
 from tests.contrib.conftest import close_caches
 from tests.documents import run_python
 from tests.support.redis_server import PASSWORD, redis_server
@@ -94,6 +98,7 @@ def test_a_large_value_of_cachelib_goes_both_ways(node, server):
     assert backup.import_for(node, server.url, "cachelib")[:4] == (1, 0, 0, {})
     assert backup.import_for(node, server.url, "cachelib")[:2] == (0, 1)
     assert DynamoKVCache(node).get("page") == value
+    assert "page" in evictable_keys(node)
     assert back(node, server, "cachelib")[:4] == (1, 0, 0, {})
     assert (server.client.get("page") == data, server.client.ttl("page")) == (True, HOUR)
 
@@ -121,7 +126,7 @@ def test_django_caches_are_told_from_each_other_and_from_other_keys(
     caches = [django_caches(KEY_PREFIX=prefix) for prefix in ("", "site", "site:2")]
     for number, (theirs, _) in enumerate(caches):
         theirs.set_many({session: {"user": number}, "visits": number})
-    packed = zlib.compress(pickle.dumps("page"))
+    packed = zlib.compress(pickle.dumps("page"))[:-1]
     server.client.mset({"user:7:visits": 1, "LIMITS:a": 1, ":1:packed": packed})
     server.client.sadd(":1:tags", "a")
     done = backup.import_for(node, server.url, "django")
@@ -136,6 +141,39 @@ def test_django_caches_are_told_from_each_other_and_from_other_keys(
     node.atomic("djangonaut").put(":1:mine", 1)
     assert back(node, server, "django").written == 6
     assert back(node, server, "django", key_prefix="site").written == 2
+
+
+def test_django_reads_what_django_redis_has_wrapped(node, server, django_caches, caplog):
+    _, ours = django_caches(KEY_PREFIX="shop")
+    server.client.mset(
+        {f"shop:1:{key}": zlib.compress(herd_pickle(it)) for key, it in VALUES.items()}
+    )
+    server.client.set("shop:1:odd", herd_pickle(1).replace(b")\x81", b")R"))
+    assert backup.import_for(node, server.url, "django")[:4] == (5, 0, 0, {UNKNOWN_VALUE: 1})
+    assert (ours.get_many(VALUES), ours.incr("number")) == (VALUES, -6)
+    assert "5 values were decompressed" in caplog.text
+
+
+def evictable_keys(node):
+    backup.export_to(node, file := io.BytesIO(), share=1)
+    return {it["key"] for it in map(json.loads, file.getvalue().splitlines()) if it.get("evict")}
+
+
+def test_imported_entries_may_be_evicted_but_no_sessions_or_counters(node, server, django_caches):
+    """Imported pages that nobody read took the room of new ones until they expired."""
+    session, copy = "django.contrib.sessions.cacheabc", "django.contrib.sessions.cached_dbabc"
+    login = {"_auth_user_id": "1"}
+    django_caches()[0].set_many({"page": "", "n": 1, session: {}, copy: login, "hashed": login})
+    for key, value in {"view": "", "session:a": {}, "renamed": {"_permanent": True}}.items():
+        server.client.set(f"flask_cache_{key}", b"!" + pickle.dumps(value))
+    server.client.set("celery-task-meta-1", "{}")
+    for adapter in ("django", "flask-caching", "celery"):
+        assert backup.import_for(node, server.url, adapter).written
+    assert evictable_keys(node) == {":1:page", f":1:{copy}", "view"}
+    assert (
+        main(["import", node.address, server.url, "--for=django", "--overwrite", "--no-evict"]) == 0
+    )
+    assert evictable_keys(node) == {"view"}
 
 
 def test_django_with_a_key_function_and_json(node, server, django_caches, caplog):

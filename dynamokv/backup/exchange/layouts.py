@@ -22,6 +22,7 @@ from typing import Any, ClassVar, Final
 from urllib.parse import quote
 
 from dynamokv import limits
+from dynamokv.backup.exchange.django_redis import decompressed, is_compressed, without_herd
 from dynamokv.errors import UsageError
 
 UNKNOWN_VALUE: Final = "compressed, or of an unknown serializer"
@@ -83,6 +84,15 @@ class Layout(ABC):
         """Whether the adapter reads this value of the bucket only with a serializer for JSON."""
         return False
 
+    def unpacks(self, data: bytes) -> bool:
+        """Whether ``to_ring`` decompresses this string, if it takes it."""
+        return False
+
+    def may_evict(self, key: bytes, value: Any) -> bool:
+        """Whether the adapter's ``set`` would mark this value for eviction. The key is that in
+        Redis, because the ring may have only its hash."""
+        return False
+
     def _has_prefix(self, key: bytes, data: bytes) -> bool:
         """Every key has the empty prefix, so that those of other libraries must be told apart."""
         return key.startswith(self.prefix) if self.prefix else self._is_unclaimed(key, data)
@@ -111,7 +121,7 @@ class Django(Layout):
         if session := cls._SESSION.match(key):
             return session[1]
         version = cls._VERSION.search(key)
-        if version and (version.start() == 0 or _PICKLE.fullmatch(data)):
+        if version and (version.start() == 0 or _PICKLE.fullmatch(decompressed(data))):
             return key[: version.start()]
         return None
 
@@ -130,7 +140,9 @@ class Django(Layout):
         has_prefix = key.startswith(self.prefix) and self._VERSION.match(key, len(self.prefix))
         if not (has_prefix or (self.is_bucket_given and self._is_unclaimed(key, data))):
             return None
-        return key if len(key) <= limits.KEY_BYTES_MAX else _hex_hash(key), _cached(data, b"")
+        if (plain := without_herd(decompressed(data))) is None:
+            raise LeftOut(UNKNOWN_VALUE)
+        return key if len(key) <= limits.KEY_BYTES_MAX else _hex_hash(key), _cached(plain, b"")
 
     def to_redis(self, key: bytes, value: Any) -> tuple[bytes, bytes]:
         if not self.is_bucket_given and re.fullmatch(rb"[0-9a-f]{64}", key):
@@ -139,6 +151,16 @@ class Django(Layout):
 
     def needs_json(self, value: Any) -> bool:
         return type(value) is bytes and not _PICKLE.fullmatch(value)
+
+    def unpacks(self, data: bytes) -> bool:
+        return is_compressed(data)
+
+    def may_evict(self, key: bytes, value: Any) -> bool:
+        if type(value) is not bytes:
+            return False
+        # A ``KEY_FUNCTION`` may hide the name of a session, but not the login in it.
+        is_session = b"django.contrib.sessions.cache" in key or b"_auth_user_id" in value
+        return not is_session or b"django.contrib.sessions.cached_db" in key
 
 
 class Cachelib(Layout):
@@ -164,6 +186,11 @@ class Cachelib(Layout):
 
     def needs_json(self, value: Any) -> bool:
         return type(value) is bytes and not _is_pickle(value, b"!")
+
+    def may_evict(self, key: bytes, value: Any) -> bool:
+        is_named = key.startswith(self.prefix + b"session:")
+        is_session = is_named or b"session" in (self.prefix + self.bucket).lower()
+        return type(value) is bytes and not is_session and b"_permanent" not in value
 
 
 class FlaskCaching(Cachelib):

@@ -4,6 +4,7 @@ Rules:
     - Both directions use the same ``layouts``, keep each key's expiry, and leave their source as it
       is. Neither deletes a key, and neither replaces one unless it is told to.
     - A value over 1 MiB becomes a large entry if its layout has those. Each goes back whole.
+    - An imported value may be evicted if the adapter's ``set`` would have allowed that.
     - A key that is not copied is counted by its reason, and logged.
     - Django's caches often share a database, each with a ``KEY_PREFIX``. If the caller names none,
       a first pass over the source finds them.
@@ -84,6 +85,7 @@ def import_for(
     bucket: Key = "",
     match: Key = "*",
     overwrite: bool = False,
+    evict: bool = True,
     share: float = 1.0,
     progress: Report = lambda _: None,
 ) -> Moved:
@@ -102,6 +104,7 @@ def import_for(
         match: look only at the keys that match this pattern of ``SCAN``.
         overwrite: replace the values of keys that already exist in the ring. By default, existing
             keys are skipped.
+        evict: let the ring evict the entries of a cache, except for sessions and integers.
         share: the fraction of time spent sending requests, above 0 and at most 1.
         progress: called with a ``Progress`` after each page of keys.
 
@@ -117,21 +120,25 @@ def import_for(
         with Server(url) as server:
             strings = server.strings(match, bytes_max=bytes_max)
             layouts = _caches(Django.prefix_in_redis(*it[:2]) for it in strings)
-    used, as_json, large = set[Layout](), 0, Counter[bool]()
+    used, as_json, unpacked, large = set[Layout](), 0, 0, Counter[bool]()
     with Server(url) as server:
         for key, data, ttl in server.strings(match, progress, bytes_max):
             try:
                 layout, name, value = _converted(layouts, key, data)
-                if row := _row(_scope(store, layout), name, value, ttl):
+                scope = _scope(store, layout).evicting(evict and layout.may_evict(key, value))
+                if row := _row(scope, name, value, ttl):
                     writes.add(*row)
                 else:
-                    large[_write_large(store, layout, name, value, ttl, overwrite=overwrite)] += 1
+                    large[_write_large(store, layout, scope, name, value, ttl, overwrite)] += 1
             except LeftOut as reason:
                 server.leave_out(key, str(reason))
             else:
                 used.add(layout)
                 as_json += layout.needs_json(value)
+                unpacked += layout.unpacks(data)
     writes.finish()
+    if unpacked:
+        _log.warning("%d values were decompressed: the cache's serializer must not do so", unpacked)
     if as_json:
         _log.warning("%d values are JSON: give the cache a JSON serializer, as in Redis", as_json)
     expired = writes.expired + server.gone
@@ -239,12 +246,19 @@ def _row(scope: Scope, key: bytes, value: Any, ttl: float) -> tuple[bytes, bytes
 
 
 def _write_large(
-    store: BlockingStore, layout: Layout, key: bytes, value: Any, ttl: float, *, overwrite: bool
+    store: BlockingStore,
+    layout: Layout,
+    scope: Scope,
+    key: bytes,
+    value: Any,
+    ttl: float,
+    overwrite: bool,
 ) -> bool:
     """Write a large entry, and return whether the key was free for it. Raises ``LeftOut``."""
     if not layout.HAS_LARGE_ENTRIES or (layout.NEEDS_UPGRADE and not is_upgraded(store)):
         raise LeftOut(TOO_LARGE)
     bucket = LargeBucket(_bucket(store, layout), is_lasting=layout.IS_LASTING)
+    bucket = bucket.evicting if scope.evict else bucket
     write = bucket.put if overwrite else bucket.add
     try:
         return bool(write(key, value, ttl=None if ttl == NO_TTL else ttl))
