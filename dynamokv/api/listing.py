@@ -130,10 +130,18 @@ def _depth_in_library() -> int:
 
 def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
     """The names of all ordinary buckets with keys, or of all atomic ones, sorted by their bytes."""
+    found = yield from bucket_prefixes(session, scope)
+    wanted = [it for it in found if (it[0] >= _ATOMIC) == atomic and not row_keys.is_lease_name(it)]
+    return [shown(bucket) for bucket in sorted(it[1:] for it in wanted) if bucket]
+
+
+def bucket_prefixes(session: Access, scope: Scope, keys_max: int = sys.maxsize) -> Call[set[bytes]]:
+    """The storage prefixes of the buckets with keys, as far as ``keys_max`` keys show them."""
     pages = Pages(scope._replace(prefix=b""))
     found: set[bytes] = set()
-    while not pages.over:
+    while not pages.over and keys_max > 0:
         names = yield from pages.names(session)
+        keys_max -= len(names)
         found.update(map(_bucket_prefix, names))
         if row_keys.is_data_row(pages.start):
             # The page ended within a bucket of this partition. If it is known, skip the rest.
@@ -141,8 +149,7 @@ def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
             if prefix in found:
                 partition = row_keys.partition_of(pages.start)
                 pages.skip_to(row_keys.prefix_range(partition, prefix)[1])
-    wanted = [it for it in found if (it[0] >= _ATOMIC) == atomic and not row_keys.is_lease_name(it)]
-    return [shown(bucket) for bucket in sorted(it[1:] for it in wanted) if bucket]
+    return found
 
 
 def _bucket_prefix(name: bytes) -> bytes:

@@ -19,11 +19,14 @@ from itertools import islice
 from os import fsencode
 from typing import Any
 
-from dynamokv import SerializationError, UsageError
+from dynamokv import Overloaded, QuorumError, SerializationError, UsageError
+from dynamokv.api.calls import is_shown
 from dynamokv.api.listing import WILDCARD, not_a_pattern, shown
+from dynamokv.api.record_reads import read_records
 from dynamokv.api.values import Undecoded
 from dynamokv.backup.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
 from dynamokv.cli import connection
+from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import printable
 
 EXIT_ABSENT = 3
@@ -70,13 +73,19 @@ def get(arguments: argparse.Namespace) -> int:
 
 
 def _value(arguments: argparse.Namespace, **settings: Any) -> Any:
+    with connection.connected(arguments, [arguments.ring], **settings) as client:
+        if (value := _read(client, arguments)) is _ABSENT:
+            explain_miss(client, arguments, "no such key")
+        return value
+
+
+def _read(client: connection.Store, arguments: argparse.Namespace) -> Any:
     """The value of the key, or the items of its set."""
     key = fsencode(arguments.key)
-    with connection.connected(arguments, [arguments.ring], **settings) as client:
-        if arguments.bucket and not arguments.atomic:
-            with suppress(SerializationError):  # the ordinary read says what is wrong, if anything
-                return client.sets(fsencode(arguments.bucket)).get(key) or _ABSENT
-        return _bucket(client, arguments).get(key, _ABSENT)
+    if arguments.bucket and not arguments.atomic:
+        with suppress(SerializationError):  # the ordinary read says what is wrong, if anything
+            return client.sets(fsencode(arguments.bucket)).get(key) or _ABSENT
+    return _bucket(client, arguments).get(key, _ABSENT)
 
 
 def _raw(value: object) -> bytes:
@@ -154,8 +163,24 @@ def delete_arguments(parser: argparse.ArgumentParser) -> None:
 
 def delete(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, [arguments.ring]) as client:
-        _bucket(client, arguments).delete(fsencode(arguments.key))
+        bucket, key = _bucket(client, arguments), fsencode(arguments.key)
+        if arguments.atomic:
+            is_missing = not bucket.delete(key)
+        else:
+            is_missing = _is_missing(bucket, key)
+            bucket.delete(key)  # one owner may have a value that the read has not seen
+        if is_missing:
+            explain_miss(client, arguments, "nothing to delete: no such key", always=True)
     return 0
+
+
+def _is_missing(bucket: Any, key: bytes) -> bool:
+    """Whether an ordinary key is known to have no value, of whichever serializer."""
+    scope, name = bucket._scope, bucket._scope.name(key)
+    with suppress(QuorumError, Overloaded):  # the delete may succeed all the same
+        found = bucket._run(read_records(bucket._session, scope, [name], scope.level))
+        return not is_shown(scope, found[name][0])
+    return False
 
 
 def keys_arguments(parser: argparse.ArgumentParser) -> None:
@@ -176,6 +201,8 @@ def keys(arguments: argparse.Namespace) -> int:
         found = _bucket(client, arguments).keys(fsencode(arguments.prefix))
         names = map(shown, islice(found, arguments.limit))
         count = _print_array(names) if arguments.json else _print_lines(names)
+        if not count:
+            explain_miss(client, arguments, "no such keys" if arguments.prefix else "no keys")
     if not count and WILDCARD in arguments.prefix:
         print(f"dynamokv: {not_a_pattern(arguments.prefix)}", file=sys.stderr)
     return 0

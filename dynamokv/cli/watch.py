@@ -24,6 +24,7 @@ from dynamokv.api.values import Undecoded
 from dynamokv.backup.plain_values import JSON_TYPES, plain, stored
 from dynamokv.cli import connection
 from dynamokv.cli.keys import _ABSENT, _add_key, _bucket
+from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import printable
 
 MISSING: Final = "(missing)"
@@ -50,13 +51,15 @@ def run(arguments: argparse.Namespace) -> int:
 def _lines(arguments: argparse.Namespace) -> Generator[str, None, None]:
     """The line of each state. A client reads either the values of the default serializer, or the
     bytes of an application's own. So a value of the other kind needs another client."""
-    undecoded = has_just_failed = False
+    undecoded = has_just_failed = has_begun = False
     while True:
         settings: dict[str, Any] = {"serializer": Undecoded()} if undecoded else {}
         try:
             with connection.connected(arguments, [arguments.ring], **settings) as client:
                 for value in _values(client, arguments):
-                    has_just_failed = False
+                    if value is _ABSENT and not has_begun:
+                        explain_miss(client, arguments, "no such key yet")
+                    has_just_failed, has_begun = False, True
                     yield _line(value, as_json=arguments.json, undecoded=undecoded)
                 return
         except SerializationError:

@@ -137,3 +137,17 @@ def test_get_prints_a_set(kv: dynamokv.Node, capsys: pytest.CaptureFixture[str])
     assert [list(item) for item in salted["$set"]] == [["$stored"]]
     kv.sets("sets").discard("ada", "tea")
     assert main([*get, "sets"]) == 3
+
+
+@pytest.mark.parametrize("options", [[], ["--atomic"], ["--bucket", "django"]])
+def test_a_miss_names_the_buckets_that_have_keys(capsys, options):
+    """A Django cache looked empty, and its entry deleted."""
+    with dynamokv.join(partitions=4) as kv:
+        kv.atomic("django")["price"] = 12
+        for command, status in (("keys", 0), ("get", 3), ("delete", 0)):
+            assert main([command, kv.address, "price", *options]) == status
+            said = capsys.readouterr()
+            assert (said.out, said.err.endswith("--bucket django and --atomic\n")) == ("", True)
+        assert main(["put", kv.address, "price", "1", *options]) == 0
+        assert main(["delete", kv.address, "price", *options]) == 0
+        assert capsys.readouterr() == ("", "")

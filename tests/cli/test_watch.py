@@ -38,7 +38,8 @@ def test_each_change_is_printed_at_once_until_the_command_is_ended(kv, tmp_path,
                 process.send_signal(signal.SIGINT)
             else:
                 process.stdout.close()
-            assert (process.wait(waiting.SECONDS), process.stderr.read()) == (0, "")
+            assert process.wait(waiting.SECONDS) == 0
+            assert not [line for line in process.stderr if "--bucket" not in line]
         finally:
             process.kill()
 
@@ -63,6 +64,13 @@ def test_values_of_another_serializer_are_printed_as_get_prints_them(kv, capsys)
             writer.put("mixed", "text")
             assert main(["get", kv.address, "mixed"]) == 0
             assert next(lines) + "\n" == capsys.readouterr().out
+
+
+def test_a_key_that_is_missing_at_first_gets_a_hint(kv, capsys):
+    kv.atomic("shop")["price"] = 12
+    with lines_of(kv.address, "price") as lines:
+        assert next(lines) == "(missing)"
+    assert "--bucket shop and --atomic" in capsys.readouterr().err
 
 
 def test_a_set_is_printed_with_its_items(kv):
