@@ -25,7 +25,7 @@ import dynamokv
 from dynamokv.addresses import split_address
 from dynamokv.api.client import CONNECT_SECONDS
 from dynamokv.config import client_of, parsing, ring_addresses, setting
-from dynamokv.config.url import load, parse
+from dynamokv.config.url import is_url, load, parse
 from dynamokv.errors import RECOVER_ADVICE
 
 Store: TypeAlias = "dynamokv.Client | dynamokv.Node"
@@ -194,7 +194,7 @@ def _url_of(ring: Sequence[str]) -> str | None:
     if len(ring) != 1 or addresses_in(ring):
         return None
     [word] = ring
-    if word.strip().lower().startswith("dynamokv://"):
+    if is_url(word):
         return word
     if word and Path(word).is_dir():
         return f"dynamokv://{quote(fsencode(Path(word).absolute()))}"

@@ -44,7 +44,7 @@ _SECONDS: Final = {
 }
 _BYTES: Final = {"b": 1} | {
     prefix + unit: base**power
-    for unit, base in (("b", 1000), ("ib", 1024))
+    for unit, base in (("b", 1000), ("ib", 1024), ("i", 1024))
     for power, prefix in enumerate("kmgt", start=1)
 }
 
@@ -164,6 +164,14 @@ def seconds(value: Any) -> float:
         if not isinstance(value, bool):
             return float(unquoted(value) if isinstance(value, str) else in_seconds(value))
     raise ValueError(f"must be a number of seconds, such as 0.5 or 500ms, not {value!r}")
+
+
+def cache_timeout(value: Any) -> float:
+    """``seconds`` for the timeout of a cache entry. Raises ``UsageError``."""
+    with ignoring(ValueError):
+        if abs(found := seconds(value)) < inf:
+            return found
+    raise UsageError(f"timeout must be a number of seconds, such as 3600 or '1h', not {value!r}")
 
 
 def _with_unit(value: Any, units: dict[str, float] | dict[str, int]) -> float | None:

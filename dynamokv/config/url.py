@@ -4,6 +4,8 @@ Rules:
     - No error repeats the URL, because it may hold a secret.
     - A secret anywhere but in the parameter ``secret`` is refused. After a mistyped separator it
       would become part of another setting, which errors and logs show.
+    - Earlier releases took every path literally. Where that has made a ring, it stays in use, with
+      a warning: an upgrade must not start with an empty directory.
 """
 
 from __future__ import annotations
@@ -12,6 +14,8 @@ import math
 import re
 from collections.abc import Mapping
 from dataclasses import fields
+from functools import cache
+from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote
 
@@ -20,6 +24,7 @@ from dynamokv.config import ClientConfig, NodeConfig, parsing
 from dynamokv.config.sources import refuse_unknown
 from dynamokv.errors import ConfigError
 from dynamokv.interrupts import raise_interrupt
+from dynamokv.logs import get_logger
 from dynamokv.security.secret import SECRET_PREFIX
 
 FORMS: Final = (
@@ -33,6 +38,11 @@ BOTH_TIMEOUTS: Final = (
 )
 
 _SECRETS: Final = ("secret", "secret_file")
+_QUOTES: Final = "\"'`\u2018\u2019\u201c\u201d"
+_SEPARATORS: Final = "write '?' before the first parameter, and '&' between parameters"
+
+_FILES_OF_A_RING: Final = ("CURRENT", "LOCK")
+"""A data directory that was ever opened has one of these."""
 
 
 class Url(NamedTuple):
@@ -64,7 +74,7 @@ def load(url: str, settings: Mapping[str, Any]) -> tuple[ClientConfig | NodeConf
 
 def load_member(address: str | None, settings: Mapping[str, Any]) -> tuple[NodeConfig, Any]:
     """``load`` for the first argument of ``join``: an address, none, or the URL of a member."""
-    if not isinstance(address, str) or not address.strip().lower().startswith("dynamokv:"):
+    if address is None or not is_url(address):
         given = {**settings} if address is None else {**settings, "address": address}
         source, timeout = given.pop("config", None), given.pop("timeout", None)
         return NodeConfig.load(source, **given), timeout
@@ -77,11 +87,20 @@ def load_member(address: str | None, settings: Mapping[str, Any]) -> tuple[NodeC
     return config, seconds
 
 
+def is_url(text: object) -> bool:
+    """Whether this is meant as a URL. ``dynamokv:7401`` is an address."""
+    start = rf"(?i)[\s{_QUOTES}]*dynamokv:(?!\d)"
+    return isinstance(text, str) and re.match(start, parsing.stripped(text)) is not None
+
+
 def parse(url: object) -> Url:
     """The parts of a URL. Raises ``ConfigError`` if it has neither of the two forms."""
     if not isinstance(url, str):
         raise ConfigError(f"the URL must be text, not {type(url).__name__}: {FORMS}")
-    parts = re.fullmatch(r"(?is)([a-z][a-z0-9+.-]{0,30})://([^/?]*)([^?]*)\??(.*)", url.strip())
+    url = parsing.unquoted(url)
+    if url.startswith(tuple(_QUOTES)):
+        raise ConfigError("the URL begins with a quotation mark: remove the quotes")
+    parts = re.fullmatch(r"(?is)([a-z][a-z0-9+.-]{0,30})://([^/?]*)([^?]*)\??(.*)", url)
     if parts is None:
         raise ConfigError(f"the URL does not begin with dynamokv://: {FORMS}")
     scheme, hosts, path, query = parts.groups()
@@ -89,14 +108,21 @@ def parse(url: object) -> Url:
         raise ConfigError(f"the URL begins with {scheme}://, which is another protocol: {FORMS}")
     if "#" in url:
         raise ConfigError("the dynamokv URL contains '#': write that character as %23")
+    if hosts.startswith("$"):
+        raise ConfigError("the URL has a $variable that no shell has expanded: write its value")
+    if hosts in (".", "..") or re.fullmatch(r"~[\w.-]*", hosts):
+        hosts, path = "", hosts + path
     if hosts and "@" in hosts + path:
         raise ConfigError("the URL takes no user or password: pass the ring's secret as ?secret=")
+    if _has_parameter(_without_secret(hosts)):
+        raise ConfigError(f"the URL has a parameter among its hosts: {_SEPARATORS}")
     if hosts and path not in ("", "/"):
-        raise ConfigError(f"the URL has both a host and a path: {FORMS}")
+        raise ConfigError(f"the URL has both a host and a path (two slashes, not three): {FORMS}")
     if not hosts and not path.strip("/"):
         raise ConfigError(f"the URL has neither a host nor a directory: {FORMS}")
-    name, value = ("nodes", hosts) if hosts else ("data_dir", path)
-    settings: dict[str, Any] = {name: _without_secret(_decoded(value))}
+    settings = (
+        {"nodes": _without_secret(_decoded(hosts))} if hosts else {"data_dir": _directory(path)}
+    )
     for parameter in filter(None, query.split("&")):
         name, value = _parameter(parameter)
         if name in settings:
@@ -117,11 +143,66 @@ def with_one_timeout(settings: Mapping[str, Any]) -> dict[str, Any]:
     return found
 
 
+def _directory(path: str) -> str:
+    """The data directory that the path of a URL means."""
+    literal = _without_secret(_decoded(path))
+    if _has_parameter(path):
+        slip = f"the URL has a parameter in its directory: {_SEPARATORS}"
+    elif path[-1] in _QUOTES:
+        slip = "the directory in the URL ends with a quotation mark: remove the quotes"
+    elif re.match(r"/?(~|\.\.?(/|$))", path):
+        slip = ""
+    else:
+        return literal
+    if path.startswith("/") and _holds_ring(Path(literal)):
+        cause = slip or f"the URL means {literal[1:]}"
+        _warn_once(
+            f"{cause}. But {Path(literal)} holds a ring, and stays in use: write its plain path "
+            "into the URL, or move the directory while the application is stopped"
+        )
+        return literal
+    if slip:
+        raise ConfigError(slip)
+    try:
+        return str(Path(literal.removeprefix("/")).expanduser().absolute())
+    except (OSError, RuntimeError, ValueError) as error:
+        raise_interrupt(error)
+        raise ConfigError(
+            f"the home or working directory of {literal!r} is unknown: write an absolute path"
+        ) from None
+
+
+def _holds_ring(directory: Path) -> bool:
+    try:
+        return any(file.name in _FILES_OF_A_RING for file in directory.iterdir())
+    except (OSError, ValueError) as error:
+        raise_interrupt(error)
+        return isinstance(error, PermissionError)  # another user's ring gets no twin
+
+
+def _has_parameter(text: str) -> bool:
+    """Whether a part of a URL has swallowed a parameter, after a wrong separator."""
+    known = {"connect_timeout", "timeout", *(field.name for field in fields(NodeConfig))}
+    found = re.findall(r"([&?;,\s])(\w+)=", text)
+    return any(separator in "&?" or name in known for separator, name in found)
+
+
+@cache
+def _warn_once(text: str) -> None:
+    get_logger("dynamokv.runtime").warning("%s", text)
+
+
 def _parameter(text: str) -> tuple[str, str]:
     name, equals, value = map(_decoded, text.replace("+", " ").partition("="))
     if not name or not equals:
         raise ConfigError("a parameter of the URL is not name=value: write ?cluster=shop&timeout=5")
-    return _without_secret(name), value if name == "secret" else _without_secret(value)
+    name, value = _without_secret(name), value if name == "secret" else _without_secret(value)
+    if name != "bucket_rate_limits" and _has_parameter(text.partition("=")[2]):
+        slip = f"the URL has another parameter in the value of {name}: {_SEPARATORS}"
+        if name not in ("cluster", "zone"):
+            raise ConfigError(slip)
+        _warn_once(slip)  # a ring may have been founded under that name
+    return name, value
 
 
 def _decoded(text: str) -> str:

@@ -23,6 +23,7 @@ from typing import Any, Final
 
 import dynamokv
 from dynamokv.api.large.bucket import LargeBucket, set_all, warn_uncached
+from dynamokv.config.parsing import cache_timeout
 from dynamokv.contrib.boot import start, store_of
 from dynamokv.contrib.extras import extra
 
@@ -219,9 +220,9 @@ class DynamoKVCache(BaseCache):
         return self._bucket.decr(_key(key), delta)
 
 
-def _seconds(timeout: int | timedelta) -> int:
-    """Older releases of cachelib know no ``timedelta``."""
-    return ceil(timeout.total_seconds()) if isinstance(timeout, timedelta) else timeout
+def _seconds(timeout: int | str | timedelta) -> int:
+    """Older releases of cachelib know no ``timedelta``, and none knows text."""
+    return ceil(cache_timeout(timeout)) if isinstance(timeout, (str, timedelta)) else timeout
 
 
 def _key(key: object) -> bytes:

@@ -18,7 +18,7 @@ from dynamokv.api import client as clients
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.sessions.opener import Opener
 from dynamokv.api.sessions.session import ProcessSession
-from dynamokv.config.url import parse
+from dynamokv.config.url import _warn_once, parse
 from dynamokv.contrib.wsgi import join_in_background
 from tests import waiting
 from tests.documents import ROOT
@@ -44,6 +44,27 @@ def test_a_path_names_the_shared_member_of_a_directory(tmp_path):
     assert (kv.config.data_dir, kv.config.shared) == (tmp_path / "a b", True)
     assert kv.config.seeds == ("127.0.0.1:1", "127.0.0.1:2")
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("form", ["dynamokv://{}", "dynamokv:///{}", '"dynamokv://{}?n=1"\n'])
+def test_a_path_may_begin_at_the_home_or_working_directory(form, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    monkeypatch.chdir(tmp_path)
+    for typed, meant in {"~/new": "home/new", "./new": "new", "../new": "../new"}.items():
+        assert from_url(form.format(typed)).config.data_dir == tmp_path / meant
+
+
+@pytest.mark.parametrize(("start", "name"), [("/.", "ring"), ("", "ring&n=1")])
+def test_a_ring_at_the_literal_path_stays_in_use(start, name, tmp_path, caplog):
+    dynamokv.join(data_dir=tmp_path / name, partitions=4).close()
+    assert from_url(f"dynamokv://{start}{tmp_path}/{name}").config.data_dir == tmp_path / name
+    assert f"{tmp_path / name} holds a ring" in caplog.text
+
+
+def test_a_cluster_that_has_swallowed_a_parameter_keeps_its_name(caplog):
+    _warn_once.cache_clear()
+    assert from_url("dynamokv:///a?cluster=b?n=1").config.cluster == "b?n=1"
+    assert "'&' between" in caplog.text
 
 
 def test_keywords_override_the_url_and_the_url_the_environment(monkeypatch):
@@ -78,6 +99,14 @@ def test_keywords_override_the_url_and_the_url_the_environment(monkeypatch):
         ("dynamokv://a:1?timeout=nan", "timeout must be"),
         ("dynamokv://a:1?secret=hunter2", "keygen"),
         ("dynamokv://a:1&secret=hunter2", "outside of the parameter"),
+        ("dynamokv:///a&n=1", "'&' between"),
+        ("dynamokv:///a;n=1", "'&' between"),
+        ("dynamokv:///a?n=1?zone=b", "'&' between"),
+        ("dynamokv://a:1&cluster=b", "'&' between"),
+        ("'dynamokv:///a", "quotes"),
+        ("dynamokv:///a'", "quotes"),
+        ("dynamokv://$PWD/ring", "variable"),
+        ("dynamokv://~no-such-user/ring", "home"),
         ("dynamokv:///a?durability=some", "durability must be"),
     ],
 )

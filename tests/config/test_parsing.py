@@ -21,6 +21,7 @@ TYPED: Final[list[tuple[Parser, Any, Any]]] = [
     (parsing.integer, '"1_000"', 1000),
     (parsing.number_of_bytes, "64MiB", 64 << 20),
     (parsing.number_of_bytes, "1.5 gib", 3 << 29),
+    (parsing.number_of_bytes, "1Gi", 1 << 30),
     (parsing.number_of_bytes, "10MB", 10_000_000),
     (parsing.number_of_bytes, "4096", 4096),
     (parsing.seconds, "500ms", 0.5),

@@ -21,7 +21,12 @@ ADAPTERS = {
 PARTS = ("celery_chords", "celery_waits")
 """Further modules of the adapters."""
 
-SHARED = {"dynamokv.interrupts", "dynamokv.logs", "dynamokv.contrib.boot"}
+SHARED = {
+    "dynamokv.interrupts",
+    "dynamokv.logs",
+    "dynamokv.contrib.boot",
+    "dynamokv.config.parsing",
+}
 SHARED |= {f"dynamokv.contrib.{name}" for name in (*PARTS, "extras")}
 """What adapters may import besides. None of it reads or writes a store."""
 

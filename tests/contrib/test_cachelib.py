@@ -267,3 +267,10 @@ def test_two_servers_share_a_session_until_its_logout(node, url):
     assert timedelta(days=30) < timedelta(seconds=stored.ttl) <= timedelta(days=31)
     other.get("/out")
     assert one.get("/who").text == "nobody"
+
+
+def test_a_timeout_may_be_text(node):
+    cache = DynamoKVCache(node, default_timeout="3600", key_prefix="text")
+    assert cache.set("default", 1)
+    assert cache.set("own", 1, "2h")
+    assert [round(cache._bucket.read(key).ttl / 3600) for key in ("default", "own")] == [1, 2]

@@ -6,6 +6,7 @@ import asyncio
 import socket
 from collections import Counter, UserDict
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from multiprocessing import get_context
 from multiprocessing.queues import Queue
 from multiprocessing.synchronize import Barrier, Event
@@ -76,6 +77,7 @@ def test_without_a_location_the_environment_has_it(
 def test_a_location_may_be_a_url(node):
     DynamoCache(f"dynamokv://{node.address}?timeout=20", {}).set("url", 1)
     assert DynamoCache([node.address], {}).get("url") == 1
+    assert DynamoCache([f"'dynamokv://{node.address}'"], {}).get("url") == 1
 
 
 def test_a_url_or_options_name_the_member_of_a_directory(tmp_path):
@@ -206,6 +208,19 @@ def test_every_write_has_the_default_timeout(opened: Open, timeout: Any, ttl: in
     assert cache.touch("touch")
     for key in ("set", "add", "many", "touch"):
         assert ttl - 10 < (ttl_of(cache, key) or 0) <= ttl
+
+
+@pytest.mark.parametrize("hour", ["3600", "1h", timedelta(hours=1)])
+def test_a_timeout_may_be_text_or_a_timedelta(opened, hour):
+    opened(TIMEOUT=hour).set("default", 1)
+    opened().set("own", 1, hour)
+    assert all(3000 < opened().ttl(key) <= 3600 for key in ("default", "own"))
+
+
+def test_a_timeout_that_is_no_duration_is_named(opened, caplog):
+    with pytest.raises(dynamokv.UsageError, match=r"timeout .*'soon'"):
+        opened(TIMEOUT="60*60").set("key", 1, "soon")
+    assert "TIMEOUT" in caplog.text
 
 
 def test_none_is_for_ever(opened: Open) -> None:

@@ -48,7 +48,7 @@ from dynamokv.api.large.bucket import LargeBucket, set_all, warn_uncached
 from dynamokv.api.large.upgrades import is_upgraded
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.values import CBOR
-from dynamokv.config.parsing import flag
+from dynamokv.config.parsing import cache_timeout, flag
 from dynamokv.contrib.django import mistakes, patterns, process, sessions
 from dynamokv.contrib.django.locks import CacheLock
 from dynamokv.contrib.django.sources import source_of
@@ -90,6 +90,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def __init__(self, location: str | Iterable[str], params: dict[str, Any]) -> None:
         super().__init__(params)
         mistakes.check(location, params)
+        self.default_timeout: float | None = mistakes.default_timeout(params, self.default_timeout)
         options = dict(params.get("OPTIONS") or {})
         serializers = [options.pop(name, None) for name in ("SERIALIZER", "serializer")]
         self._encoding = _Encoding(serializers[0] or serializers[1])
@@ -161,6 +162,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def get_backend_timeout(self, timeout: Any = DEFAULT_TIMEOUT) -> float | None:
         """The time to live in seconds. None means no expiry, and 0 means expire immediately."""
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
+        if seconds is not None and type(seconds) not in (int, float, bool):
+            seconds = cache_timeout(seconds)
         return None if seconds is None else max(0, seconds)
 
     def add(

@@ -10,10 +10,12 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import fields
 from functools import cache
+from math import ceil
 from typing import Any, Final
 
 from dynamokv.config import ClientConfig, NodeConfig
-from dynamokv.errors import ConfigError
+from dynamokv.config.parsing import cache_timeout
+from dynamokv.errors import ConfigError, UsageError
 from dynamokv.logs import get_logger
 
 log = get_logger("dynamokv.django")
@@ -51,6 +53,18 @@ def check(location: object, params: Mapping[str, Any]) -> None:
         # Django itself reads "timeout" in both cases.
         if name in OF_THE_BACKEND or (name in OF_THE_RING and name != "timeout"):
             _log_once(f"the setting {name} of a cache has no effect: move it into its OPTIONS")
+
+
+def default_timeout(params: Mapping[str, Any], of_django: float | None) -> float | None:
+    """``TIMEOUT`` in seconds. Django silently takes 300 for ``"1h"`` or a ``timedelta``."""
+    given = params.get("timeout", params.get("TIMEOUT"))
+    if given is None or isinstance(given, (int, float)):
+        return of_django
+    try:
+        return ceil(cache_timeout(given))
+    except UsageError as error:
+        _log_once(f"TIMEOUT of a cache is taken as {of_django} seconds: {error}")
+        return of_django
 
 
 def _check_location(location: object) -> None:

@@ -28,7 +28,7 @@ from dynamokv.api.host import member_of_host
 from dynamokv.api.node import Node
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.config import ClientConfig, NodeConfig
-from dynamokv.config.url import load, timeout_of, with_one_timeout
+from dynamokv.config.url import is_url, load, timeout_of, with_one_timeout
 from dynamokv.contrib import boot
 from dynamokv.contrib.django import process
 from dynamokv.errors import ConfigError, JoinTimeout, UsageError
@@ -206,7 +206,9 @@ def _new_source(location: Any, options: dict[str, Any], live_in_tests: bool) -> 
         return Lent(store, live_in_tests)
     timeout = timeout_of(options.pop("timeout", None))
     config: ClientConfig | NodeConfig
-    if isinstance(location, str) and location.strip().lower().startswith("dynamokv:"):
+    if isinstance(location, (list, tuple)) and len(location) == 1 and is_url(location[0]):
+        location = location[0]
+    if is_url(location):
         config, of_url = load(location, options)
         timeout = timeout or of_url
     elif MEMBER_OPTIONS.isdisjoint(options):
