@@ -249,7 +249,8 @@ class BlockingStore(BaseStore, Generic[V]):
         Args:
             fn: takes the current value, or ``default`` if the key is missing, and returns the new
                 value. It must not be a coroutine function. If the key is missing, and ``default``
-                and the result are both None, nothing is written.
+                and the result are both None, nothing is written. If the key has too many siblings
+                for the write, it is read again, and ``fn`` is called again.
             ttl: seconds until the new value expires. The other options are those of ``put``.
             renew: True sets the expiry as ``put`` does, and False keeps that of an existing key. By
                 default, it is kept only if neither the call nor the bucket sets a ``ttl``.
@@ -262,7 +263,8 @@ class BlockingStore(BaseStore, Generic[V]):
             QuorumError, Overloaded: the read or the write failed, as for ``get`` and ``put``.
         """
         options = calls.writing(self._scope, ttl, consistency, sloppy, timeout)
-        return self._run(updates.update(options, key, fn, default, renew))
+        call = updates.update(self._session, options, key, fn, default, renew, timeout)
+        return self._run(call)
 
     def extend(
         self,

@@ -88,6 +88,8 @@ def _distinct(lists: Sequence[Sequence[Any]]) -> list[Any]:
     """Items of all lists in order of first appearance, oldest list first. They need not be
     hashable."""
     found: list[Any] = []
+    is_plain = all(type(item) in (str, bytes, int) for items in lists for item in items)
     for items in reversed(lists):
-        found += [item for item in items if item not in found]
+        known = set(found) if is_plain else found
+        found += [item for item in items if item not in known]
     return found

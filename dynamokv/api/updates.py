@@ -5,6 +5,10 @@ The write of an update carries the context of its read.
 Rules:
     - The write replaces only the versions that the read has seen. A concurrent write is kept as a
       sibling.
+    - A write that would exceed the key's ``sibling_cap`` is not applied, and the update is
+      repeated. The refused callers of a handle take turns, or most would be refused again.
+    - A ``timeout`` covers the wait for that turn. The default timeout begins with the turn, so that
+      there may be any number of callers.
     - An expiry that is kept is the exact time of the old one. A remaining duration would grow or
       shrink with clock differences and the run time of the function.
     - If the old value expires while the function runs, nothing is written. With ``latest``, the
@@ -17,6 +21,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from inspect import iscoroutine
+from math import inf
+from random import Random
 from typing import Any
 
 from dynamokv import errors
@@ -24,6 +30,8 @@ from dynamokv.api import calls
 from dynamokv.api.calls import Call, Key, Level, Scope, Writing
 from dynamokv.api.receipts import Receipt
 from dynamokv.api.replies import error_of
+from dynamokv.api.sessions.access import Access
+from dynamokv.api.turns import TURN_SECONDS, Turn
 from dynamokv.api.values import PLAIN, decode_value
 from dynamokv.durations import Duration
 from dynamokv.interrupts import raise_interrupt
@@ -32,9 +40,47 @@ from dynamokv.wire import messages as m
 
 
 def update(
-    options: Writing, key: Key, change: Callable[[Any], Any], default: Any, renew: bool | None
+    session: Access,
+    options: Writing,
+    key: Key,
+    change: Callable[[Any], Any],
+    default: Any,
+    renew: bool | None,
+    timeout: Duration | None,
 ) -> Call[Receipt]:
     """The receipt of the write, or of the read when nothing is written."""
+    now, seconds = options.scope.clock.monotonic, options.budget_ms / 1000
+    deadline = inf if timeout is None else now() + seconds
+    if receipt := (yield from _attempt(options, key, change, default, renew)):
+        return receipt
+
+    def capped(wait: float) -> float:
+        if (left := deadline - now()) <= 0:
+            raise errors.Overloaded(
+                f"the key {key!r} had too many concurrent writers for {seconds:g} s: nothing was "
+                "written. Pass a longer timeout, or spread the writes over several keys"
+            )
+        return min(wait, left)
+
+    turn = Turn(session.connection, options.scope.name(key))
+    try:
+        turn.enter()
+        yield from turn.wait(TURN_SECONDS, capped)
+        deadline = min(deadline, now() + seconds)
+        while True:
+            began = now()
+            if receipt := (yield from _attempt(options, key, change, default, renew)):
+                return receipt
+            # Seeded by the clock, so that a run in virtual time can be repeated.
+            yield capped(Random(began).random() * (now() - began))
+    finally:
+        turn.leave()
+
+
+def _attempt(
+    options: Writing, key: Key, change: Callable[[Any], Any], default: Any, renew: bool | None
+) -> Call[Receipt | None]:
+    """One read and one write. Returns None if the key has too many siblings for that write."""
     scope = options.scope._replace(level=options.level, budget_ms=options.budget_ms)
     entry, expires_ms = yield from calls.read_expiring(scope, key, default, None, None)
     found = entry.value
@@ -54,7 +100,10 @@ def update(
         if 0 < expires_ms <= scope.clock.wall_ms():
             return entry.receipt
         options = options._replace(ttl_ms=0, expires_ms=expires_ms)
-    return (yield from calls.put(options, key, value, entry.context))
+    try:
+        return (yield from calls.put(options, key, value, entry.context))
+    except errors.TooManySiblings:
+        return None
 
 
 def extend(

@@ -14,9 +14,9 @@ from random import Random
 import pytest
 
 import dynamokv
-from dynamokv.api.atomic.turns import Turn
 from dynamokv.api.sets import stored
 from dynamokv.api.sets.calls import POLL_SECONDS, SET_BYTES_MAX, Change, items_of
+from dynamokv.api.turns import Turn
 from dynamokv.api.values import CBOR, decode_value
 from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX
 from dynamokv.causality.vector_clock import Dot, Version

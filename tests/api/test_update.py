@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 from ast import literal_eval
 from collections.abc import Iterator
 from copy import deepcopy
+from functools import partial
 from typing import Any
 
 import pytest
 
-from dynamokv import UsageError
+from dynamokv import AsyncNode, Overloaded, UsageError
 from dynamokv.testing.ring import Ring
 from tests.api.simulated_stores import FACES, Face, face_of
 
@@ -230,3 +232,42 @@ def test_a_ttl_counts_from_the_clock_as_it_is_now(step: int) -> None:
         assert ring[0].get("session") == 1
         ring.advance(2)
         assert ring[0].get("session") is None
+
+
+# --- many callers ---------------------------------------------------------------------------------
+
+
+def test_callers_beyond_the_sibling_cap_take_turns() -> None:
+    """They raised ``TooManySiblings``."""
+    runs = []
+
+    def add(number: int, seen: list[int]) -> list[int]:
+        runs.append(number)
+        return [*seen, number]
+
+    async def crowd() -> Any:
+        async with AsyncNode(sibling_cap=2, partitions=4) as node:
+            rooms = node.bucket("rooms", resolver="union")
+            await asyncio.gather(
+                *(rooms.update("a", partial(add, n), default=[]) for n in range(40))
+            )
+            return await rooms.get("a")
+
+    assert sorted(asyncio.run(crowd())) == [*range(40)]
+    assert 40 < len(runs) < 120
+
+
+@pytest.mark.parametrize("timeout", [None, 3])
+def test_an_update_that_is_always_refused_ends_without_a_write(timeout: float | None) -> None:
+    with Ring(1, sibling_cap=2) as ring:
+        kv, context = ring[0], ring[0].read("key").context
+
+        def overtaken(_: object) -> str:
+            kv.put("key", "first")
+            kv.put("key", "second", context=context)
+            ring.advance(2)
+            return "late"
+
+        with pytest.raises(Overloaded, match="'key'"):
+            kv.update("key", overtaken, timeout=timeout)
+        assert kv.read("key").values == ["second", "first"]

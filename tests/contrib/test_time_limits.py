@@ -5,7 +5,7 @@ import itertools
 import flask
 import pytest
 
-from dynamokv.api.atomic import turns
+from dynamokv.api import turns
 from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache

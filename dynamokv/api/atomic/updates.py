@@ -22,8 +22,8 @@ from typing import Any, Final, TypeAlias
 from dynamokv import errors
 from dynamokv.api import updates
 from dynamokv.api.atomic import calls
-from dynamokv.api.atomic.turns import TURN_SECONDS, ForTurn, Seen, Turn, next_number
 from dynamokv.api.calls import Call, Key, Scope, milliseconds
+from dynamokv.api.turns import TURN_SECONDS, Seen, Turn, next_number
 from dynamokv.api.values import PLAIN
 from dynamokv.durations import Duration
 from dynamokv.interrupts import ignoring
@@ -145,14 +145,7 @@ class _Attempts:
 
     def _wait_for_turn(self, turn: Turn) -> Call[Seen | None]:
         """Returns what this caller may start from; None if it has to read."""
-        while (ahead := turn.ahead) is not None:
-            left = TURN_SECONDS
-            while turn.ahead is ahead and left > 0:
-                seconds = self._capped(left)
-                yield ForTurn(turn, seconds)
-                left -= seconds
-            if turn.ahead is ahead:
-                ahead.leave()
+        yield from turn.wait(TURN_SECONDS, self._capped)
         seen = turn.seen
         if seen is not None and seen.streak >= STREAK_MAX:
             yield self._capped(min(PAUSE_IN_WRITES * seen.seconds, TURN_SECONDS / 2))

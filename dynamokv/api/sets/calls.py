@@ -31,13 +31,13 @@ from typing import Any, Final, Self
 
 from dynamokv import errors, forks, limits
 from dynamokv.api import calls
-from dynamokv.api.atomic.turns import TURN_SECONDS, ForTurn, Turn
 from dynamokv.api.calls import Call, Key, Level, Scope
 from dynamokv.api.listing import Pages
 from dynamokv.api.record_reads import read_records
 from dynamokv.api.replies import error_of, receipt_in
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sets import stored
+from dynamokv.api.turns import TURN_SECONDS, ForTurn, Turn
 from dynamokv.api.values import decode_value, encode_value
 from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX, SetState
 from dynamokv.durations import Duration

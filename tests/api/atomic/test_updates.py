@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import dynamokv
+from dynamokv.api import turns
 from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.atomic import turns
 from dynamokv.api.atomic import updates as atomic_updates
 from dynamokv.testing import Ring
 from dynamokv.wire.atomic import Action

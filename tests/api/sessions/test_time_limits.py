@@ -14,8 +14,7 @@ from uuid import UUID
 import pytest
 
 import dynamokv
-from dynamokv.api import calls
-from dynamokv.api.atomic import turns
+from dynamokv.api import calls, turns
 from dynamokv.logs import get_logger
 from dynamokv.wire import messages as m
 from tests.api.conftest import siblings

@@ -1,4 +1,4 @@
-"""Per-key queues: the callers of one handle read and then write an atomic key one at a time.
+"""Per-key queues: the callers of one handle read and then write a key one at a time.
 
 Of many concurrent attempts only one can win, so the others would be wasted. Turns only save that
 work: each write still names the version that it replaces. So a race in this file costs an attempt
@@ -28,6 +28,7 @@ from threading import get_ident
 from typing import Final
 
 from dynamokv import forks
+from dynamokv.api.calls import Call
 from dynamokv.api.waiting import Wait, settle
 from dynamokv.classes import NamedTuple
 from dynamokv.interrupts import ignoring, raise_interrupt
@@ -78,17 +79,19 @@ class Turn:
         wake: set by a caller that waits; any thread calls it when the turn may have come.
     """
 
-    __slots__ = ("_key", "_number", "_queue", "thread", "wake")
+    __slots__ = ("_is_queued", "_key", "_number", "_queue", "thread", "wake")
 
     def __init__(self, session: object, name: bytes) -> None:
         self.wake: Callable[[], object] | None = None
         self.thread = get_ident()
+        self._is_queued = False  # a search of a long queue by each caller would stall them all
         self._number = next_number()
         self._key = session, name
         self._queue = _queues.setdefault(self._key, _Queue())
 
     def enter(self) -> bool:
         """Go to the end of the queue. Returns whether it was empty."""
+        self._is_queued = True
         self._queue.append(self)
         return len(self._queue) == 1
 
@@ -96,7 +99,19 @@ class Turn:
     def ahead(self) -> Turn | None:
         """The caller whose turn it is; None if this one need not wait."""
         first = self._queue[:1]
-        return first[0] if first and first[0] is not self and self in self._queue else None
+        return first[0] if first and first[0] is not self and self._is_queued else None
+
+    def wait(self, patience: float, capped: Callable[[float], float]) -> Call[None]:
+        """Wait for the turn. A caller ahead loses its own after ``patience`` seconds. ``capped``
+        shortens the seconds of each wait to a deadline, and raises when that has passed."""
+        while (ahead := self.ahead) is not None:
+            left = patience
+            while self.ahead is ahead and left > 0:
+                seconds = capped(left)
+                yield ForTurn(self, seconds)
+                left -= seconds
+            if self.ahead is ahead:
+                ahead.leave()
 
     @property
     def seen(self) -> Seen | None:
@@ -117,7 +132,7 @@ class Turn:
 
     def leave(self) -> None:
         """Leave the queue, and wake the next caller. It may be called again, by any thread."""
-        queue = self._queue
+        queue, self._is_queued = self._queue, False
         try:
             queue.remove(self)
         except ValueError as error:
