@@ -6,13 +6,16 @@ an error into ``BatchResult.errors``.
 A large batch is sent in parts, one after the other. Without a ``timeout``, each part has the
 default timeout, so that a batch may have any size. A ``timeout`` applies to the whole batch, and
 keys that were not sent in time fail without any effect.
+
+The size of a read is known only from its answer. So a read of large values goes on in smaller
+parts, and repeats what a member has refused under the load of the first ones.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from math import ceil
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from dynamokv import errors, limits
 from dynamokv.api import calls
@@ -27,6 +30,9 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.context import SEAL_BYTES
 
 T = TypeVar("T")
+
+PAUSE_SECONDS: Final = limits.QUEUE_SECONDS
+"""Before refused reads are repeated: time for the member's queue to drain."""
 
 
 def batch_get(
@@ -46,7 +52,7 @@ def batch_get(
         return result
     for wanted in _parts(missed):
         groups = session.group([names[key] for key in wanted], [0] * len(wanted), writes=False)
-        at_once = len(groups)
+        at_once, is_large = len(groups), False
         while groups and (left_ms := _left_ms(scope, deadline)):
             sealed = scope.resolver is keep_all
             asked, groups = groups[:at_once], groups[at_once:]
@@ -54,7 +60,13 @@ def batch_get(
                 m.GetRequest(0, 0, left_ms, level, sealed, [names[wanted[at]] for at in group])
                 for group in asked
             ]
-            for group, reply in zip(asked, (yield requests), strict=True):
+            answered, refused = [*zip(asked, (yield requests), strict=True)], 0
+            is_large = is_large or any(_is_cut(*it) for it in answered)
+            for group, reply in answered:
+                if is_large and type(reply) is m.Failed and reply.code == m.FailedCode.OVERLOADED:
+                    groups.append(group)
+                    refused += 1
+                    continue
                 if _has_split(reply):
                     groups += _regrouped(
                         session, [names[key] for key in wanted], group, writes=False
@@ -65,7 +77,9 @@ def batch_get(
                     # The answer was cut at its size limit: request the rest in groups of this size.
                     at_once = limits.BATCH_BYTES_MAX // limits.ANSWER_BYTES_MAX
                     groups += [group[at : at + count] for at in range(count, len(group), count)]
-            if timeout is None:
+            if refused:
+                yield PAUSE_SECONDS
+            if timeout is None and refused < len(asked):
                 deadline = scope.clock.monotonic() + budget_ms / 1000
     fail_unsent(names, result)
     put_in_order(names, result)
@@ -221,6 +235,11 @@ def _batch_write(
                     result[keys[at]] = receipt_of(reply, position, duration)
     fail_unsent(names, result)
     return result
+
+
+def _is_cut(group: list[int], reply: m.Message) -> bool:
+    """Whether an answer has reached its size limit before the last key."""
+    return type(reply) is m.GetDone and len(reply.records) < len(group)
 
 
 def _has_split(reply: m.Message) -> bool:

@@ -31,7 +31,9 @@ def read_records(
         ]
         for request, reply in zip(requests, (yield requests), strict=True):
             if type(reply) is m.GetDone:
-                # A large answer has the first records only.
+                # A large answer has the first records only. Each part has its own timeout.
+                if reply.records:
+                    until = scope.clock.monotonic() + scope.budget_ms / 1000
                 seals = reply.seals or repeat(b"")
                 found.update(
                     zip(request.names, zip(reply.records, seals, strict=False), strict=False)

@@ -15,8 +15,10 @@ import pytest
 import dynamokv
 from dynamokv import limits
 from dynamokv.api import batches, calls
+from dynamokv.api.atomic import batches as atomic_batches
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.receipts import BatchResult
+from dynamokv.api.record_reads import read_records
 from dynamokv.errors import Indeterminate, Overloaded
 from dynamokv.testing.ring import Ring
 from dynamokv.wire import messages as m
@@ -100,6 +102,49 @@ def test_each_part_has_the_default_timeout(kind: str, monkeypatch: pytest.Monkey
     assert given == [10_000] * 3
     assert list(result) == KEYS
     assert result.ok
+
+
+@pytest.mark.parametrize("atomic", [False, True])
+@pytest.mark.parametrize("busy_seconds", [1, 100])
+def test_a_large_read_repeats_what_its_own_load_had_refused(atomic, busy_seconds):
+    """Up to half of the keys of 150 MB failed with ``Overloaded``."""
+    clock, asked = Clock(), []
+    scope, until = Scope(clock=clock), clock.seconds + busy_seconds
+
+    def reply_to(request):
+        asked.append(request)
+        if len(asked) > 1 and clock.seconds < until:
+            return m.Failed.because(0, m.FailedCode.OVERLOADED, "busy")
+        if atomic:
+            return m.AtomicDone(0, True, 1, bytes(limits.MiB), 0)
+        return m.GetDone(0, 1, 2, [], [b""], [])
+
+    if atomic:
+        call = atomic_batches.batch_get(Session(), scope, KEYS, None, None, lambda *_: None)
+    else:
+        call = batches.batch_get(Session(), scope, KEYS, None, None, None)
+    try:
+        step = call.send([*map(reply_to, next(call))])
+        while True:
+            if isinstance(step, list):
+                assert len(step) <= 4
+                step = call.send([*map(reply_to, step)])
+            else:
+                clock.seconds += step
+                step = next(call)
+    except StopIteration as done:
+        result = done.value
+    assert list(result) == (KEYS if busy_seconds == 1 else KEYS[:1])
+    assert [type(it) for it in result.errors.values()] == [Overloaded] * (len(KEYS) - len(result))
+
+
+def test_each_answer_to_a_read_of_records_has_its_own_timeout():
+    clock, first_only = Clock(), [m.GetDone(0, 1, 2, [], [b""], [])]
+    call = read_records(Session(), Scope(clock=clock), [b"a", b"b", b"c"], 0)
+    next(call)
+    for rest in ([b"b", b"c"], [b"c"]):
+        clock.seconds += 8
+        assert call.send(first_only)[0].names == rest
 
 
 def test_values_are_cut_by_their_bytes(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,6 +7,7 @@ has the default timeout. With one, keys whose part was not sent by then fail wit
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, TypeVar
 
@@ -47,17 +48,49 @@ def batch_get(
             result[key] = decode(scope, content) if content else default
         except errors.DynamoKVError as error:
             result.errors[key] = error
-
-    def get(key: Key, _: bytes, seconds: float | None) -> Call[Any]:
-        done = yield from atomic_calls.ask(scope, key, seconds, Action.READ)
-        return decode(scope, done.content) if done.applied else default
-
     if missed:
-        asked = yield from _batch(scope, missed, get, timeout)
-        result.update(asked)
-        result.errors |= asked.errors
+        yield from _read(scope, deque(missed), default, timeout, decode, result)
+        batches.fail_unsent(missed, result)
         batches.put_in_order(names, result)
     return result
+
+
+def _read(
+    scope: Scope,
+    keys: deque[Key],
+    default: Any,
+    timeout: Duration | None,
+    decode: Callable[[Scope, bytes], Any],
+    result: BatchResult[Any],
+) -> Call[None]:
+    """Read keys from the ring into the result. The sizes of a part's values size the next part."""
+    now, budget = scope.clock.monotonic, scope.budget_of(timeout) / 1000
+    deadline, at_once, sizes = now() + budget, limits.CALLS_AT_ONCE, list[int]()
+
+    def get(key: Key, seconds: float) -> Call[Any]:
+        done = yield from atomic_calls.ask(
+            scope, key, None if timeout is None else seconds, Action.READ
+        )
+        sizes.append(len(done.content))
+        return decode(scope, done.content) if done.applied else default
+
+    while keys and (left := deadline - now()) > 0:
+        part = [keys.popleft() for _ in range(min(at_once, len(keys)))]
+        yield from together([_noted(key, get(key, left), result) for key in part])
+        if sizes:
+            fitting = limits.CALLS_AT_ONCE_BYTES * len(sizes) // max(1, sum(sizes))
+            at_once = min(limits.CALLS_AT_ONCE, max(1, fitting))
+            sizes.clear()
+        refused = []
+        if at_once < limits.CALLS_AT_ONCE:
+            refused = [key for key in part if type(result.errors.get(key)) is errors.Overloaded]
+        for key in refused:
+            del result.errors[key]
+            keys.append(key)
+        if refused:
+            yield batches.PAUSE_SECONDS
+        if timeout is None and len(refused) < len(part):
+            deadline = now() + budget
 
 
 def batch_put(
