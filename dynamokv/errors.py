@@ -29,6 +29,9 @@ def one_line(text: str) -> str:
 class DynamoKVError(Exception):
     """Base class of all exceptions that dynamokv raises."""
 
+    no_room = False
+    """Whether a write has failed because a member is full, so that a retry is of no use."""
+
     def __str__(self) -> str:
         return one_line(super().__str__())
 
@@ -173,6 +176,8 @@ class CorruptionError(StorageError):
 class DiskFull(StorageError):
     """A write was rejected because the member's disk is full. Reads still work, and writes are
     accepted again once there is free space."""
+
+    no_room = True
 
 
 class DataDirLocked(StorageError):

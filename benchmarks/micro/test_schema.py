@@ -16,6 +16,7 @@ from benchmarks.micro.samples import (
 )
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
+from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import TAG_OF, check_message
 
@@ -34,5 +35,5 @@ MESSAGES: list[Message] = [
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
 def test_check(benchmark: Benchmark, message: Message) -> None:
-    fields = [TAG_OF[type(message)], *message]
+    fields = [TAG_OF[type(message)], *PACK.get(type(message), tuple)(message)]
     assert benchmark(check_message, fields) == message

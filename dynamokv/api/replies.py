@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -13,11 +12,14 @@ from dynamokv.wire.schema import code_without_answer
 
 _blank: Final = object.__new__
 
-_NO_ROOM: Final = re.compile(r"\b(memory|disk|data)\b[^;]* is full|the disk refused")
-"""The replies of members, also of earlier versions, give this reason only as text."""
-
 
 def error_of(failed: m.Failed) -> errors.DynamoKVError:
+    error = _error_by_code(failed)
+    error.no_room = failed.no_room
+    return error
+
+
+def _error_by_code(failed: m.Failed) -> errors.DynamoKVError:
     quorum: type[errors.QuorumError]
     if failed.code == m.FailedCode.OVERLOADED:
         return errors.Overloaded(failed.detail)
@@ -39,7 +41,7 @@ def error_of(failed: m.Failed) -> errors.DynamoKVError:
 def lacks_room(error: Exception) -> bool:
     """Whether a write failed because a member is full. Unlike a queue, that does not pass by
     itself, so a retry is of no use."""
-    return isinstance(error, errors.DiskFull) or bool(_NO_ROOM.search(str(error)))
+    return isinstance(error, errors.DynamoKVError) and error.no_room
 
 
 def error_without_answer(requests: Sequence[Any], detail: str) -> errors.DynamoKVError:

@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from typing import Any, Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
+from dynamokv.errors import DiskFull
 from dynamokv.ports import Range, Staged
 from dynamokv.ring.record import RingRecord
 from dynamokv.wire.blocks import Block, BlockSummary
@@ -95,10 +96,15 @@ class Written(NamedTuple):
 
 
 class WriteFailed(NamedTuple):
-    """The local write of the request with this id failed. ``reason`` is for error texts."""
+    """The local write of the request with this id failed. ``reason`` is the class and the text of
+    the engine's error."""
 
     id: int
     reason: str
+
+    @property
+    def no_room(self) -> bool:
+        return self.reason.startswith(DiskFull.__name__)
 
 
 class Changed(NamedTuple):
@@ -483,6 +489,8 @@ def answer(origin: Origin, message: Message) -> Send | Reply:
     return _new(Reply, (id, message)) if peer == LOCAL else _new(Send, (peer, message))
 
 
-def refuse(peer: bytes, id: int, reason: RefusedReason, detail: str) -> list[Effect]:
+def refuse(
+    peer: bytes, id: int, reason: RefusedReason, detail: str, *, no_room: bool = False
+) -> list[Effect]:
     """Refuse a message, unless its sender expects no answer (id 0)."""
-    return [Send(peer, Refused(id, reason, detail))] if id else []
+    return [Send(peer, Refused(id, reason, detail, no_room))] if id else []

@@ -518,7 +518,9 @@ class MemberNode:
             self.state.take_new_actor()
         # The engine's error text must fit into the answer to a client.
         reason = event.reason[: limits.TEXT_BYTES_MAX // 2]
-        return counted + self.pending.fail(event.id, self.state.node_id, reason, untouched=False)
+        return counted + self.pending.fail(
+            event.id, self.state.node_id, reason, untouched=False, no_room=event.no_room
+        )
 
     def _on_loss(self, cause: Cause) -> list[Effect]:
         """A witness remembers more of this member than its store does."""
@@ -581,7 +583,9 @@ class MemberNode:
             return self.feeds.publisher.receive(peer, message)
         effects = self.read_leases.on_reply(peer, message)
         if type(message) is m.Refused:
-            return effects + self.pending.fail(message.id, peer, message.detail, untouched=True)
+            return effects + self.pending.fail(
+                message.id, peer, message.detail, untouched=True, no_room=message.no_room
+            )
         return effects + self.pending.reply(message.id, peer, message)
 
     def _on_refresh(self, peer: bytes, message: m.Refresh) -> list[Effect]:

@@ -32,6 +32,8 @@ from dynamokv.types import ACTOR_BYTES
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import partition_of, partition_range, prefix_range
 from dynamokv.wire.messages import (
+    CALL,
+    REPAIR,
     Fetch,
     Fetched,
     Refused,
@@ -48,27 +50,16 @@ _new: Final = tuple.__new__
 
 DISK_REFUSED = "the disk refused the write"
 
-COPY_BUDGET_MS: Final = round(
-    (limits.EXCHANGE_RETRY_SECONDS + limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND)
-    * limits.EXCHANGE_TRIES
-    * 1000
-)
-"""The budget of anti-entropy's requests: enough for all attempts at the largest answer."""
-
-BUDGETS_OF_COPIES: Final = frozenset({0, COPY_BUDGET_MS})
-"""Hints and read repairs have no budget. The age of such a copy is that of old data, and does not
-count as replication lag."""
-
 
 def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     """Merge the records into the store, and acknowledge them once they are durable."""
     if state.memory_full and (full := _lack_of_room(state, message)):
         state.counters[full.counter] += 1
-        return refuse(peer, message.id, RefusedReason.STORAGE, full.text)
+        return refuse(peer, message.id, RefusedReason.STORAGE, full.text, no_room=True)
     if message.id and _supersedes(state, message):
-        id, _, _, keys, found = message
+        id, _, _, keys, found, _ = message
         done = _new(Send, (peer, _new(Replicated, (id,))))
-        refused = _new(Refused, (id, RefusedReason.STORAGE, DISK_REFUSED))
+        refused = _new(Refused, (id, RefusedReason.STORAGE, DISK_REFUSED, True))
         rows = state.reader.stage(zip(keys, found, strict=True))
         return [_new(Write, (rows, done, _new(Send, (peer, refused)), False))]
     return _join(state, peer, message)
@@ -76,7 +67,7 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
 
 def _lack_of_room(state: NodeState, message: Replicate) -> Refusal | None:
     """The refusal of a new write that adds data. Repair may use the reserve of a full memory."""
-    full, is_new = state.memory_full, message.budget_ms not in BUDGETS_OF_COPIES
+    full, is_new = state.memory_full, message.purpose is CALL
     return full if is_new and any_grows(message.keys, message.records, state.readable) else None
 
 
@@ -99,7 +90,7 @@ def _supersedes(state: NodeState, message: Replicate) -> bool:
     wall_ms, latest = state.clock.wall_ms(), int.from_bytes(max(dots))
     if not state.hybrid.observe(latest, wall_ms):
         return False
-    if message.budget_ms not in BUDGETS_OF_COPIES:
+    if message.purpose is CALL:
         state.lags_ms.append(max(0, wall_ms - wall_ms_of(latest)))
     return True
 
@@ -116,7 +107,7 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
             if isinstance(joined, KeptOut):
                 kept_out.add(joined)
                 continue
-            if joined is not None and message.budget_ms not in BUDGETS_OF_COPIES:
+            if joined is not None and message.purpose is CALL:
                 written_ms = wall_ms_of(max(theirs.values(), default=0))
                 state.lags_ms.append(max(0, state.clock.wall_ms() - written_ms))
             if joined is not incoming and message.id:
@@ -124,7 +115,7 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
                 if held and (context := records.beside(incoming, held)):
                     siblings[at] = context
                 elif held and _has_replaced(held, incoming, message):
-                    later.append(Send(peer, Replicate(0, state.version, 0, [key], [held])))
+                    later.append(Send(peer, Replicate(0, state.version, 0, [key], [held], REPAIR)))
             if joined is None and message.id:
                 joined = state.under_way(key)
             if joined is not None:
@@ -149,14 +140,14 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     if kept_out:
         # The other records of the message are durable by then, too.
         done = Send(peer, Refused(message.id, RefusedReason.OUTDATED, KeptOut.OUTDATED.value))
-    failed = Send(peer, Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED))
+    failed = Send(peer, Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
     return [*later, Write(state.reader.stage(rows), done, failed)]
 
 
 def _has_replaced(held: bytes, incoming: bytes, message: Replicate) -> bool:
     """Whether ``incoming`` is a coordinator's new write, which ``held`` has already replaced."""
     dots = records.dots_of(incoming)
-    is_new = message.budget_ms not in BUDGETS_OF_COPIES
+    is_new = message.purpose is CALL
     return is_new and len(dots) == 1 and dots[0] not in records.dots_of(held)
 
 

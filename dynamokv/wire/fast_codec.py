@@ -23,6 +23,7 @@ from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import TERM_BYTES, TOKEN_BYTES, Action, Propose
+from dynamokv.wire.implied_fields import REPAIR_BUDGETS
 
 STAMP: Final = 38
 """The tag of ``messages.Stamp``, which accompanies requests."""
@@ -90,7 +91,9 @@ def _same(message: Any) -> Written:
 
 
 def _fetch(message: Any) -> Written:
-    id, epoch, budget_ms, keys, digests = message
+    id, epoch, budget_ms, keys, digests, purpose = message
+    if purpose is not m.CALL or budget_ms in REPAIR_BUDGETS:
+        return None
     if len(keys) != 1 or len(digests) != 1 or id <= U32_MAX or digests[0] <= U32_MAX:
         return None
     key = keys[0]
@@ -100,7 +103,9 @@ def _fetch(message: Any) -> Written:
 
 
 def _replicate(message: Any) -> Written:
-    id, epoch, budget_ms, keys, records = message
+    id, epoch, budget_ms, keys, records, purpose = message
+    if purpose is not m.CALL or budget_ms in REPAIR_BUDGETS:
+        return None
     if len(keys) != 1 or id <= U32_MAX:
         return None
     key, record = keys[0], records[0]
@@ -212,14 +217,15 @@ def _read_for_replica(fields: list[Any]) -> Any:
         and type(keys[0]) is bytes
         and 0 <= id | epoch <= U64_MAX
         and 0 <= budget_ms <= limits.DURATION_MS_MAX
+        and budget_ms not in REPAIR_BUDGETS
         and row_keys.are_data_rows(keys)
     ):
         return None
     other = others[0]
     if tag == 3 and type(other) is int and 0 <= other <= U64_MAX:
-        return _new(m.Fetch, fields[1:])
+        return _new(m.Fetch, (id, epoch, budget_ms, keys, others, m.CALL))
     if tag == 1 and type(other) is bytes:
-        return _new(m.Replicate, fields[1:])
+        return _new(m.Replicate, (id, epoch, budget_ms, keys, others, m.CALL))
     return None
 
 

@@ -17,6 +17,8 @@ from struct import Struct
 from dynamokv import limits
 from dynamokv.types import NODE_ID_BYTES, ClusterId
 from dynamokv.wire import codec, fast_codec
+from dynamokv.wire.fast_codec import WRITERS
+from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import TAG_OF, check_message
 
@@ -46,9 +48,12 @@ def head(tag: bytes, sender: bytes) -> bytes:
 def encode_frame(frame_head: bytes, messages: Sequence[Message]) -> bytes:
     parts = [frame_head, fast_codec.list_of(len(messages))]
     for message in messages:
-        write = fast_codec.WRITERS.get(type(message))
-        written = write(message) if write is not None else None
-        parts += written or (codec.encode((TAG_OF[type(message)], *message)),)
+        kind = type(message)
+        if kind in WRITERS and (written := WRITERS[kind](message)):
+            parts += written
+        else:
+            fields = PACK[kind](message) if kind in PACK else message
+            parts.append(codec.encode((TAG_OF[kind], *fields)))
     return b"".join(parts)
 
 

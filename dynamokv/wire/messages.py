@@ -265,6 +265,20 @@ class PutError(IntEnum):
 # --- between owners -------------------------------------------------------------------------------
 
 
+class Purpose(IntEnum):
+    """Why records are sent to an owner, or fetched from it (``implied_fields.py``)."""
+
+    CALL = 1
+    """The sender relies on the answer: for a quorum, to drop a hint, or to delete in a resync."""
+    REPAIR = 2
+    """Anti-entropy or read repair. A member that is full or in doubt serves it too."""
+
+
+# For the fast paths, where a lookup through the class costs too much.
+CALL: Final = Purpose.CALL
+REPAIR: Final = Purpose.REPAIR
+
+
 class Replicate(NamedTuple):
     """Merge these records into the store; answered by ``Replicated`` or ``Siblings`` when they are
     durable. ``id`` 0: no answer."""
@@ -274,6 +288,7 @@ class Replicate(NamedTuple):
     budget_ms: int
     keys: list[bytes]
     records: list[bytes]
+    purpose: Purpose = CALL
 
 
 class Replicated(NamedTuple):
@@ -299,6 +314,7 @@ class Fetch(NamedTuple):
     budget_ms: int
     keys: list[bytes]
     digests: list[int]
+    purpose: Purpose = CALL
 
 
 class Fetched(NamedTuple):
@@ -374,11 +390,13 @@ class Touch(NamedTuple):
 
 
 class Refused(NamedTuple):
-    """The request was refused and not applied. ``OUTDATED`` concerns only the outdated records."""
+    """The request was refused and not applied. ``OUTDATED`` concerns only the outdated records.
+    ``no_room``: the sender is full, or its disk has refused the write."""
 
     id: int
     reason: int
     detail: str
+    no_room: bool = False
 
 
 CLOSING: Final = "closing"
@@ -465,7 +483,8 @@ class GetDone(NamedTuple):
 
 
 class Failed(NamedTuple):
-    """The request did not reach its consistency level, or was refused as a whole."""
+    """The request did not reach its consistency level, or was refused as a whole. ``no_room``: an
+    owner had no room for it. ``code`` still says whether it may have been applied."""
 
     id: int
     code: int
@@ -473,11 +492,12 @@ class Failed(NamedTuple):
     got: int
     failed: list[str]
     detail: str
+    no_room: bool = False
 
     @classmethod
-    def because(cls, id: int, code: int, detail: str) -> Failed:
+    def because(cls, id: int, code: int, detail: str, *, no_room: bool = False) -> Failed:
         """The failure of a request for which no replica was counted."""
-        return cls(id, code, 0, 0, [], detail)
+        return cls(id, code, 0, 0, [], detail, no_room)
 
 
 # --- hinted handoff -------------------------------------------------------------------------------

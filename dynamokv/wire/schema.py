@@ -41,6 +41,7 @@ from dynamokv.wire.atomic import (
     Propose,
     ProposeAll,
 )
+from dynamokv.wire.implied_fields import UNPACK
 from dynamokv.wire.keys import is_lease_name
 from dynamokv.wire.messages import Message
 from dynamokv.wire.probes import Probe, ProbeFor
@@ -369,7 +370,7 @@ class _Shape:
         fields: tuple[str, ...] = cls._fields
         parallel = _PARALLEL.get(cls, ())
         self.cls = cls
-        self.defaults = list(cls._field_defaults.values())
+        self.defaults = [] if cls in UNPACK else list(cls._field_defaults.values())
         self.types = (int, *(kind.type for kind in kinds))
         self.numbers = itemgetter(*numbers, 0)
         self.checks = [
@@ -431,6 +432,8 @@ def check_message(fields: Any) -> Message:
                 f"malformed message: the list {cls.__name__}.{cls._fields[other - 1]} must be as "
                 f"long as the list {cls._fields[first - 1]}"
             )
+    if cls in UNPACK:
+        fields = [*fields, UNPACK[cls](fields)]
     # As ``_make``, but without its check of the length, which has been done above.
     message: Message = tuple.__new__(cls, fields[1:])
     if type(message) is m.PutRequest and message.delete and any(message.values):

@@ -170,7 +170,9 @@ def test_the_parts_of_a_killed_writer_expire_unless_a_reader_finds_its_head(ring
 
 def test_a_write_that_finds_no_room_leaves_no_parts(ring):
     def commit(_):
-        raise dynamokv.Overloaded("the memory of member host:7401 is full")
+        error = dynamokv.Overloaded()
+        error.no_room = True
+        raise error
 
     bucket = bucket_at(ring[0])
     with pytest.raises(dynamokv.Overloaded):

@@ -35,11 +35,11 @@ def fill(kv, monkeypatch):
     monkeypatch.setattr(large_bucket, "_next_warning", -math.inf)
     real = kv._session.call_all
 
-    def begin(*, only_marked=True, detail="the memory of n1 is full"):
+    def begin(*, only_marked=True, detail="the memory of n1 is full", no_room=True):
         def answer(request):
             kind = request.content[:1] if type(request) is m.AtomicRequest else b""
             if kind in evictable.KINDS or (kind and not only_marked):
-                return m.Failed.because(0, m.FailedCode.OVERLOADED, detail)
+                return m.Failed.because(0, m.FailedCode.OVERLOADED, detail, no_room=no_room)
             return real([request])[0]
 
         monkeypatch.setattr(kv._session, "call_all", lambda all: [answer(it) for it in all])
@@ -162,7 +162,7 @@ def test_what_may_not_be_evicted_raises_without_room(kv, fill):
 
 
 def test_another_refusal_still_raises(kv, fill):
-    fill(detail="too many requests are in flight")
+    fill(detail="too many requests are in flight", no_room=False)
     for cache in (django_cache(kv), DynamoKVCache(kv)):
         with pytest.raises(dynamokv.Overloaded):
             cache.set("k", "x")

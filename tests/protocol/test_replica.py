@@ -12,7 +12,6 @@ from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.protocol import effects as e
 from dynamokv.protocol import replica
 from dynamokv.protocol.effects import Effect, Event
-from dynamokv.protocol.replica import COPY_BUDGET_MS
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
@@ -72,7 +71,8 @@ def test_what_is_known_already_is_acknowledged_by_the_log_as_well() -> None:
             [(lone.row, NEW)],
             e.Send(lone.peers[1], m.Replicated(8)),
             e.Send(
-                lone.peers[1], m.Refused(8, RefusedReason.STORAGE, "the disk refused the write")
+                lone.peers[1],
+                m.Refused(8, RefusedReason.STORAGE, "the disk refused the write", True),
             ),
         )
     ]
@@ -138,9 +138,11 @@ def test_the_replacement_of_a_write_comes_before_its_ack() -> None:
     lone, newer = SingleNode(), record((ELSE, NOW - 3, b"newer"))
     lone.hold(newer)
     effects = lone.receive(lone.peers[0], replicate(lone, NEW))
-    assert of(e.Send, effects) == [e.Send(lone.peers[0], m.Replicate(0, 1, 0, [lone.row], [newer]))]
+    assert of(e.Send, effects) == [
+        e.Send(lone.peers[0], m.Replicate(0, 1, 0, [lone.row], [newer], m.REPAIR))
+    ]
     assert lone.durable() == [e.Send(lone.peers[0], m.Replicated(7))]
-    hint = replicate(lone, NEW)._replace(budget_ms=0)
+    hint = replicate(lone, NEW)._replace(purpose=m.REPAIR)
     assert of(e.Send, lone.receive(lone.peers[0], hint)) == []
 
 
@@ -169,14 +171,14 @@ def test_the_lag_of_what_is_applied_is_measured() -> None:
     assert list(lone.state.lags_ms) == [20]
 
 
-@pytest.mark.parametrize("budget_ms", [5000, 0, COPY_BUDGET_MS])
-def test_only_writes_of_coordinators_count_as_lag(budget_ms: int) -> None:
-    """Hints and the copies of anti-entropy showed the age of the data as replication lag."""
+@pytest.mark.parametrize("purpose", m.Purpose)
+def test_only_writes_of_coordinators_count_as_lag(purpose: m.Purpose) -> None:
+    """The copies of anti-entropy showed the age of the data as replication lag."""
     lone = SingleNode()
     for actor in (ELSE, bytes(reversed(ELSE))[:-1] + b"?"):  # the second is a sibling
         message = replicate(lone, record((actor, NOW, b"x")))
-        lone.receive(lone.peers[0], message._replace(budget_ms=budget_ms))
-    assert len(lone.state.lags_ms) == (2 if budget_ms == 5000 else 0)
+        lone.receive(lone.peers[0], message._replace(purpose=purpose))
+    assert len(lone.state.lags_ms) == (2 if purpose is m.CALL else 0)
 
 
 # --- refusing -------------------------------------------------------------------------------------

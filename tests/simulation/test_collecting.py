@@ -127,7 +127,7 @@ def test_a_key_that_is_made_anew_stays() -> None:
     key = n1.state.locate(KEY)[0]
     for process in members:
         for late in (old, tombstone):
-            message = m.Replicate(0, process.state.epoch, 0, [key], [late])
+            message = m.Replicate(0, process.state.epoch, 0, [key], [late], m.REPAIR)
             process.feed(e.Received(n1.state.node_id, message))
     cluster.run(5.0)
     for process in members:

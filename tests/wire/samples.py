@@ -160,8 +160,8 @@ MESSAGES: tuple[Message, ...] = (
 )
 
 MODEST: tuple[Message, ...] = (
-    m.Replicate(0, 0, 0, [], []),
-    m.Fetch(0, 0, 0, ROWS, []),
+    m.Replicate(0, 0, 0, [], [], m.REPAIR),
+    m.Fetch(0, 0, 0, ROWS, [], m.REPAIR),
     m.Fetched(0, []),
     m.Refused(0, 0, ""),
     m.PutRequest(0, 0, 0, 0, False, True, 0, NAMES, [b"", b""], []),

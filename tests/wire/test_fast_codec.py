@@ -12,6 +12,7 @@ from dynamokv.wire import atomic, codec, fast_codec
 from dynamokv.wire import frame as frames
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
+from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import TAG_OF, check_message
 
@@ -19,6 +20,10 @@ KINDS: Final = (m.Replicate, m.Replicated, m.Fetch, m.Same, m.Stamp, m.GetDone)
 ATOMIC_KINDS: Final = (atomic.Propose, m.AtomicRequest, m.AtomicDone)
 NUMBERS: Final = (0, 23, 24, 255, 256, 65_535, 65_536, (1 << 32) - 1, 1 << 32, (1 << 64) - 1)
 LENGTHS: Final = (1, 19, 20, 250, 1_000, 65_535, 65_536, 70_000)
+
+
+def packed(one: Message) -> list[Any]:
+    return [TAG_OF[type(one)], *PACK.get(type(one), tuple)(one)]
 
 
 def atomic_message(random: Random) -> Message:
@@ -67,13 +72,13 @@ def test_frames_are_those_of_the_codec(seed: int) -> None:
     random = Random(seed)
     messages = [message(random) for _ in range(random.choice((0, 1, 23, 24, 300)))]
     frame = frames.encode_frame(b"head", messages)
-    assert frame == b"head" + codec.encode([(TAG_OF[type(one)], *one) for one in messages])
+    assert frame == b"head" + codec.encode([packed(one) for one in messages])
 
 
 def test_an_atomic_message_without_its_key_is_left_to_the_codec():
     request = m.AtomicRequest(1, 1, 1, [], atomic.Action.READ, b"", 0, 0, False, b"", False)
     for one in (request, atomic.Propose(1, 1, 1, b"", [], [])):
-        assert frames.encode_frame(b"", [one]) == codec.encode([(TAG_OF[type(one)], *one)])
+        assert frames.encode_frame(b"", [one]) == codec.encode([packed(one)])
 
 
 def outcome(fields: Any) -> object:
@@ -102,7 +107,7 @@ def test_what_is_read_is_what_the_schema_lets_pass(seed: int) -> None:
     )
     for _ in range(400):
         one = message(random)
-        fields: Any = [TAG_OF[type(one)], *one]
+        fields: Any = packed(one)
         if random.random() < 0.5:
             fields[random.randrange(len(fields))] = random.choice(strange)
         if random.random() < 0.1:
@@ -118,7 +123,7 @@ def test_what_is_read_is_what_the_schema_lets_pass(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(12))
 def test_each_field_of_an_atomic_message_is_checked(seed):
     one = atomic_message(Random(seed))
-    fields = [TAG_OF[type(one)], *one]
+    fields = packed(one)
     assert fast_codec.read(fields) == one
     numbers = (-1, 0, len(atomic.Action), limits.DURATION_MS_MAX + 1, 1 << 64, True, 1.0)
     blobs = (b"", "", bytes(limits.VALUE_BYTES_MAX + 1), bytes(limits.VALUE_BYTES_MAX + 2))

@@ -45,12 +45,12 @@ def test_the_frame_is_made_and_read() -> None:
 
 
 TAGS = [
-    (1, "Replicate", "id epoch budget_ms keys records"),
+    (1, "Replicate", "id epoch budget_ms keys records purpose"),
     (2, "Replicated", "id"),
-    (3, "Fetch", "id epoch budget_ms keys digests"),
+    (3, "Fetch", "id epoch budget_ms keys digests purpose"),
     (4, "Fetched", "id records"),
     (5, "Same", "id"),
-    (6, "Refused", "id reason detail"),
+    (6, "Refused", "id reason detail no_room"),
     (7, "Refresh", "id epoch"),
     (
         8,
@@ -60,7 +60,7 @@ TAGS = [
     (9, "PutDone", "id epoch needed replicas sloppy hinted contexts errors"),
     (10, "GetRequest", "id epoch budget_ms level sealed names"),
     (11, "GetDone", "id epoch needed replicas records seals"),
-    (12, "Failed", "id code needed got failed detail"),
+    (12, "Failed", "id code needed got failed detail no_room"),
     (13, "TopologyRequest", "id cluster"),
     (14, "TopologyReply", "id topology"),
     (15, "JoinRequest", "id cluster node_id address zone weight partitions n durable replace"),

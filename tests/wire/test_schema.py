@@ -11,6 +11,7 @@ from dynamokv import limits
 from dynamokv.wire import messages as m
 from dynamokv.wire import pages, schema
 from dynamokv.wire.atomic import ANY_VERSION, NO_LEVEL, NO_TOKEN, Action, encode_call
+from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, name_of, row_key
 from dynamokv.wire.messages import Message
 from dynamokv.wire.probes import BOOT_MS_MAX, COUNTER_MAX
@@ -109,7 +110,7 @@ def test_no_field_takes_another_type(message: Message) -> None:
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
 def test_no_message_has_a_field_more_or_less(message: Message) -> None:
     good = fields_of(message)
-    appended = len(type(message)._field_defaults)
+    appended = len(type(message)._field_defaults) - (type(message) in PACK)
     for at in range(len(good) - appended):
         refuse(good[:at] + good[at + 1 :])
         refuse(good[:at])

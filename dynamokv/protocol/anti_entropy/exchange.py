@@ -34,13 +34,13 @@ from dynamokv.ports import Reader
 from dynamokv.protocol.anti_entropy.damage import PartitionDamage
 from dynamokv.protocol.effects import Effect, ExchangeStored, Send, Write
 from dynamokv.protocol.node_state import Answered, ClockDrift, NodeState
-from dynamokv.protocol.replica import COPY_BUDGET_MS
 from dynamokv.protocol.tombstone_gc.horizons import KeptOut
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import (
+    REPAIR,
     Fetch,
     Fetched,
     Refused,
@@ -49,6 +49,13 @@ from dynamokv.wire.messages import (
     Replicated,
     Siblings,
 )
+
+BUDGET_MS = round(
+    (limits.EXCHANGE_RETRY_SECONDS + limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND)
+    * limits.EXCHANGE_TRIES
+    * 1000
+)
+"""Enough for all attempts at the largest answer."""
 
 ANSWER_SECONDS = limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND
 """Additional seconds allowed for an answer that carries records."""
@@ -328,10 +335,10 @@ class ExchangeSession:
             keys = keys[: self._hurried_keys] if background_rate.has_deadline else keys
             self._taken = len(keys)
             background_rate.spend(now, 0, len(keys))
-            return self._send(Fetch(self._new_id(), version, COPY_BUDGET_MS, keys, []), now)
+            return self._send(Fetch(self._new_id(), version, BUDGET_MS, keys, [], REPAIR), now)
         keys, shown = self._to_push()
         if keys:
-            message = Replicate(self._new_id(), version, COPY_BUDGET_MS, keys, shown)
+            message = Replicate(self._new_id(), version, BUDGET_MS, keys, shown, REPAIR)
             background_rate.spend(now, message_bytes(message), len(message.keys))
             return self._send(message, now)
         self._exchange.on_repaired()

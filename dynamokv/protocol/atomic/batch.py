@@ -246,4 +246,5 @@ class AtomicBatchOp(AtomicSteps):
         """Ask the sender to repeat each call by itself."""
         self.done = True
         code = FailedCode.REPEAT if self.proposed else FailedCode.REGROUP
-        return [answer(self.origin, self.quorum.failed_as(self.origin.id, code, reason))]
+        failed = self.quorum.failed_as(self.origin.id, code, reason)
+        return [answer(self.origin, failed._replace(no_room=self.no_room))]

@@ -90,7 +90,11 @@ class AtomicCoordinator:
             if not batched:
                 return self._pending.pass_on(origin, request, full)
             # The sender repeats the calls one by one, so that reads and deletes pass.
-            return [answer(origin, Failed.because(origin.id, FailedCode.REGROUP, full.text))]
+            return [
+                answer(
+                    origin, Failed.because(origin.id, FailedCode.REGROUP, full.text, no_room=True)
+                )
+            ]
         elif batched:
             operation = AtomicBatchOp(origin, request, now, new_id, self._surveys)
         else:

@@ -73,7 +73,7 @@ class AtomicSteps:
     """
 
     is_light = True
-    has_failed = False
+    has_failed = no_room = False
 
     def __init__(
         self, origin: Origin, request: Any, now: float, new_id: Callable[[], int], surveys: Surveys

@@ -26,7 +26,7 @@ from dynamokv.wire.atomic import (
     mark_of,
 )
 from dynamokv.wire.keys import is_lease_row, partition_of
-from dynamokv.wire.messages import Message, Refused, RefusedReason, Replicate, Same
+from dynamokv.wire.messages import CALL, Message, Refused, RefusedReason, Replicate, Same
 from dynamokv.wire.registers import latest
 
 _new: Final = tuple.__new__
@@ -81,7 +81,7 @@ def serve_claim(state: NodeState, peer: bytes, message: Claim) -> list[Effect]:
     if not rows:
         return [Send(peer, answer)]
     stored = ClaimStored(peer, partition_of(key), message.term, answer)
-    failed = Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED)
+    failed = Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True)
     return [Write(state.reader.stage(rows), stored, stored._replace(term=b"", answer=failed))]
 
 
@@ -158,7 +158,9 @@ def serve_propose_all(state: NodeState, peer: bytes, message: ProposeAll) -> lis
 def _accept(state: NodeState, peer: bytes, message: Propose | ProposeAll) -> list[Effect]:
     """Store the records. Time the leases among them, because this node may coordinate them next."""
     id, epoch, budget_ms, _, keys, found = message
-    effects = serve_replicate(state, peer, _new(Replicate, (id, epoch, budget_ms, keys, found)))
+    effects = serve_replicate(
+        state, peer, _new(Replicate, (id, epoch, budget_ms, keys, found, CALL))
+    )
     # Records that are written are valid.
     if effects and type(effects[0]) is Write:
         for key, record in effects[0].rows:

@@ -90,7 +90,7 @@ class FastGet(FastOperation):
         self.raised = state.horizons.raised
         budget_ms, digests = self.request.budget_ms, [records.digest(record)]
         self.deadline = self.began + budget_ms / 1000
-        fetch = _new(m.Fetch, (self.id, version, budget_ms, [key], digests))
+        fetch = _new(m.Fetch, (self.id, version, budget_ms, [key], digests, m.CALL))
         return [_new(e.Send, (peer, fetch))]
 
     def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect] | None:
@@ -152,7 +152,7 @@ class FastPut(FastOperation):
         self.yes: list[bytes] = []
         id, budget_ms, record = self.id, self.request.budget_ms, made.record
         self.turn = self.deadline = self.began + budget_ms / 1000
-        message = _new(m.Replicate, (id, state.version, budget_ms, [key], [record]))
+        message = _new(m.Replicate, (id, state.version, budget_ms, [key], [record], m.CALL))
         outcomes = _new(e.Written, (id,)), _new(e.WriteFailed, (id, ""))
         rows = state.reader.stage([(key, record)])
         effects: list[Effect] = [_new(e.Write, (rows, *outcomes, False))]

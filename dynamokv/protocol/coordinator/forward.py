@@ -39,7 +39,6 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.ports import Bound
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.process_state import ProcessState
@@ -103,7 +102,7 @@ class ForwardOp:
 
     refusal: Failed | None = None
     starts = 0
-    waits_for_link = has_lost_attempt = has_failed = False
+    waits_for_link = has_lost_attempt = has_failed = no_room = False
 
     def __init__(self, id: int, origin: Origin, request: CallRequest, deadline: float) -> None:
         self.id = id
@@ -164,7 +163,7 @@ class ForwardOp:
             atomic = type(self.request) in _ATOMIC
             if message.code == FailedCode.RATE_LIMITED or (
                 message.code == FailedCode.OVERLOADED
-                and not Bound.is_named_in(message.detail)
+                and not message.no_room
                 and (atomic or not state.load.retries.spend(1))
             ):
                 # Another coordinator of an atomic key would take the term from the busy one.

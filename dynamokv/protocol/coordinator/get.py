@@ -73,7 +73,7 @@ class GetOp:
         is_early: it waits for the end of the grace period.
     """
 
-    is_light = is_early = has_failed = False
+    is_light = is_early = has_failed = no_room = False
 
     def __init__(
         self,

@@ -51,6 +51,7 @@ class PendingOperation(Protocol[OperationState]):
         replied: the client has its answer; what is left runs in the background.
         done: nothing is left to do.
         has_failed: its answer is a ``Failed``, which another attempt might avoid.
+        no_room: an owner has had no room for it.
     """
 
     id: int
@@ -62,6 +63,7 @@ class PendingOperation(Protocol[OperationState]):
     replied: bool
     done: bool
     has_failed: bool
+    no_room: bool
 
     @property
     def request(self) -> Message: ...
@@ -141,8 +143,8 @@ class PendingRequests(Generic[State]):
         return self.last_id
 
     def pass_on(self, origin: Origin, request: Any, why: Refusal) -> list[Effect]:
-        """Refuse to coordinate a request. The application's own goes to the other owners."""
-        refusal = m.Failed.because(origin.id, *self.state.overloaded(why))
+        """Refuse a write for lack of room. The application's own goes to the other owners."""
+        refusal = m.Failed.because(origin.id, *self.state.overloaded(why), no_room=True)
         if origin.peer != LOCAL:
             return [answer(origin, refusal)]
         now = self.state.clock.monotonic()
@@ -200,7 +202,9 @@ class PendingRequests(Generic[State]):
             load.admission.grow(id, message_bytes(message))
         return self._account(id, operation, operation.on_reply(self.state, peer, message), now)
 
-    def fail(self, id: int, peer: bytes, reason: str, *, untouched: bool) -> list[Effect]:
+    def fail(
+        self, id: int, peer: bytes, reason: str, *, untouched: bool, no_room: bool = False
+    ) -> list[Effect]:
         """Tell a request that this peer will not answer."""
         now = self.state.clock.monotonic()
         self.state.load.credit.give_back(peer, id, now)
@@ -213,6 +217,8 @@ class PendingRequests(Generic[State]):
         if isinstance(operation, ForwardOp) and operation.asked == [peer]:
             # It goes to the next owner. A restart beside that could apply a write twice.
             self.outdated.pop(id, None)
+        if no_room:
+            operation.no_room = True
         turn = operation.turn
         effects = operation.on_failure(self.state, peer, reason, untouched=untouched)
         if operation.turn < turn:
@@ -379,6 +385,7 @@ class PendingRequests(Generic[State]):
                 passed.append(effect)
                 continue
             failure = with_advice(self.state, operation.request, effect.message)
+            failure = failure._replace(no_room=failure.no_room or operation.no_room)
             if isinstance(effect, Reply):
                 call = FailedCall(operation.id, operation.request, operation.deadline, failure)
                 passed += self.retries.on_failed(effect.ticket, call)

@@ -117,7 +117,7 @@ class PutOp:
     """
 
     is_light = abstains = has_siblings = has_failed = is_paused = has_waited = False
-    must_invalidate = False
+    must_invalidate = no_room = False
 
     def __init__(
         self,

@@ -12,7 +12,7 @@ from dynamokv.protocol.node_state import ClockDrift, NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.message_size import message_bytes
-from dynamokv.wire.messages import Replicate
+from dynamokv.wire.messages import REPAIR, Replicate
 
 
 def repair(
@@ -39,7 +39,7 @@ def repair(
             effects += _repair_here(state, stale)
         else:
             keys, whole_records = [key for key, _ in stale], [whole for _, whole in stale]
-            message = Replicate(0, state.version, 0, keys, whole_records)
+            message = Replicate(0, state.version, 0, keys, whole_records, REPAIR)
             now, size = state.clock.monotonic(), message_bytes(message)
             if state.load.background_rate.take(now, size, len(keys)):
                 effects.append(Send(owner, message))

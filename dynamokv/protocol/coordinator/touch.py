@@ -40,7 +40,7 @@ class TouchWrite(PutOp):
 class TouchOp:
     """One ``Touch``. It has the id and the timers of its read, then those of its write."""
 
-    is_light = replied = done = has_failed = False
+    is_light = replied = done = has_failed = no_room = False
 
     def __init__(
         self, id: int, origin: Origin, request: Touch, now: float, new_id: Callable[[], int]

@@ -19,7 +19,7 @@ from dynamokv.merkle.messages import Question
 from dynamokv.protocol.effects import Effect, refuse
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import NotAsked
-from dynamokv.protocol.replica import COPY_BUDGET_MS, serve_replicate
+from dynamokv.protocol.replica import serve_replicate
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, ClaimAll, Propose, ProposeAll
 
@@ -50,8 +50,7 @@ def _counts(state: NodeState, peer: bytes, message: Any) -> bool:
     """Whether the sender would rely on this member's memory."""
     kind = type(message)
     if kind is m.Fetch or kind is m.Replicate:
-        # Hints and read repairs have no budget, and anti-entropy has its own.
-        return message.budget_ms not in (0, COPY_BUDGET_MS)
+        return message.purpose is m.CALL
     if kind in _QUESTIONS:
         return peer not in state.owners_of(message.partition)
     return message.own if kind is m.Scan else kind in _COUNTED

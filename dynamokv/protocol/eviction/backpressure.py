@@ -26,7 +26,6 @@ from dynamokv.protocol.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.eviction.evictor import Evictor
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.memory import any_grows, atomic_grows, memory_full, put_grows
-from dynamokv.protocol.replica import BUDGETS_OF_COPIES
 from dynamokv.wire import evictable
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Action, AtomicBatch, AtomicRequest, Propose, ProposeAll, calls_of
@@ -175,14 +174,15 @@ class WaitingWrites:
             return None
         full = memory_full(state.settings.address, self._store.bound)
         if type(write.message) is AtomicBatch:
-            return [e.answer(origin, m.Failed.because(origin.id, m.FailedCode.REGROUP, full.text))]
+            failed = m.Failed.because(origin.id, m.FailedCode.REGROUP, full.text, no_room=True)
+            return [e.answer(origin, failed)]
         return self._pending.pass_on(origin, write.message, full)
 
 
 def _grows(state: NodeState, message: Any) -> bool:
     """Whether this is a new write that adds data to this member's store."""
     if isinstance(message, _OF_REPLICAS):
-        is_new = message.budget_ms not in BUDGETS_OF_COPIES
+        is_new = not isinstance(message, m.Replicate) or message.purpose is m.CALL
         return is_new and any_grows(message.keys, message.records, state.readable)
     if state.topology is None or not state.owns(message.names[0]):
         return False

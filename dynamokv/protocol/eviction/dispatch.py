@@ -17,10 +17,9 @@ from dynamokv.protocol.eviction.shedding import Shedding
 from dynamokv.protocol.eviction.use_times import UseTimes
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases.replies import READS
-from dynamokv.protocol.replica import BUDGETS_OF_COPIES
 from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import ROW_PREFIX_BYTES
-from dynamokv.wire.messages import Fetch
+from dynamokv.wire.messages import CALL, Fetch
 from dynamokv.wire.schema import is_write
 from dynamokv.wire.uses import AskUses, Uses
 
@@ -131,7 +130,7 @@ class Eviction:
             return self._hold(Origin(peer, message.id if id is None else id), message)
         if kind in READS:
             uses.note(message.names)
-        elif kind is Fetch and message.budget_ms not in BUDGETS_OF_COPIES:
+        elif kind is Fetch and message.purpose is CALL:
             uses.note([key[ROW_PREFIX_BYTES:] for key in message.keys])
         return None
 

@@ -275,7 +275,7 @@ class HintDelivery:
         if not event.id:
             return []
         text = "the disk refused the write"
-        return refuse(event.peer, event.id, m.RefusedReason.STORAGE, text)
+        return refuse(event.peer, event.id, m.RefusedReason.STORAGE, text, no_room=True)
 
     def on_write_failed(self) -> list[Effect]:
         """A write was refused, perhaps with hints. If there were none, that is confirmed at once:

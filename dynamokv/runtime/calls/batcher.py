@@ -26,7 +26,6 @@ from itertools import chain, repeat
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.ports import Bound
 from dynamokv.protocol.coordinator.batch import common_owners
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
@@ -208,7 +207,7 @@ class Batcher:
             self._atomic_replies(batch, reply)
         elif (
             reply.code in _NOT_TOGETHER
-            or (reply.code == m.FailedCode.OVERLOADED and Bound.is_named_in(reply.detail))
+            or (reply.code == m.FailedCode.OVERLOADED and reply.no_room)
             or (type(batch.calls[0][1]) is m.GetRequest and reply.code in _NOT_READ)
         ):
             self._begin_each(batch, reply)

@@ -4,15 +4,13 @@ import pytest
 
 import dynamokv
 from dynamokv.api.cached.claims import ResultClaim
-from dynamokv.api.replies import lacks_room
-from dynamokv.protocol.replica import DISK_REFUSED
+from dynamokv.api.replies import error_of, lacks_room
 from dynamokv.testing import Ring
+from dynamokv.wire.messages import Failed, FailedCode
 
-FULL = "the memory of member host:7401 is full (memory_bytes_max=1,048,576): delete keys"
 REFUSALS = [
-    dynamokv.Overloaded(FULL),
-    dynamokv.Indeterminate(2, 1, [f"09b521c4 ({FULL})"]),
-    dynamokv.Indeterminate(2, 1, [f"09b521c4 ({DISK_REFUSED})"]),
+    error_of(Failed.because(0, code, "", no_room=True))
+    for code in (FailedCode.OVERLOADED, FailedCode.INDETERMINATE)
 ]
 
 

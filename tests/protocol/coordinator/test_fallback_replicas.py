@@ -88,7 +88,7 @@ def test_another_member_is_sent_the_record_for_it() -> None:
     ((fallback, message),) = sent(m.Hint, effects).items()
     assert fallback in lone.strangers
     (replicate,) = sent(m.Replicate, effects).values()
-    assert message == m.Hint(*replicate[:3], lone.others[0], *replicate[3:])
+    assert message == m.Hint(*replicate[:3], lone.others[0], *replicate[3:5])
 
 
 def test_an_owner_that_was_not_asked_does_not_count() -> None:

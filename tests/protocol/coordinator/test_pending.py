@@ -156,7 +156,7 @@ def test_an_answer_to_nothing_is_dropped_and_counted() -> None:
     assert lone.receive(lone.peers[0], m.Replicated(12345)) == []
     assert lone.receive(lone.peers[0], m.Refused(12345, 1, "")) == []
     assert lone.receive(lone.peers[0], m.Refresh(12345, 1)) == []
-    assert lone.step(e.Undelivered(lone.peers[0], m.Replicate(0, 1, 0, [], []))) == []
+    assert lone.step(e.Undelivered(lone.peers[0], m.Replicate(0, 1, 0, [], [], m.REPAIR))) == []
     assert lone.state.counters["late_replies"] == 1
 
 

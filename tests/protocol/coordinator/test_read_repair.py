@@ -37,7 +37,7 @@ def test_a_stale_replica_is_repaired_after_the_reply() -> None:
     effects = lone.receive(second, m.Fetched(id, [BOTH]))
     assert reply(effects[:1]).records == [BOTH]
     repairs = sent(m.Replicate, effects)
-    assert repairs == {first: m.Replicate(0, 1, 0, [lone.row], [BOTH])}
+    assert repairs == {first: m.Replicate(0, 1, 0, [lone.row], [BOTH], m.REPAIR)}
     (write,) = of(e.Write, effects)
     assert (write.rows, write.then) == ([(lone.row, BOTH)], None)
     assert lone.state.counters["read_repairs"] == 2
@@ -71,7 +71,7 @@ def test_a_store_that_has_it_by_now_is_not_repaired() -> None:
     lone = SingleNode()
     asked = sent(m.Fetch, lone.get())
     (peer,) = asked
-    lone.receive(peer, m.Replicate(0, 1, 0, [lone.row], [NEWER]))
+    lone.receive(peer, m.Replicate(0, 1, 0, [lone.row], [NEWER], m.REPAIR))
     assert of(e.Write, lone.receive(peer, m.Fetched(asked[peer].id, [NEWER]))) == []
 
 

@@ -6,12 +6,11 @@ from dynamokv.merkle.messages import CompareRoot, CompareRoots, SameRoots
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.doubt.catching_up import doubt_status
 from dynamokv.protocol.doubt.partitions import Cause, PartitionsInDoubt
-from dynamokv.protocol.replica import COPY_BUDGET_MS
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Claim
 from dynamokv.wire.keys import DOUBT_ROW, partition_of
-from tests.protocol.doubt.forgetful_ring import GOLDEN_DOUBT
+from tests.protocol.doubt.forgetful_ring import GOLDEN_DOUBT, after_a_lost_log
 from tests.protocol.fakes import Store
 from tests.protocol.single_node import (
     CLIENT,
@@ -69,10 +68,19 @@ def test_it_stores_a_write_without_acknowledging_it():
 
 def test_repair_goes_on():
     lone = in_doubt()
-    lone.receive(lone.peers[0], m.Replicate(1, 1, 0, [lone.row], [THEIRS]))
+    lone.receive(lone.peers[0], m.Replicate(1, 1, 0, [lone.row], [THEIRS], m.REPAIR))
     assert sent(m.Replicated, lone.durable())
-    fetch = m.Fetch(2, 1, COPY_BUDGET_MS, [lone.row], [])
+    fetch = m.Fetch(2, 1, 500, [lone.row], [], m.REPAIR)
     assert only(m.Fetched, lone.receive(lone.peers[0], fetch)).records == [THEIRS]
+
+
+def test_no_timeout_makes_a_read_pass_for_repair():
+    """With the budget of anti-entropy, a read counted the copy in doubt, and missed a write."""
+    ring = after_a_lost_log()
+    ticket = ring["n3"].request(get_request(budget_ms=56_332))
+    ring.cluster.run(0.2)
+    assert ring["n1"].state.counters["abstentions"]
+    assert ticket not in ring["n3"].replies
 
 
 def test_only_owners_compare_with_it():
@@ -100,7 +108,7 @@ def test_a_key_that_replaces_an_unreadable_one_puts_its_partition_in_doubt():
     """An owner that missed the last write may have sent it."""
     lone = SingleNode()
     lone.store.disk.damaged.add(lone.row)
-    lone.receive(lone.peers[0], m.Replicate(0, 1, 0, [lone.row], [THEIRS]))
+    lone.receive(lone.peers[0], m.Replicate(0, 1, 0, [lone.row], [THEIRS], m.REPAIR))
     lone.durable()
     assert lone.store.rows[DOUBT_ROW] == b"\x01\x01" + lone.row[:2]
     assert is_refused(lone.receive(CLIENT, get_request(NAME, id=1)))

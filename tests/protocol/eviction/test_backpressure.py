@@ -2,7 +2,6 @@
 
 import pytest
 
-from dynamokv.ports import Bound
 from dynamokv.protocol.effects import Request
 from dynamokv.protocol.eviction.backpressure import MARKED_MAX, WAIT_SECONDS_MAX
 from dynamokv.testing.simulation.schedule import SECOND
@@ -15,7 +14,7 @@ both_kinds = pytest.mark.parametrize("is_atomic", [False, True])
 
 
 def lacks_room(reply):
-    return type(reply) is m.Failed and Bound.is_named_in(f"{reply.detail} {reply.failed}")
+    return type(reply) is m.Failed and reply.no_room
 
 
 @both_kinds

@@ -7,7 +7,6 @@ from dynamokv.ports import Bound
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.membership import progress
 from dynamokv.protocol.overload.memory import memory_full
-from dynamokv.protocol.replica import COPY_BUDGET_MS
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import (
     INTEGER,
@@ -72,7 +71,7 @@ def test_a_write_is_offered_to_every_other_owner_however_many_were_refused(is_at
         while not of(e.Reply, effects):
             [(peer, message)] = sent(type(request), effects).items()
             asked.add(peer)
-            refusal = m.Failed.because(message.id, m.FailedCode.OVERLOADED, FULL.text)
+            refusal = m.Failed.because(message.id, m.FailedCode.OVERLOADED, FULL.text, no_room=True)
             effects = member.receive(peer, refusal)
         assert (asked, failed(effects)) == ({*member.peers}, m.FailedCode.OVERLOADED)
 
@@ -131,18 +130,18 @@ def test_a_delete_passes():
 
 
 @pytest.mark.parametrize(
-    ("held", "budget_ms", "is_stored"),
-    [(0, 5000, False), (990, 5000, True), (0, 0, True), (0, COPY_BUDGET_MS, True)],
-    ids=["new", "overwrite", "hint", "anti-entropy"],
+    ("held", "purpose", "is_stored"),
+    [(0, m.CALL, False), (990, m.CALL, True), (0, m.REPAIR, True)],
+    ids=["new", "overwrite", "repair"],
 )
-def test_a_replica_refuses_only_new_writes_that_grow(held, budget_ms, is_stored):
+def test_a_replica_refuses_only_new_writes_that_grow(held, purpose, is_stored):
     member = full()
     if held:
         member.hold(record((ELSE, NOW - 9, bytes(held))))
     key, written = member.state.locate(NAME)[0], record((ELSE, NOW - 5, bytes(1000)))
-    effects = member.receive(member.peers[0], m.Replicate(7, 1, budget_ms, [key], [written]))
+    effects = member.receive(member.peers[0], m.Replicate(7, 1, 5000, [key], [written], purpose))
     assert bool(of(e.Write, effects)) is is_stored
-    assert is_stored or only(m.Refused, effects).detail == FULL.text
+    assert is_stored or only(m.Refused, effects)[2:] == (FULL.text, True)
 
 
 @pytest.mark.parametrize(
@@ -160,7 +159,7 @@ def test_an_atomic_batch_is_taken_apart_if_it_adds_data(content):
     effects = member.receive(member.peers[0], AtomicBatch(7, 1, 5000, [KEY], calls, []))
     failure = only(m.Failed, effects)
     assert failure.code == m.FailedCode.REGROUP
-    assert Bound.is_named_in(failure.detail) == bool(content)
+    assert failure.no_room == bool(content)
 
 
 def test_a_newcomer_says_that_its_partitions_wait_for_memory():
@@ -199,3 +198,17 @@ def test_the_store_may_report_room_in_the_middle_of_a_refusal(monkeypatch):
         state.memory_full = FULL
         member.step(event)
     assert state.counters["overloaded_memory"] == 3
+
+
+@pytest.mark.parametrize("no_room", [False, True])
+def test_a_failure_says_whether_an_owner_had_no_room(no_room):
+    member = SingleNode()
+    for peer, message in sent(m.Replicate, member.put()).items():
+        effects = member.receive(peer, m.Refused(message.id, m.RefusedReason.STORAGE, "", no_room))
+    assert (reply(effects).code, reply(effects).no_room) == (m.FailedCode.INDETERMINATE, no_room)
+
+
+def test_a_failure_says_that_the_coordinator_had_no_room():
+    member = SingleNode()
+    member.put()
+    assert reply(member.durable(failing="any text")).no_room

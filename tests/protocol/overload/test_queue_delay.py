@@ -175,7 +175,9 @@ def test_no_work_is_done_for_what_is_over(way_ms: int) -> None:
 def test_what_has_no_deadline_is_never_over() -> None:
     lone = SingleNode()
     late(lone, lone.peers[0], 99_000)
-    assert of(e.Write, lone.receive(lone.peers[0], m.Replicate(0, 1, 0, [lone.row], [MINE])))
+    assert of(
+        e.Write, lone.receive(lone.peers[0], m.Replicate(0, 1, 0, [lone.row], [MINE], m.REPAIR))
+    )
 
 
 def test_a_node_that_does_not_keep_up_refuses_to_coordinate_for_others() -> None:

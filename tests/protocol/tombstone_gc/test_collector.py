@@ -201,7 +201,7 @@ def test_no_owner_makes_older_writes_after_a_round() -> None:
 def late(council: Council, seat: Seat, old: bytes = BEFORE, id: int = 0) -> None:
     """A message from long ago arrives."""
     key = seat.state.locate(NAME)[0]
-    seat.receive(council.others[0].id, m.Replicate(id, 1, 0, [key], [old]))
+    seat.receive(council.others[0].id, m.Replicate(id, 1, 0, [key], [old], m.REPAIR))
 
 
 def test_an_old_write_that_comes_during_a_round_is_turned_away() -> None:

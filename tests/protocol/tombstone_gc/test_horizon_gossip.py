@@ -60,7 +60,7 @@ def test_what_is_on_its_way_to_the_disk_counts() -> None:
     council = Behind()
     council.ahead.do(council.ahead.collector.gossip.show(council.behind.id))
     key = council.behind.state.locate(b"\0key")[0]
-    council.behind.receive(council.ahead.id, m.Replicate(0, 1, 0, [key], [BEFORE]))
+    council.behind.receive(council.ahead.id, m.Replicate(0, 1, 0, [key], [BEFORE], m.REPAIR))
     council.settle()
     assert council.reached == 0
     assert not council.behind.state.horizons.is_fenced(council.partition, HORIZON, council.ahead.id)
@@ -71,7 +71,7 @@ def test_nor_what_comes_late_meanwhile() -> None:
     council.ahead.do(council.ahead.collector.gossip.show(council.behind.id))
     council.pass_on()
     key = council.behind.state.locate(b"\0key")[0]
-    council.behind.receive(council.ahead.id, m.Replicate(0, 1, 0, [key], [BEFORE]))
+    council.behind.receive(council.ahead.id, m.Replicate(0, 1, 0, [key], [BEFORE], m.REPAIR))
     council.settle()
     assert council.reached == HORIZON
     assert council.behind.store.rows.get(key) is None

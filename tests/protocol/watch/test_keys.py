@@ -103,7 +103,7 @@ def test_a_member_counts_its_own_copy():
     node.report(node.a, b"")
     assert node.take().records == [b""]
     node.report(node.a, V1)
-    node.receive(node.a, m.Replicate(0, 1, 0, [node.state.locate(node.key)[0]], [V1]))
+    node.receive(node.a, m.Replicate(0, 1, 0, [node.state.locate(node.key)[0]], [V1], m.REPAIR))
     node.durable()
     assert node.take().records == [V1]
 

@@ -30,7 +30,7 @@ class Owner(SingleNode):
         return self.receive(peer or self.peers[0], m.Poll(self.number, 1, 2500, *fields))
 
     def write(self, found):
-        return self.receive(self.peers[1], m.Replicate(0, 1, 0, [self.row], [found]))
+        return self.receive(self.peers[1], m.Replicate(0, 1, 0, [self.row], [found], m.REPAIR))
 
 
 @pytest.fixture

@@ -159,7 +159,9 @@ def test_writes_that_a_full_member_refused_are_repeated_alone() -> None:
     calls.put(2, "b")
     calls.batcher.flush()
     text = Bound.of("memory", "memory_bytes_max", 1).text()
-    calls.batcher.reply(calls.begun[0][0], m.Failed.because(0, m.FailedCode.OVERLOADED, text))
+    calls.batcher.reply(
+        calls.begun[0][0], m.Failed.because(0, m.FailedCode.OVERLOADED, text, no_room=True)
+    )
     assert ([call for call, _ in calls.begun[1:]], calls.answers) == ([1, 2], {})
 
 

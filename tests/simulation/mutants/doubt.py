@@ -12,9 +12,12 @@ from dynamokv.protocol.doubt import abstention, catching_up
 from dynamokv.protocol.doubt.partitions import PartitionsInDoubt
 from dynamokv.protocol.doubt.witnesses import Witnesses
 from dynamokv.storage.lsm.wal.recovery import recover_logs
+from dynamokv.wire import implied_fields
+from dynamokv.wire.messages import CALL
 from tests.protocol.doubt import test_catching_up, test_witnesses
 from tests.simulation.mutants.applications import short_runs
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
+from tests.wire import test_implied_fields
 
 
 def _under(family: str):
@@ -58,6 +61,18 @@ DOUBT: Final = (
         "its copy does not count for its own atomic calls",
         (Edit(awaits_repair, "partition in state.doubt.partitions", "False"),),
         trial=shown_by(test_catching_up.test_a_counter_does_not_go_back),
+    ),
+    Mutant(
+        "a call travels with the budget of repair",
+        "no timeout lets a member in doubt answer a call",
+        (Edit(implied_fields._pack_purpose, "REPAIR_BUDGETS.get", "max"),),
+        trial=shown_by(
+            test_implied_fields.test_the_purpose_arrives_whatever_the_budget,
+            1,
+            CALL,
+            56_332,
+            56_331,
+        ),
     ),
     Mutant(
         "one owner ends a doubt",
