@@ -19,6 +19,7 @@ from typing import Any, Final, get_args
 from dynamokv import limits
 from dynamokv.merkle.messages import Answer, CompareRoots, Question, SameRoots
 from dynamokv.protocol import effects as e
+from dynamokv.protocol import standing
 from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.anti_entropy.tree_builder import TreeBuilder
 from dynamokv.protocol.atomic.dispatch import QUESTIONS, REQUESTS, AtomicCoordinator
@@ -484,7 +485,8 @@ class MemberNode:
         kind: Any = _OPERATIONS[type(request)]
         if kind is PutOp and origin.peer == e.LOCAL:
             owns = state.node_id in state.locate(request.names[0])[1]
-            if state.doubt.covers(partitions_of(state, request)) or not (state.writable and owns):
+            partitions = partitions_of(state, request)
+            if not owns or standing.why_not(state, standing.COORDINATE, partitions):
                 deadline = now + request.budget_ms / 1000
                 return self.pending.start(ForwardOp(new_id(), origin, request, deadline), now)
         if kind is TouchOp and not state.owns(request.name):

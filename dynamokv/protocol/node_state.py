@@ -16,6 +16,7 @@ from dynamokv.causality.hlc import HybridClock, wall_ms_of
 from dynamokv.causality.vector_clock import Context, dominates
 from dynamokv.errors import StorageError
 from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng
+from dynamokv.protocol import standing
 from dynamokv.protocol.anti_entropy.trees import MerkleTrees
 from dynamokv.protocol.atomic.late_attempts import LateAttempts
 from dynamokv.protocol.atomic.leases import LeaseTimers
@@ -207,8 +208,7 @@ class NodeState(ProcessState):
         """The record in the own replica, ``b""`` for none. ``None`` if this node does not own the
         key, cannot read it, or is in doubt or may soon be. Any thread may call."""
         key, owners = self.locate(name)
-        # In this order, because a doubt begins before the grace period ends.
-        if self.node_id not in owners or self.in_grace or self.doubt.partitions:
+        if self.node_id not in owners or standing.why_not(self, standing.READ_ALONE):
             return None
         if self.uses is not None:
             self.uses.note((name,))

@@ -29,6 +29,7 @@ from dynamokv.merkle.messages import (
     SameRoots,
 )
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT
+from dynamokv.protocol import standing
 from dynamokv.protocol.anti_entropy.damage import UNREADABLE
 from dynamokv.protocol.anti_entropy.exchange import PartitionReader
 from dynamokv.protocol.effects import Effect, Send, refuse
@@ -90,11 +91,15 @@ class ExchangeResponder:
 
     def on_roots(self, peer: bytes, question: CompareRoots) -> list[Effect]:
         """Answer a member which partitions are equal. Those in doubt prove nothing."""
-        trees, in_doubt = self.state.trees, self.state.doubt.partitions
+        state, trees = self.state, self.state.trees
         if not self.state.is_member(peer):
             return []
         pairs = zip(question.partitions, question.roots, strict=False)
-        same = [p for p, root in pairs if trees.root(p) == root and p not in in_doubt]
+        same = [
+            p
+            for p, root in pairs
+            if trees.root(p) == root and not standing.why_not(state, standing.COMPARE, (p,))
+        ]
         return [Send(peer, SameRoots(question.id, same))]
 
     def forget(self, peer: bytes) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from dynamokv.protocol import standing
 from dynamokv.protocol.atomic.batch import AtomicBatchOp
 from dynamokv.protocol.atomic.operation import AtomicOp, first_up
 from dynamokv.protocol.atomic.reads import AtomicReadsOp
@@ -59,7 +60,7 @@ SEEN_MAX: Final = 4096
 def _leads(state: NodeState, name: bytes) -> bool:
     """Whether this node is the owner that coordinates a key, and can do so."""
     is_first = first_up(state, name) == state.node_id
-    return is_first and state.writable and not awaits_repair(state, state.locate(name)[0])
+    return is_first and not awaits_repair(state, state.locate(name)[0], standing.PROPOSE)
 
 
 class AtomicCoordinator:

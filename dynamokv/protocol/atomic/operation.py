@@ -18,7 +18,7 @@ from dynamokv.protocol.atomic import leases
 from dynamokv.protocol.atomic.decision import Outcome, Uncertain, decide, may_be_forgotten
 from dynamokv.protocol.atomic.replica import awaits_repair, promised_for, serve_claim
 from dynamokv.protocol.atomic.survey import Surveys
-from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, lacks_copy, quorum_of
+from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
 from dynamokv.protocol.coordinator.retries import MAYBE_APPLIED
 from dynamokv.protocol.effects import (
     Effect,
@@ -266,7 +266,7 @@ class AtomicOp(AtomicSteps):
         is recognised by its token."""
         self.epoch, self.waits = state.epoch, False
         self.key, owners = state.locate(self.request.names[0])
-        if state.node_id not in owners or lacks_copy(state, [self.key]):
+        if state.node_id not in owners:
             return self._end(FailedCode.REGROUP, "the key has other owners now")
         term, self.term = self.term, own_term(state, self.key)
         if self.proposed and term == self.term:

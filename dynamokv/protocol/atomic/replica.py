@@ -10,6 +10,7 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
+from dynamokv.protocol import standing
 from dynamokv.protocol.atomic.leases import ttl_ms_of
 from dynamokv.protocol.effects import ClaimStored, Effect, Send, Write, refuse
 from dynamokv.protocol.membership.request_gate import catch_up_soon
@@ -44,17 +45,15 @@ def promised_for(state: NodeState, key: bytes) -> bytes:
     return state.terms.promised_in(partition, state.topology.versions[partition])
 
 
-def awaits_repair(state: NodeState, key: bytes) -> bool:
-    """Whether the partition of a key is damaged or in doubt here, and other owners have yet to
-    restore it. The repair begins now, unless it has."""
-    partition, unreadable = partition_of(key), state.trees.unreadable
-    if partition in state.doubt.partitions:
-        return True
-    if not unreadable.has_loss(partition) or len(state.owners[partition]) == 1:
+def awaits_repair(state: NodeState, key: bytes, use: standing.Use = standing.PROMISE) -> bool:
+    """Whether this node's copy of a key is not fit for this use. If it is damaged, the repair
+    begins now, unless it has."""
+    unfit = standing.why_not(state, use, map(partition_of, (key,)))
+    if unfit is None:
         return False
     # Without a tree, the builder finds the damage, unless its quarantine is just being lifted.
-    if partition in state.trees.by_partition:
-        state.damaged_read([partition])
+    if unfit is standing.DAMAGED and partition_of(key) in state.trees.by_partition:
+        state.damaged_read([partition_of(key)])
     return True
 
 
@@ -118,8 +117,6 @@ def marks(state: NodeState, names: list[bytes]) -> list[int]:
     with a request to the coordinator, which then needs no other owner."""
     assert state.topology is not None
     versions, found = state.topology.versions, list[int]()
-    if not state.writable:
-        return []
     for name in names:
         key, owners = state.locate(name)
         partition = partition_of(key)
@@ -127,8 +124,7 @@ def marks(state: NodeState, names: list[bytes]) -> list[int]:
         if (
             term is None
             or state.node_id not in owners
-            or partition in state.unprepared
-            or awaits_repair(state, key)
+            or awaits_repair(state, key, standing.PROPOSE)
             or state.terms.promised_in(partition, versions[partition]) != term
         ):
             return []

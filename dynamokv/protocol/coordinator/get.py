@@ -33,6 +33,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
+from dynamokv.protocol import standing
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of, why_not_here
 from dynamokv.protocol.coordinator.read_repair import repair
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
@@ -53,8 +54,6 @@ from dynamokv.wire.messages import (
 
 RETRY_SECONDS: Final = 0.01
 """How often a read looks whether the grace period is over."""
-
-JUST_STARTED: Final = "just started: it waits for other members to confirm that its data is current"
 
 
 class GetOp:
@@ -118,9 +117,13 @@ class GetOp:
         self.mixed = len(owner_sets) > 1
         self.quorum = quorum = quorum_of(self.request.level, *owner_sets)
         self.answers, self.waiting, self.local = {}, [], None
-        self.is_early = state.in_grace and quorum.needed == 1 and state.node_id in quorum.owners
+        self.is_early = (
+            quorum.needed == 1
+            and state.node_id in quorum.owners
+            and standing.why_not(state, standing.READ_ALONE) is standing.JUST_STARTED
+        )
         if self.is_early:
-            quorum.fail(state.node_id, JUST_STARTED)
+            quorum.fail(state.node_id, standing.JUST_STARTED.text)
             self.turn = state.clock.monotonic() + RETRY_SECONDS
             return []
         spare: list[NodeId] = []

@@ -52,12 +52,12 @@ from dynamokv.causality.vector_clock import (
     join_contexts,
 )
 from dynamokv.ports import Row
+from dynamokv.protocol import standing
 from dynamokv.protocol.coordinator.new_versions import NewVersion, make, make_again, make_plain
 from dynamokv.protocol.coordinator.quorum import (
     Quorum,
     Verdict,
     is_for,
-    lacks_copy,
     meets_quorum_reads,
     quorum_of,
 )
@@ -196,7 +196,7 @@ class PutOp:
                 text = "the put was sent to a member that does not own its keys: retry the call"
                 return self._end(FailedCode.UNAVAILABLE, text)
             return self._replicate(state, keys, (owners,), None)
-        self.abstains = state.doubt.covers(map(partition_of, self.keys))
+        self.abstains = bool(standing.why_not(state, standing.COUNT, map(partition_of, self.keys)))
         # This node's own copy counts as that of any other owner: for the attempt that asked for it.
         rows: list[Row] = []
         for key, record in zip(self.keys, self.records, strict=True):
@@ -264,7 +264,8 @@ class PutOp:
                 for owner in quorum.owners
             }
         effects: list[Effect] = []
-        if state.node_id in quorum.owners and lacks_copy(state, self.keys):
+        unfit = standing.why_not(state, standing.COUNT, map(partition_of, self.keys))
+        if state.node_id in quorum.owners and unfit is standing.UNPREPARED:
             quorum.leave_out(state.node_id, NotAsked.DOWN)
             self.stored = True
         elif state.node_id in quorum.owners:
@@ -431,7 +432,8 @@ class PutOp:
         if not state.writable:
             return self._end(FailedCode.INDETERMINATE, "the coordinator's disk refuses writes")
         keys = [self.keys[at] for at in self.missed]
-        if lacks_copy(state, keys) or not all(is_for(state, state.node_id, key) for key in keys):
+        unfit = standing.why_not(state, standing.COUNT, map(partition_of, keys))
+        if unfit is standing.UNPREPARED or not all(is_for(state, state.node_id, it) for it in keys):
             return self._end(
                 FailedCode.INDETERMINATE,
                 "the key moved to other owners while it was being written concurrently",

@@ -12,11 +12,12 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from enum import Enum
 from itertools import chain
 from typing import TypeAlias
 
+from dynamokv.protocol import standing
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import NotAsked
 from dynamokv.ring.record import JointOwners
@@ -199,17 +200,12 @@ def is_for(state: NodeState, owner: NodeId, key: bytes) -> bool:
     return owner in state.holders(partition_of(key))
 
 
-def lacks_copy(state: NodeState, keys: Iterable[bytes]) -> bool:
-    """Whether this node counts for one of these keys, but still has to delete what an earlier copy
-    has left. It can neither show nor take a record then."""
-    return bool(state.unprepared) and not state.unprepared.isdisjoint(map(partition_of, keys))
-
-
 def why_not_here(state: NodeState, keys: Sequence[bytes]) -> NotAsked | None:
     """Why this node's own copy of these keys does not count for a read; ``None`` if it does."""
-    if state.doubt.covers(map(partition_of, keys)):
-        return NotAsked.IN_DOUBT
-    return NotAsked.DOWN if lacks_copy(state, keys) else None
+    unfit = standing.why_not(state, standing.COUNT, map(partition_of, keys))
+    if unfit is None:
+        return None
+    return NotAsked.IN_DOUBT if unfit is standing.IN_DOUBT else NotAsked.DOWN
 
 
 def meets_quorum_reads(level: int, *owner_sets: tuple[NodeId, ...]) -> bool:

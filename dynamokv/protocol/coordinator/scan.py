@@ -30,6 +30,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.merkle.messages import SameRoots
+from dynamokv.protocol import standing
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.agreed_pages import Comparison
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
@@ -215,11 +216,11 @@ class Scans:
     def _reachable(self, page: _Page) -> list[NodeId]:
         """The owners that can be asked, the preferred ones first."""
         state, quorum, found = self._state, page.quorum, list[NodeId]()
-        cannot_read = state.unprepared.union(state.trees.unreadable, state.doubt.partitions)
+        cannot_read = standing.why_not(state, standing.LIST, page.scan.partitions)
         for owner in quorum.owners:
             why_not = state.why_not(owner)
             if owner == state.node_id:
-                why_not = None if cannot_read.isdisjoint(page.scan.partitions) else NotAsked.DOWN
+                why_not = NotAsked.DOWN if cannot_read else None
             if why_not:
                 quorum.leave_out(owner, why_not)
             else:
@@ -252,8 +253,8 @@ class Scans:
     def _finish(self, page: _Page) -> list[Effect]:
         """All others have answered: reply."""
         state = self._state
-        is_in_doubt = state.node_id in page.waiting and state.doubt.covers(page.scan.partitions)
-        if page.version != state.version or is_in_doubt:
+        unfit = standing.why_not(state, standing.COUNT, page.scan.partitions)
+        if page.version != state.version or (unfit and state.node_id in page.waiting):
             # This node may count for less than when it chose the owners.
             self._void(page)
             page.due = 0.0

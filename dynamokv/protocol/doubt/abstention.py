@@ -12,7 +12,6 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Any, Final, get_args
 
 from dynamokv.merkle.messages import Question
@@ -33,11 +32,9 @@ _COUNTED: Final = frozenset(
 )
 
 
-def abstain(
-    state: NodeState, peer: bytes, message: Any, partitions: Iterable[int]
-) -> list[Effect] | None:
-    """The refusal of a request for these partitions; ``None`` if it may be served."""
-    if not state.doubt.covers(partitions) or not _counts(state, peer, message):
+def abstain(state: NodeState, peer: bytes, message: Any) -> list[Effect] | None:
+    """The refusal of a request for partitions in doubt; ``None`` if it may be served."""
+    if not _counts(state, peer, message):
         return None
     state.counters["abstentions"] += 1
     refusal = refuse(peer, message.id, m.RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value)

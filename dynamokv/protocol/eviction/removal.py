@@ -23,6 +23,7 @@ from typing import Any, Final
 
 from dynamokv.causality.vector_clock import KeyState, Version
 from dynamokv.ports import Row
+from dynamokv.protocol import standing
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
@@ -131,7 +132,7 @@ class Remover:
 
     def _free(self, victims: list[Candidate], now: float) -> list[Effect]:
         state, names = self._state, [it.name for it in victims]
-        if not state.writable or state.doubt.covers([partition_of(it.key) for it in victims]):
+        if standing.why_not(state, standing.COORDINATE, [partition_of(it.key) for it in victims]):
             return []
         owners = state.locate(names[0])[1]
         has_majority = 2 * len(state.up.intersection(owners)) > len(owners)

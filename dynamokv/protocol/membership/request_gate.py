@@ -23,6 +23,7 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.protocol import effects as e
+from dynamokv.protocol import standing
 from dynamokv.protocol.doubt.abstention import abstain
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
@@ -148,13 +149,12 @@ class RequestGate:
                 state.counters["stale_requests"] += 1
                 catch_up_soon(state, message)
                 return [Send(peer, m.Refresh(message.id, state.epoch))]
-            if state.unprepared and not state.unprepared.isdisjoint(partitions_of(state, message)):
-                text = "this member has not begun to copy the partition yet"
-                return e.refuse(peer, getattr(message, "id", 0), m.RefusedReason.NOT_READY, text)
-            if state.doubt.partitions:
-                refusal = abstain(state, peer, message, partitions_of(state, message))
-                if refusal is not None:
-                    return refusal
+            unfit = standing.why_not(state, standing.COUNT, partitions_of(state, message))
+            if unfit is standing.UNPREPARED:
+                id = getattr(message, "id", 0)
+                return e.refuse(peer, id, m.RefusedReason.NOT_READY, standing.UNPREPARED.text)
+            if unfit and (refusal := abstain(state, peer, message)) is not None:
+                return refusal
             return handler(state, peer, message)
 
         return serve

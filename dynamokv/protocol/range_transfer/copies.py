@@ -31,6 +31,7 @@ import math
 from typing import Final
 
 from dynamokv import limits
+from dynamokv.protocol import standing
 from dynamokv.protocol.effects import NO_ROWS, CopiesStored, Effect, Received, Requeue, Send, Write
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.backpressure import set_pace
@@ -226,7 +227,7 @@ class PartitionCopies:
         assert topology is not None
         if not (copy.equal or copy.joint) or not state.holds(partition):
             return False
-        if partition in state.doubt.partitions:
+        if standing.why_not(state, standing.COMPARE, (partition,)):
             return False
         owners = topology.owners[partition]
         # An owner with a full disk cannot store the move, so it answers no comparison.
@@ -254,7 +255,8 @@ class PartitionCopies:
         if copy.joint:
             quorum = replicas_needed(Consistency.QUORUM, len(owners))
             is_whole = not (
-                state.trees.unreadable.has_loss(partition) and state.other_owners(partition)
+                standing.why_not(state, standing.SOURCE, (partition,))
+                and state.other_owners(partition)
             )
             is_source = state.node_id in owners and not state.grants.outdated and is_whole
             needed = len(owners) - quorum + 1 - is_source

@@ -17,6 +17,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
+from dynamokv.protocol import standing
 from dynamokv.protocol.effects import BlockRead, Effect, ReadBlock, Send, refuse
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
@@ -106,6 +107,6 @@ class StreamSource:
         return (
             state.reader.can_stream
             and state.node_id in state.owners_of(partition)
-            and partition not in state.trees.unreadable
+            and not standing.why_not(state, standing.STREAM, (partition,))
             and state.is_member(peer)
         )

@@ -21,6 +21,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.ports import CopyTable
+from dynamokv.protocol import standing
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases.balance import COPIES_AT_ONCE, COPIES_PER_SECOND, Balance
@@ -162,8 +163,8 @@ class LeaseHolder:
         state = self._state
         if state.settings.request_timeout < 2 * self._term:
             return f"this member {_REFUSALS[RefusalReason.SHORT_TIMEOUT]}"
-        if state.doubt.partitions or not state.writable:
-            return "this member may have lost writes, or its disk refuses them"
+        if unfit := standing.why_not(state, standing.HOLD_LEASE):
+            return unfit.text
         return "" if self._balance.pays else "leases would cost more than they save: too few reads"
 
     def _obstacle(self, peer: NodeId, now: float) -> str:
@@ -261,7 +262,9 @@ class LeaseHolder:
     def on_topology_changed(self) -> None:
         state, self._shares = self._state, {}
         for partition, owners in enumerate(state.owners):
-            if state.node_id in owners and not state.is_moving(partition):
+            if state.node_id not in owners:
+                continue
+            if standing.why_not(state, standing.HOLD_LEASE, (partition,)) is not standing.MOVING:
                 others = frozenset(owners) - {state.node_id}
                 if others.issubset(state.member_ids):
                     self._shares.setdefault(others, []).append(partition)

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from dynamokv.errors import StorageError
+from dynamokv.protocol import standing
 from dynamokv.protocol.feeds.sessions import Contents, FeedSession, FeedSessions, is_full
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import record as records
@@ -77,7 +78,7 @@ class WatchedReplicas(FeedSessions[bytes]):
 
     def _read(self, key: bytes) -> bytes | None:
         state, partition = self.state, partition_of(key)
-        if partition in state.unprepared or partition in state.doubt.partitions:
+        if standing.why_not(state, standing.COUNT, (partition,)):
             return None
         try:
             return state.reader.visible(key) or records.ABSENT

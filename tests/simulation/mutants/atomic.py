@@ -224,7 +224,7 @@ _MUTANTS: Final = (
     Mutant(
         "an owner counts before all others have restored it",
         "an owner with a damaged partition shows nothing of it",
-        (Edit(replica.awaits_repair, "not unreadable.has_loss(partition)", "True"),),
+        (Edit(replica.awaits_repair, "unfit is None", "unfit in (None, standing.DAMAGED)"),),
         trial=shown_by(test_damaged_owner.test_it_refuses_claims_of_any_term_until_it_is_restored),
     ),
     Mutant(

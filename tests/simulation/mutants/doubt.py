@@ -53,13 +53,13 @@ DOUBT: Final = (
     Mutant(
         "a member in doubt reads its own copy",
         "its copy does not count for its own reads",
-        (Edit(why_not_here, "state.doubt.covers(map(partition_of, keys))", "False"),),
+        (Edit(why_not_here, "unfit is None", "unfit is not standing.UNPREPARED"),),
         trial=_under("damaged log"),
     ),
     Mutant(
         "a member in doubt coordinates atomic keys",
         "its copy does not count for its own atomic calls",
-        (Edit(awaits_repair, "partition in state.doubt.partitions", "False"),),
+        (Edit(awaits_repair, "unfit is None", "unfit in (None, standing.IN_DOUBT)"),),
         trial=shown_by(test_catching_up.test_a_counter_does_not_go_back),
     ),
     Mutant(
@@ -101,7 +101,7 @@ DOUBT: Final = (
     Mutant(
         "a restarted member reads alone before it has heard its witnesses",
         "a read at ONE may come before the news of an older copy",
-        (Edit(GetOp.start, "state.in_grace and", "False and"),),
+        (Edit(GetOp.start, "quorum.needed == 1", "False"),),
         trial=shown_by(
             test_witnesses.test_a_read_at_one_does_not_overtake_the_news_of_an_older_copy
         ),

@@ -108,7 +108,7 @@ PUTS: Final = (
     Mutant(
         "a former owner makes a write again",
         "only a member that stores a key makes new versions of it",
-        (Edit(PutOp._make_again, "keys) or not all(", "keys) and not all("),),
+        (Edit(PutOp._make_again, "or not all(", "and not all("),),
         trial=shown_by(
             test_put_restarts.test_a_write_that_moved_away_from_its_coordinator_is_not_made_again,
             False,

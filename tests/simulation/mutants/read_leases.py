@@ -302,7 +302,7 @@ _COPIES: Final = (
     Mutant(
         "a member in doubt holds leases",
         "writes do not wait for a holder that is catching up",
-        (Edit(LeaseHolder._why_none, "state.doubt.partitions or ", ""),),
+        (Edit(LeaseHolder._why_none, "standing.HOLD_LEASE", "(standing.READ_ONLY,)"),),
         trial=_LOSS,
     ),
 )
@@ -386,7 +386,7 @@ _MOVES: Final = (
     Mutant(
         "a moving partition has copies",
         "a holder that knows of a move has no copy that a new owner could miss",
-        (Edit(LeaseHolder.on_topology_changed, " and not state.is_moving(partition)", ""),),
+        (Edit(LeaseHolder.on_topology_changed, "standing.HOLD_LEASE", "standing.COUNT"),),
         trial=when(scenarios.a_holder_freezes_just_before_its_move_ends),
     ),
     Mutant(
