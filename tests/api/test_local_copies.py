@@ -14,6 +14,7 @@ from dynamokv import backup
 from dynamokv.api.calls import Copies
 from dynamokv.api.copies import cache
 from dynamokv.testing import Ring
+from dynamokv.wire.messages import Replicate
 from tests.api.simulated_stores import FACES, face_of
 from tests.api.test_watch import snapshot
 
@@ -285,6 +286,28 @@ def test_other_reads_ask_the_ring_and_the_copy_does_not_go_back_behind_them(
     assert hit(ring, flags, "k") == 1
     assert READS[read](flags) == 2
     assert [flags.get("k"), flags.get("k")] == [2, 2]
+
+
+@pytest.mark.parametrize("is_acknowledged", [True, False])
+def test_a_get_goes_back_only_behind_a_write_without_a_majority(is_acknowledged, monkeypatch):
+    """Without a usable copy, a get is a quorum read. A busy member skips its read repair."""
+    with Ring(3, read_lease=0) as ring:
+        writer, reader, third = ring
+        writer.bucket("flags").put("k", "old", consistency="ALL")
+        for node in ring:
+            core = node._session.process.core
+            monkeypatch.setattr(core.anti_entropy.responder, "on_question", lambda *_: [])
+        for module in ("coordinator.get", "watch.keys"):
+            monkeypatch.setattr(f"dynamokv.protocol.{module}.repair", lambda *_: [])
+        for node in [reader] if is_acknowledged else [reader, third]:
+            core = node._session.process.core
+            core._messages[Replicate] = core.fast_path.messages[Replicate] = lambda *_: []
+        with contextlib.nullcontext() if is_acknowledged else pytest.raises(dynamokv.Indeterminate):
+            writer.bucket("flags").put("k", "new", timeout=0.05)
+        flags = reader.bucket("flags", max_stale=1.0)
+        assert any(flags.get("k", consistency="QUORUM") == "new" for _ in range(4))
+        ring.partition([writer], [reader, third])
+        assert flags.get("k") == ("new" if is_acknowledged else "old")
 
 
 def test_the_mapping_calls_use_the_copy(ring, kv):
