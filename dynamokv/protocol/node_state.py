@@ -230,7 +230,8 @@ class NodeState(ProcessState):
 
         A write may go on without a damaged record. It then has a new actor id, whose context does
         not cover the lost versions. On the other owners, these stay as siblings. The key is
-        readable again then, though it may be out of date, so its partition is in doubt.
+        readable again then, though it may be out of date, so its partition is in doubt. The caller
+        must ask ``standing`` afterwards, before it counts this copy for the write.
         """
         try:
             return self.reader.newest(key)

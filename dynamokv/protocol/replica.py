@@ -11,6 +11,8 @@ Rules:
       coordinator did not know of it.
     - If a later write has replaced all of that, the coordinator gets this write ahead of the
       acknowledgement. Reissuing the put would erase a write that had seen it.
+    - A call's write over a damaged record is stored, but not acknowledged: this replica cannot say
+      what the write has to replace.
     - If one record is malformed, or is stamped too far in the future, the whole message is refused
       and changes nothing.
 """
@@ -23,10 +25,12 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
+from dynamokv.protocol import standing
 from dynamokv.protocol.effects import Effect, Send, Write, refuse
 from dynamokv.protocol.node_state import ClockDrift, NodeState
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.memory import any_grows
+from dynamokv.protocol.process_state import NotAsked
 from dynamokv.protocol.tombstone_gc.horizons import KeptOut
 from dynamokv.types import ACTOR_BYTES
 from dynamokv.wire import record as records
@@ -140,6 +144,9 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     if kept_out:
         # The other records of the message are durable by then, too.
         done = Send(peer, Refused(message.id, RefusedReason.OUTDATED, KeptOut.OUTDATED.value))
+    partitions = map(partition_of, message.keys)
+    if message.purpose is CALL and standing.why_not(state, standing.COUNT, partitions):
+        done = Send(peer, Refused(message.id, RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value))
     failed = Send(peer, Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
     return [*later, Write(state.reader.stage(rows), done, failed)]
 

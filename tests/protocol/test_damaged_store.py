@@ -88,7 +88,7 @@ def test_a_replica_takes_what_it_is_sent() -> None:
     lone = damaged()
     lone.receive(lone.peers[0], m.Replicate(5, 1, 500, [lone.row], [THEIRS]))
     assert lone.held() == records.decode(THEIRS)
-    assert list(sent(m.Replicated, lone.durable()).values()) == [m.Replicated(5)]
+    assert "in doubt" in sent(m.Refused, lone.durable())[lone.peers[0]].detail
 
 
 def test_a_write_erases_nothing_that_the_others_have() -> None:

@@ -21,6 +21,7 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv.errors import StorageError
 from dynamokv.protocol import effects as e
+from dynamokv.protocol import standing
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.new_versions import NewVersion, make_plain
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
@@ -35,6 +36,7 @@ from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.context import seal_of
+from dynamokv.wire.keys import partition_of
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import Message
 from dynamokv.wire.record import ABSENT
@@ -308,6 +310,10 @@ class FastPath:
         for peer in others:
             load.credit.take(peer, operation.id, question)
         pending.enter(operation, size, reads=False)
+        if state.amnesia and standing.why_not(state, standing.COUNT, (partition_of(key),)):
+            # The record that it replaces was damaged.
+            put = pending.operations[operation.id] = operation.full(state, pending.new_id)
+            put.abstain(state)
         return effects
 
     def answer(self, peer: bytes, message: Any) -> list[Effect] | None:

@@ -196,10 +196,9 @@ class PutOp:
                 text = "the put was sent to a member that does not own its keys: retry the call"
                 return self._end(FailedCode.UNAVAILABLE, text)
             return self._replicate(state, keys, (owners,), None)
-        self.abstains = bool(standing.why_not(state, standing.COUNT, map(partition_of, self.keys)))
         # This node's own copy counts as that of any other owner: for the attempt that asked for it.
         rows: list[Row] = []
-        for key, record in zip(self.keys, self.records, strict=True):
+        for at, (key, record) in enumerate(zip(self.keys, self.records, strict=True)):
             if not is_for(state, state.node_id, key):
                 continue  # Without a copy, this node would take its own earlier writes for lost.
             # It is not checked as a peer's is. This node's clock may have been set back since the
@@ -207,6 +206,9 @@ class PutOp:
             joined = state.join(key, record, records.context_of(record))
             merged = joined if isinstance(joined, bytes) else state.under_way(key)
             rows += [(key, merged)] if merged is not None else []
+            if self.abstains:
+                # It may count again now, so it shows what repair has brought, as any owner does.
+                self._note([at], [records.beside(record, merged or state.readable(key) or record)])
         return self._begin_again(state, rows)
 
     def _begin_again(self, state: NodeState, rows: list[Row]) -> list[Effect]:
@@ -265,6 +267,7 @@ class PutOp:
             }
         effects: list[Effect] = []
         unfit = standing.why_not(state, standing.COUNT, map(partition_of, self.keys))
+        self.abstains = unfit is standing.IN_DOUBT
         if state.node_id in quorum.owners and unfit is standing.UNPREPARED:
             quorum.leave_out(state.node_id, NotAsked.DOWN)
             self.stored = True
@@ -272,7 +275,7 @@ class PutOp:
             written = state.reader.stage([*rows, *self._add_hints(state, unreachable)])
             effects.append(Write(written, Written(self.id), WriteFailed(self.id, "")))
             if self.abstains:
-                quorum.leave_out(state.node_id, NotAsked.IN_DOUBT)
+                self.abstain(state)
         else:
             self.stored = True
         budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
@@ -286,6 +289,11 @@ class PutOp:
             can_wait = not state.is_member(owner) and quorum.can_spare(unreachable)
             (self.spare if can_wait else effects).append(hint)
         return effects + state.grants.notices(others) if state.grants.leases else effects
+
+    def abstain(self, state: NodeState) -> None:
+        """Leave this node out of the present attempt. The put itself may have begun the doubt."""
+        self.abstains = True
+        self.quorum.leave_out(state.node_id, NotAsked.IN_DOUBT)
 
     def _level(self, state: NodeState, owner_sets: tuple[tuple[NodeId, ...], ...]) -> int:
         """The level of an attempt. A former owner does not know who holds read leases."""

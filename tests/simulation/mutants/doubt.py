@@ -5,8 +5,11 @@ from __future__ import annotations
 
 from typing import Final
 
+from dynamokv.protocol import replica
 from dynamokv.protocol.atomic.replica import awaits_repair
+from dynamokv.protocol.coordinator.fast_path import FastPath
 from dynamokv.protocol.coordinator.get import GetOp
+from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.quorum import why_not_here
 from dynamokv.protocol.doubt import abstention, catching_up
 from dynamokv.protocol.doubt.partitions import PartitionsInDoubt
@@ -14,7 +17,7 @@ from dynamokv.protocol.doubt.witnesses import Witnesses
 from dynamokv.storage.lsm.wal.recovery import recover_logs
 from dynamokv.wire import implied_fields
 from dynamokv.wire.messages import CALL
-from tests.protocol.doubt import test_catching_up, test_witnesses
+from tests.protocol.doubt import test_catching_up, test_witnesses, test_write_over_damage
 from tests.simulation.mutants.applications import short_runs
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 from tests.wire import test_implied_fields
@@ -24,6 +27,11 @@ def _under(family: str):
     return short_runs(
         hot_keys=3, atomic_users=2, operations_per_second=40.0, families=((family, 3.0),)
     )
+
+
+def _over_damage(coordinator: str, *, fast_path: bool):
+    test = test_write_over_damage.test_a_put_replaces_the_value_that_an_owner_cannot_read
+    return shown_by(test, coordinator, fast_path)
 
 
 DOUBT: Final = (
@@ -72,6 +80,32 @@ DOUBT: Final = (
             CALL,
             56_332,
             56_331,
+        ),
+    ),
+    Mutant(
+        "a replica acknowledges a write over damage",
+        "an owner that cannot read a record cannot say what a put has to replace",
+        (Edit(replica._join, "CALL and standing", "None and standing"),),
+        trial=_over_damage("behind", fast_path=True),
+    ),
+    Mutant(
+        "a coordinator counts its write over damage",
+        "an owner that cannot read a record cannot say what a put has to replace",
+        (Edit(PutOp._replicate, "unfit is standing.IN_DOUBT", "False"),),
+        trial=_over_damage("damaged", fast_path=False),
+    ),
+    Mutant(
+        "the fast path counts its write over damage",
+        "an owner that cannot read a record cannot say what a put has to replace",
+        (Edit(FastPath._put, "put.abstain(state)", "pass"),),
+        trial=_over_damage("damaged", fast_path=True),
+    ),
+    Mutant(
+        "a put ignores the repair of its own damage",
+        "a coordinator that counts again shows its siblings",
+        (Edit(PutOp.start, "if self.abstains:", "if False:"),),
+        trial=shown_by(
+            test_write_over_damage.test_a_put_that_outlasts_the_doubt_replaces_what_repair_has_brought
         ),
     ),
     Mutant(
