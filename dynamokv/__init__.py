@@ -96,7 +96,6 @@ else:
         # The only further modules of the standard library that a member needs. A service may drop
         # its privileges before it joins, and then cannot read a Python that belongs to root.
         import fractions as _fractions  # noqa: F401
-        import pwd as _pwd  # noqa: F401
         import queue as _queue  # noqa: F401
         import shlex as _shlex  # noqa: F401
 

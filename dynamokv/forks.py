@@ -19,6 +19,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Final, Generic, TypeVar
 
+from dynamokv.system import IS_POSIX
+
 T = TypeVar("T")
 
 
@@ -60,7 +62,8 @@ def origin() -> HomeProcess:
         return _origin
 
 
-os.register_at_fork(after_in_child=origin)
+if IS_POSIX:
+    os.register_at_fork(after_in_child=origin)
 
 
 def in_child(action: Callable[[], T]) -> Callable[[], T]:
@@ -71,7 +74,8 @@ def in_child(action: Callable[[], T]) -> Callable[[], T]:
 
 def before_fork(action: Callable[[], T]) -> Callable[[], T]:
     """Run an action before every fork by Python from now on. This is also a decorator."""
-    os.register_at_fork(before=action)
+    if IS_POSIX:
+        os.register_at_fork(before=action)
     return action
 
 

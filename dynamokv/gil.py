@@ -20,6 +20,8 @@ import os
 import sys
 from typing import Any, Final
 
+from dynamokv.system import IS_POSIX
+
 try:
     import ctypes
 except ImportError:
@@ -34,7 +36,7 @@ def c_function(name: str, result: str, *arguments: str, library: str | None = No
     Types are named as in ``ctypes``, without ``c_``. ``library`` is the path of a loaded library
     that has the function, or links to it. Default: the C library.
     """
-    if ctypes is None or not HAS_GIL:
+    if ctypes is None or not HAS_GIL or not IS_POSIX:
         return None
     try:
         function = ctypes.PyDLL(library, use_errno=True)[name]

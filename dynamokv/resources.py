@@ -15,6 +15,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from dynamokv.errors import ResourceExhausted
+from dynamokv.system import require_posix
 
 NO_DESCRIPTOR: Final = frozenset({errno.EMFILE, errno.ENFILE})
 """The descriptor limit of this process, or of the machine, is reached."""
@@ -53,7 +54,9 @@ def give_back(taken: list[int]) -> None:
 
 
 def require(count: int) -> None:
-    """Raise ``ResourceExhausted`` unless ``count`` descriptors are free now."""
+    """Raise ``ResourceExhausted`` unless ``count`` descriptors are free now. Every opening
+    begins here, so this also raises ``ConfigError`` on a system that is not supported."""
+    require_posix()
     taken = take(count)
     found = len(taken)
     give_back(taken)

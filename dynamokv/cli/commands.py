@@ -36,6 +36,7 @@ from dynamokv.cli import (
 )
 from dynamokv.cli.text import printable
 from dynamokv.security.secret import masked
+from dynamokv.system import require_posix
 
 PROGRAM = "dynamokv"
 EXIT_FAILED = 1
@@ -121,6 +122,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         sys.stdout.reconfigure(errors="backslashreplace")  # for names that the locale cannot show
     try:
         arguments = _parser().parse_args(argv)
+        require_posix()
         run: Callable[[argparse.Namespace], int] = arguments.run
         code = run(arguments)
         sys.stdout.flush()

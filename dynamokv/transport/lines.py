@@ -16,7 +16,6 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-import resource
 import weakref
 from collections import deque
 from collections.abc import Callable
@@ -29,6 +28,7 @@ import zmq
 
 from dynamokv import forks
 from dynamokv.resources import NO_DESCRIPTOR
+from dynamokv.system import resource
 from dynamokv.threads import OwnThread
 from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.links import DESCRIPTORS, close_monitored, endpoint

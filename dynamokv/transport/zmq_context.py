@@ -35,7 +35,7 @@ from dynamokv.threads import is_refused_at_exit
 
 _close: Callable[[int], object] = os.close
 """``close`` that keeps the GIL, unless this Python was built without ``ctypes``."""
-with suppress(ImportError, OSError):
+with suppress(ImportError, OSError, TypeError):  # the last one on Windows
     import ctypes
 
     _close = ctypes.PyDLL(None).close

@@ -31,8 +31,9 @@ from dynamokv.errors import ConfigError, DynamoKVError
 from dynamokv.interrupts import ignoring
 from dynamokv.runtime.servers.base import Program
 from dynamokv.runtime.servers.processes import handles
+from dynamokv.system import IS_POSIX
 
-STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
+STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM) if IS_POSIX else ()
 
 _server: Final[Any] = sys.modules.get("uwsgi")
 """The module that uWSGI makes before it loads an application."""

@@ -12,7 +12,6 @@ Rules:
 from __future__ import annotations
 
 import errno
-import resource
 import select
 import socket
 from array import array
@@ -20,6 +19,7 @@ from struct import Struct
 from typing import Any, Final
 
 from dynamokv import gil, limits
+from dynamokv.system import resource
 from dynamokv.wire import frame as frames
 from dynamokv.wire.schema import Trait, having
 

@@ -20,6 +20,7 @@ from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.runtime.key_files import open_keys
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.startup.readiness import arrived
+from dynamokv.system import require_posix
 from dynamokv.transport.lines import ClientTransport
 
 
@@ -29,6 +30,7 @@ async def open_client(config: ClientConfig, timeout: float) -> Runtime:
     Raises:
         JoinError: no member answered, or the ring refused this client.
     """
+    require_posix()
     loop = asyncio.get_running_loop()
     keys = await open_keys(config)
     settings = core_settings(config, seeds=config.nodes)
