@@ -4,6 +4,7 @@ from itertools import permutations
 
 import pytest
 
+from dynamokv.protocol.doubt.partitions import Cause
 from dynamokv.protocol.eviction.candidates import candidate_of
 from dynamokv.protocol.eviction.removal import POLL_SECONDS
 from dynamokv.testing.simulation.schedule import MILLISECOND
@@ -156,7 +157,7 @@ def test_a_member_that_may_not_write_removes_nothing(why):
     cache.put("key")
     state = cache.first.state
     if why == "in doubt":
-        state.doubt.covers = lambda _: True
+        state.doubt.begin(range(len(state.owners)), Cause.DAMAGE)
     cache.first.core.life.ready, state.writable = why != "not ready", why != "no disk"
     assert remove(cache, judged(cache)) == 0
     assert cache.holds("key")
