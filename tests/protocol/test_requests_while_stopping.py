@@ -45,7 +45,7 @@ def test_no_request_is_coordinated_after_the_stop(shutdown_written: bool) -> Non
         lone.durable()
     for request in (put_request(id=9, values=[b"lost"]), get_request(id=9)):
         effects = lone.receive(CLIENT, request)
-        assert only(m.Refused, effects) == (9, RefusedReason.NOT_READY, "closing")
+        assert only(m.Refused, effects) == m.Refused(9, RefusedReason.NOT_READY, "closing")
         assert len(effects) == 1
     for effects in (lone.put(b"lost"), lone.get()):
         (reply,) = of(e.Reply, effects)
@@ -67,7 +67,7 @@ def test_other_calls_are_refused_after_the_stop_too(request_) -> None:
     lone = SingleNode()
     lone.step(e.Stop())
     refused = only(m.Refused, lone.receive(CLIENT, request_))
-    assert refused == (9, RefusedReason.NOT_READY, "closing")
+    assert refused == m.Refused(9, RefusedReason.NOT_READY, "closing")
 
 
 def test_no_tombstone_is_collected_after_the_stop() -> None:

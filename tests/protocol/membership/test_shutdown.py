@@ -46,7 +46,7 @@ def test_a_stopping_member_refuses_all_requests() -> None:
         (lone.peers[0], m.Fetch(5, 1, 5000, [lone.row], [])),
     ):
         effects = lone.receive(asker, request)
-        assert only(m.Refused, effects) == (5, m.RefusedReason.NOT_READY, "closing")
+        assert only(m.Refused, effects) == m.Refused(5, m.RefusedReason.NOT_READY, "closing")
         assert len(effects) == 1
     assert lone.receive(lone.peers[0], m.Fetched(6, [LATE])) == []
     for effects in (lone.put(), lone.get()):
@@ -62,7 +62,7 @@ def test_a_stopping_replica_refuses_records() -> None:
     lone.store.begin()
     copy = m.Replicate(5, lone.state.epoch, 5000, [lone.row], [LATE])
     refused = only(m.Refused, lone.receive(lone.peers[0], copy))
-    assert refused == (5, m.RefusedReason.NOT_READY, "closing")
+    assert refused == m.Refused(5, m.RefusedReason.NOT_READY, "closing")
     for after in lone.store.finish():
         assert not isinstance(after, e.Send)
         lone.step(after)
