@@ -72,9 +72,10 @@ def clean_environment() -> dict[str, str]:
 
 
 def complaints(stderr: str) -> str:
-    """Without the notices of a slow join, as any may be on a busy machine, and that of a host
-    without seeds."""
+    """Without the notices of a slow join, as any may be on a busy machine, and those of a host
+    without seeds or without a secret."""
     notices = r"not ready after [\d.]+ s, |the ring is degraded: |is a ring of its own"
+    notices += r"|has no secret, so "
     return re.sub(rf"(?m)^.*({notices}).*\n", "", stderr)
 
 

@@ -386,6 +386,11 @@ def ring_addresses(source: str | Path | None = None) -> tuple[str, ...]:
     return tuple(dict.fromkeys(found))
 
 
+def is_private(member: NodeConfig) -> bool:
+    """Whether no setting says who else may connect to this member, so that no other user may."""
+    return type(member.address) is _NotGiven and not (member.has_keys or member.insecure)
+
+
 def client_of(member: NodeConfig) -> ClientConfig:
     """The settings of a client of a member's ring. Raises ``ConfigError`` if it has no seeds."""
     names = [field.name for field in fields(ClientConfig) if field.name != "nodes"]

@@ -70,11 +70,11 @@ class RealFiles:
         self._last_synced: _Directory | None = None
 
     def make_dir(self, path: Path) -> None:
-        """Create a directory and its parents, each synced into its own parent."""
+        """Create a private directory and its parents, each synced into its own parent."""
         path = path.absolute()
         missing = [at for at in (path, *path.parents) if not at.exists()]
         for directory in reversed(missing):
-            directory.mkdir(exist_ok=True)
+            directory.mkdir(0o700 if directory == path else 0o755, exist_ok=True)
             self._sync_name(directory)
         if not missing:
             # A process that created it may have been killed before this sync.

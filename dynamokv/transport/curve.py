@@ -23,11 +23,10 @@ from dynamokv.security.keyring import Keyring, KeyRole
 from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.links import Owner, Router
 from dynamokv.transport.nonblocking import NOBLOCK
-from dynamokv.transport.sockets import LOCAL_DOMAIN, Watched
+from dynamokv.transport.sockets import LOCAL_DOMAIN, ZAP_ENDPOINT, Watched
 
 log = get_logger("dynamokv.transport")
 
-ZAP_ENDPOINT: Final = "inproc://zeromq.zap.01"
 CLIENTS_MAX: Final = 10_000
 """Connections whose keys are remembered."""
 

@@ -84,7 +84,8 @@ class ConnectionMonitor(Watched):
     been wrong, the closed connection counts as failed, and its success passes to another
     connection. The total is then right.
 
-    ``listening`` gets the descriptors of the listening sockets.
+    ``listening`` gets the descriptors of the listening sockets, ``on_accepted`` and ``on_ended``
+    those of the connections.
     """
 
     def __init__(
@@ -94,6 +95,8 @@ class ConnectionMonitor(Watched):
         listening: Callable[[int], None],
     ) -> None:
         self.failed = 0
+        self.on_accepted: Callable[[int], None] = lambda _: None
+        self.on_ended: Callable[[int], None] = lambda _: None
         self._listening = listening
         self._waiting: list[int] = []
         self._doubtful: dict[int, bool] = {}
@@ -108,11 +111,13 @@ class ConnectionMonitor(Watched):
             self._listening(descriptor)
         elif event == zmq.EVENT_ACCEPTED:
             self._waiting.append(descriptor)
+            self.on_accepted(descriptor)
         elif event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
             self._succeed()
         elif event != zmq.EVENT_DISCONNECTED:
             self._reported = True
         else:
+            self.on_ended(descriptor)
             reported, self._reported = self._reported, False
             if descriptor in self._waiting:
                 self._waiting.remove(descriptor)

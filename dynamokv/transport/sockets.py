@@ -44,6 +44,7 @@ network lasts minutes, and retries ever more rarely."""
 HANDSHAKE_MS = 3000
 """A connection without a handshake occupies a descriptor for no longer than this."""
 
+ZAP_ENDPOINT = "inproc://zeromq.zap.01"
 ZAP_DOMAIN = b"dynamokv"
 LOCAL_DOMAIN = b"local"
 """Of local sockets, which need no keys: their files are closed to other users."""
@@ -58,7 +59,7 @@ def encrypt(socket: zmq.Socket[bytes], door: Door) -> None:
     socket.setsockopt(zmq.HANDSHAKE_IVL, HANDSHAKE_MS * 3 // 4)
 
 
-def configured(socket: zmq.Socket[bytes]) -> zmq.Socket[bytes]:
+def configured(socket: zmq.Socket[bytes], *, has_domain: bool = True) -> zmq.Socket[bytes]:
     """The socket, with all limits and timeouts set."""
     for option, value in (
         (zmq.LINGER, 0),
@@ -77,7 +78,8 @@ def configured(socket: zmq.Socket[bytes]) -> zmq.Socket[bytes]:
         (zmq.IPV6, 1),
     ):
         socket.setsockopt(option, value)
-    socket.setsockopt(zmq.ZAP_DOMAIN, ZAP_DOMAIN)
+    if has_domain:
+        socket.setsockopt(zmq.ZAP_DOMAIN, ZAP_DOMAIN)
     return socket
 
 

@@ -10,14 +10,20 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
 import socket
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Final
+
+from dynamokv.transport.socket_users import LISTENING, user_of
 
 _GREETING: Final = b"\xff" + bytes(7) + b"\x01\x7f\x03"
 """The beginning of a greeting (rfc.zeromq.org/spec/23): signature and version. The peer answers
 with a complete one. After a mechanism that it does not have, it would only close the connection."""
+
+_WITHOUT_KEYS: Final = b"\x01NULL" + bytes(48)
+"""The rest of that greeting."""
 
 _ANSWER_BYTES: Final = 64
 _MECHANISM: Final = slice(12, 32)
@@ -43,7 +49,27 @@ async def why_refused(peers: list[tuple[str, int]], *, has_keys: bool) -> str:
                 f"the member at {number}:{port} has no keys, and this process has a secret: give "
                 "that member the same secret, or remove the secret of this process"
             )
+        if mechanism == "NULL" and await _refuses_this_user(number, port):
+            return (
+                f"the member at {number}:{port} belongs to another user of this machine: run this "
+                "process as that user, or give both the same secret_file"
+            )
     return ""
+
+
+async def _refuses_this_user(number: str, port: int) -> bool:
+    """Whether the peer is another user's, and hangs up after the greetings (``user_gate``)."""
+    with suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
+        if number != "127.0.0.1" or user_of((number, port), LISTENING) in (None, os.geteuid()):
+            return False
+        async with asyncio.timeout(GREETING_SECONDS):
+            reader, writer = await asyncio.open_connection(number, port)
+            with closing(writer):
+                writer.write(_GREETING)
+                await reader.readexactly(_ANSWER_BYTES)
+                writer.write(_WITHOUT_KEYS)
+                return not await reader.read(1)
+    return False
 
 
 async def _mechanism(number: str, port: int) -> str:

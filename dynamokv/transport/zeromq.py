@@ -19,7 +19,7 @@ from __future__ import annotations
 import asyncio
 import warnings
 import weakref
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
 import zmq
@@ -42,6 +42,7 @@ from dynamokv.transport.monitor import CONNECTION_EVENTS, ConnectionMonitor
 from dynamokv.transport.reserve import Reserve
 from dynamokv.transport.sockets import SILENT_MS, Watched, configured
 from dynamokv.transport.tcp_probes import VacancyWatch
+from dynamokv.transport.user_gate import UserGate
 from dynamokv.transport.zmq_context import bind, start_context
 from dynamokv.wire.messages import VACANT
 
@@ -78,6 +79,7 @@ class ZeroMQTransport:
         self.loop = loop
         self.keyring = keyring
         self.guard: Guard | None = None
+        self.gate: UserGate | None = None
         self.names = HostNames(loop, look_up)
         self.reserve = Reserve()
         self.listener: TransportListener | None = None
@@ -127,9 +129,14 @@ class ZeroMQTransport:
 
     def new_socket(self, kind: int) -> zmq.Socket[bytes]:
         """A socket with all limits and timeouts set."""
-        socket = configured(self._context.socket(kind))
+        has_domain = self.gate is None or kind != zmq.DEALER  # see ``user_gate``
+        socket = configured(self._context.socket(kind), has_domain=has_domain)
         self.sockets.add(socket)
         return socket
+
+    def admit_only(self, users: Collection[int]) -> None:
+        """Refuse other users. For a transport without keys, before it binds 127.0.0.1."""
+        self.gate = UserGate(self.loop, self.new_socket(zmq.ROUTER), users)
 
     async def listen(self, address: str) -> str:
         """``bind``, for an address whose host may be a name. Raises the same errors."""
@@ -171,6 +178,8 @@ class ZeroMQTransport:
             raise ConfigError(f"cannot listen at {address}: {error.strerror}") from None
         self.reserve.begin()
         self._router_monitor = ConnectionMonitor(self.loop, monitor, self.reserve.watch)
+        if self.gate is not None:
+            self.gate.watch(self._router_monitor, (host, port))
         self._router = self.guard.router(socket) if self.guard else Router(self, socket)
         self.address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         return self.address
@@ -310,6 +319,8 @@ class ZeroMQTransport:
             self._router = None
         if self.guard is not None:
             self.guard.close()
+        if self.gate is not None:
+            self.gate.close(0)
 
     def end(self) -> None:
         """The second half of ``close``, for any thread. It may block while the last frames
@@ -324,7 +335,7 @@ class ZeroMQTransport:
         self.reserve.tick(now)
         for peer, address in [*self._postponed.items()]:
             self.connect(peer, address)
-        watched: list[Watched | None] = [self._router, self._router_monitor]
+        watched: list[Watched | None] = [self._router, self._router_monitor, self.gate]
         for link in dict.fromkeys(self._links.values()):
             link.tick(now)
             if link.connection is not None:

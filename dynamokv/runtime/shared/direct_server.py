@@ -60,7 +60,7 @@ class DirectServer:
         self._serve = serve
         self._streams: set[UnixStream] = set()
         local_sockets.add(str(path))
-        self._listener = _listen(path)
+        self._listener = listen_privately(path)
         self._watch(self._listener)
 
     def is_visible(self) -> bool:
@@ -69,7 +69,7 @@ class DirectServer:
 
     def bind_again(self) -> None:
         """Create the socket's file again. Connected workers stay connected."""
-        listener = _listen(self._path)
+        listener = listen_privately(self._path)
         self._stop_listening()
         self._listener = listener
         self._watch(listener)
@@ -154,7 +154,7 @@ class DirectServer:
         stream.close()
 
 
-def _listen(path: Path) -> socket.socket:
+def listen_privately(path: Path) -> socket.socket:
     """A socket that only this user may open. It refuses connections until that is so."""
     listener = socket.socket(socket.AF_UNIX)
     try:

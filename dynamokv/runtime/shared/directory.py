@@ -28,7 +28,7 @@ import fcntl
 import os
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -44,7 +44,7 @@ from dynamokv.runtime.servers.base import Role
 from dynamokv.runtime.servers.detection import detect
 from dynamokv.runtime.shared.drained import DrainMark
 from dynamokv.runtime.shared.settings import is_fixed
-from dynamokv.storage.files import FULL, open_private, owner_of, whose
+from dynamokv.storage.files import FULL, RealFiles, open_private, owner_of, whose
 from dynamokv.types import Durability
 
 SOCKET_BYTES_MAX: Final = 107
@@ -299,7 +299,9 @@ class SharedDirectory:
 
     def _create(self, folder: Path) -> None:
         try:
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            if not folder.is_dir():
+                with closing(RealFiles()) as files:
+                    files.make_dir(folder)
         except OSError as error:
             text = f"{folder} cannot be created: {error.strerror}{whose(error)}"
             raise StorageError(text) from error

@@ -21,10 +21,9 @@ from dynamokv.logs import get_logger
 from dynamokv.protocol.coordinator.retries import NOT_SERVED
 from dynamokv.runtime.hand_over import is_needed
 from dynamokv.runtime.rate_limits import apply_limits, changed
-from dynamokv.runtime.shared.direct_server import DirectServer
+from dynamokv.runtime.shared.direct_server import DirectServer, listen_privately
 from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shared.settings import described
-from dynamokv.storage.files import PRIVATE, pass_on
 from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.sockets import LOCAL_DOMAIN, Watched
 from dynamokv.wire import codec
@@ -251,9 +250,11 @@ def _needs(runtime: Runtime) -> tuple[bool, bool]:
 
 
 def _bind(socket: zmq.Socket[bytes], path: Path) -> None:
-    try:
-        socket.bind(f"ipc://{path}")
-        path.chmod(PRIVATE)
-    except (OSError, zmq.ZMQError) as error:
-        raise StorageError(f"{path} cannot be used as a socket: {error.strerror}") from error
-    pass_on(path)
+    """A socket that libzmq makes would accept connections before its file is private."""
+    with listen_privately(path) as listener:
+        try:
+            socket.setsockopt(zmq.USE_FD, listener.fileno())
+            socket.bind(f"ipc://{path}")
+        except zmq.ZMQError as error:
+            raise StorageError(f"{path} cannot be used as a socket: {error.strerror}") from error
+        listener.detach()

@@ -22,12 +22,16 @@ _locks: Final[list[int]] = []
 """A file with locks, which last as long as it is open."""
 
 
+def has_log(config: NodeConfig) -> bool:
+    """Whether a warning goes to a log, and not to the user of a script."""
+    return log.hasHandlers() or detect(config.server).role is Role.SERVER
+
+
 def tell_alone(config: NodeConfig, notice: str) -> None:
     """Log that a member is a ring of its own. That is a warning for the shared member of an
     application, which may run on many hosts. A script without a log is not bothered."""
-    has_log = log.hasHandlers() or detect(config.server).role is Role.SERVER
     is_of_application = config.shared and config.address == FREE_PORT
-    (log.warning if is_of_application and has_log else log.info)(notice)
+    (log.warning if is_of_application and has_log(config) else log.info)(notice)
 
 
 def warn_of_others(config: NodeConfig) -> None:

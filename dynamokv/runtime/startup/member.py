@@ -29,7 +29,7 @@ from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.rate_limits import apply_limits
 from dynamokv.runtime.read_table.files import MemberCopyTable
 from dynamokv.runtime.shared.unshared_warning import tell_alone, warn_of_others
-from dynamokv.runtime.startup import boot, other_site, own_address
+from dynamokv.runtime.startup import access, boot, other_site, own_address
 from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.readiness import arrived
 from dynamokv.runtime.startup.set_aside import REMOVED, former_ring, set_aside
@@ -55,7 +55,9 @@ def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine
         return MemoryEngine() if bound is None else BoundedMemoryEngine(bound, _is_bookkeeping)
     set_aside(config)
     if config.engine is not None:
-        return config.engine(Path(config.data_dir))
+        engine = config.engine(Path(config.data_dir))
+        access.close_to_others(Path(config.data_dir))
+        return engine
     options = LSMOptions(memtable_bytes=config.memtable_bytes, cache_bytes=config.cache_bytes)
     if in_memory or bound is not None:
         from dynamokv.storage.lsm.small_space import SmallSpaceEngine  # few members need it
@@ -104,6 +106,7 @@ async def open_node(
             if not (is_durable and member.has_lost_place):
                 break
             await _make_room(member, config, timeout)
+    access.tell_if_open(config, member.transport)
     if notice := why_alone(member.member.state):
         tell_alone(config, notice)
     if not config.shared and (config.leave_on_exit or config.data_dir is not None):
@@ -162,7 +165,7 @@ async def _member(
             own = await own_address.find(config, transport.names, timeout)
             had_place = _had_place(config, known, own)
             async with other_site.check_member(config, own, had_place=had_place):
-                bound = await _listen(transport, own.bind, timeout)
+                bound = await _listen(transport, config, own.bind, timeout)
             committer = Committer(engine, config.durability, loop)
         except BaseException:
             transport.close()
@@ -251,7 +254,11 @@ def _soon(runtime: Runtime, callback: Callable[[], None]) -> None:
         runtime.loop.call_soon_threadsafe(callback)
 
 
-async def _listen(transport: ZeroMQTransport, address: str, timeout: float) -> str:
+async def _listen(
+    transport: ZeroMQTransport, config: NodeConfig, address: str, timeout: float
+) -> str:
+    if users := access.admitted_users(config):
+        transport.admit_only(users)
     try:
         async with asyncio.timeout(timeout):
             return await transport.listen(address)

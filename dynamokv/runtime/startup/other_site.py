@@ -35,7 +35,7 @@ from dynamokv.runtime.startup import own_address, seeds
 from dynamokv.runtime.startup.client import open_client
 from dynamokv.runtime.startup.own_address import OwnAddress
 from dynamokv.runtime.status import data_dir_of
-from dynamokv.storage.files import LOCK_NAME
+from dynamokv.storage.files import LOCK_NAME, open_private
 from dynamokv.transport import host_names
 from dynamokv.wire import codec
 from dynamokv.wire.messages import StatusReply, StatusRequest
@@ -156,7 +156,9 @@ def _refuse(directory: Path, config: NodeConfig, own: OwnAddress) -> AddressInUs
     if config.shared != "attach" and not _is_noted(directory, config, own):
         with suppress(OSError):
             _make_directory(directory)
-            (directory / REFUSED).write_bytes(_note(config, own))
+            note = open_private(directory / REFUSED, os.O_WRONLY | os.O_TRUNC)
+            with os.fdopen(note, "wb") as file:
+                file.write(_note(config, own))
     return AddressInUse(
         f"the address {own.bind} is in use by a member of the cluster {config.cluster!r} that "
         f"runs, or ran, from another directory than {directory}. Give a second site, such as "

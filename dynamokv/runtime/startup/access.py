@@ -1,0 +1,51 @@
+"""Access to a member without a secret: who may connect, and what the log says if anyone may."""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import suppress
+from pathlib import Path
+
+from dynamokv.addresses import is_loopback, split_address
+from dynamokv.config import NodeConfig, is_private
+from dynamokv.logs import get_logger
+from dynamokv.runtime.shared.unshared_warning import has_log
+from dynamokv.storage.files import owner_of
+from dynamokv.transport.socket_users import are_users_known
+from dynamokv.transport.zeromq import ZeroMQTransport
+
+log = get_logger("dynamokv.runtime")
+
+
+def admitted_users(config: NodeConfig) -> set[int] | None:
+    """The only users who may connect; None if the user does not matter, or cannot be known."""
+    if not is_private(config) or not are_users_known():
+        return None
+    owner = owner_of(config.data_dir) if config.data_dir else None
+    return {0, os.geteuid(), owner or 0}
+
+
+def tell_if_open(config: NodeConfig, transport: ZeroMQTransport) -> None:
+    """Log to whom the port is open. That is a warning for a member that keeps an application's
+    data, unless it was asked for. A script without a log is not bothered."""
+    if config.has_keys or transport.gate is not None:
+        return
+    is_local = is_loopback(split_address(transport.address)[0])
+    is_read = has_log(config) if config.shared else log.hasHandlers()
+    warns = is_read and config.data_dir is not None and not config.insecure
+    (log.warning if warns else log.info)(
+        "%s has no secret, so %s can read and write all data: set secret_file to a file with the "
+        "output of 'python -m dynamokv keygen'",
+        transport.address,
+        "every user of this machine" if is_local else "everyone who can reach that address",
+    )
+
+
+def close_to_others(directory: Path) -> None:
+    """For the directory of a custom engine, whose files may be readable by all. A directory that
+    is meant for all users, such as ``/tmp``, stays as it is."""
+    with suppress(OSError):  # the engine has none, or this process does not own it
+        mode = directory.stat().st_mode
+        if mode & stat.S_IRWXO and not mode & stat.S_ISVTX:
+            directory.chmod(stat.S_IMODE(mode) & ~stat.S_IRWXO)

@@ -1,0 +1,91 @@
+"""Peer credentials for TCP: which user of this machine has a socket on the IPv4 loopback.
+
+Linux answers by ``sock_diag(7)``. Sandboxes that forbid netlink still have the tables in ``/proc``,
+which take longer to read. Both name root for a socket that its process has closed, so a socket
+without an inode has no user here.
+"""
+
+from __future__ import annotations
+
+import socket
+import sys
+from _socket import socket as plain_socket  # gevent replaces the one of ``socket``
+from contextlib import closing
+from pathlib import Path
+from struct import pack, unpack, unpack_from
+from typing import Final, TypeAlias
+
+from dynamokv.resources import NO_DESCRIPTOR
+
+SocketAddress: TypeAlias = tuple[str, int]
+
+LISTENING: Final = ("0.0.0.0", 0)
+"""The remote address of a socket that listens."""
+
+_AF_NETLINK, _NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST = 16, 4, 20, 1
+_ANY: Final = 0xFFFFFFFF
+"""As the states and as the cookie of a request."""
+
+_PORTS: Final = slice(20, 24)
+_USER_AND_INODE_AT: Final = 80
+"""Places in an answer: a ``nlmsghdr`` and an ``inet_diag_msg``."""
+
+
+def user_of(local: SocketAddress, remote: SocketAddress) -> int | None:
+    """The user of the open socket with these addresses; None if there is none, or if the system
+    does not tell. Raises ``OSError`` if no descriptor is free."""
+    if sys.platform == "linux":
+        for ask in (_from_netlink, _from_tables):
+            try:
+                if found := ask(local, remote):
+                    user, inode = found
+                    return user if inode else None
+            except OSError as error:
+                if error.errno in NO_DESCRIPTOR:
+                    raise
+    return None
+
+
+def are_users_known() -> bool:
+    """Whether this system tells the users of sockets. Raises ``OSError`` for a lack of descriptors,
+    which must not pass for a no."""
+    with closing(plain_socket()) as probe:
+        try:
+            probe.bind(("127.0.0.1", 0))
+        except OSError:
+            return True  # no loopback: the member's own bind will say so
+        probe.listen()
+        return user_of(probe.getsockname(), LISTENING) is not None
+
+
+def _from_netlink(local: SocketAddress, remote: SocketAddress) -> tuple[int, ...] | None:
+    ports = pack("!HH", local[1], remote[1])
+    hosts = socket.inet_aton(local[0]), socket.inet_aton(remote[0])
+    request = pack("=BBxxI", socket.AF_INET, socket.IPPROTO_TCP, _ANY)
+    request += pack("=4s16s16sIII", ports, *hosts, 0, _ANY, _ANY)
+    head = pack("=IHH8x", 16 + len(request), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST)
+    with closing(plain_socket(_AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG)) as kernel:
+        kernel.setblocking(False)  # the kernel answers within the call that asks
+        kernel.send(head + request)
+        answer = kernel.recv(4096)
+    # In place of a connection that is gone, the kernel may describe a listener at its port.
+    if unpack_from("=H", answer, 4)[0] != _SOCK_DIAG_BY_FAMILY or answer[_PORTS] != ports:
+        return None
+    return unpack_from("=II", answer, _USER_AND_INODE_AT)
+
+
+def _from_tables(local: SocketAddress, remote: SocketAddress) -> tuple[int, ...] | None:
+    for name, prefix in (("tcp", b""), ("tcp6", bytes(10) + b"\xff\xff")):
+        wanted = b" %s %s " % (_in_table(local, prefix), _in_table(remote, prefix))
+        with Path("/proc/net", name).open("rb") as table:
+            for line in table:
+                if wanted in line:
+                    columns = line.split()
+                    return int(columns[7]), int(columns[9])
+    return None
+
+
+def _in_table(address: SocketAddress, prefix: bytes) -> bytes:
+    host = (bytes(len(prefix)) if address == LISTENING else prefix) + socket.inet_aton(address[0])
+    words = unpack(f"={len(host) // 4}I", host)
+    return b"%08X" * len(words) % words + b":%04X" % address[1]

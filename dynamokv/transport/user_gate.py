@@ -1,0 +1,108 @@
+"""Access control by user, for a loopback port without keys. The kernel says whose a connection is,
+so a peer needs no credentials, and may be of any release.
+
+libzmq holds each handshake until the handler of its context answers (ZAP, rfc.zeromq.org/spec/27).
+Its question does not name the connection. But its monitor has reported that connection before.
+
+Rules:
+    - At a question, each connection that is not known to be of an admitted user is shut down.
+    - The answer is always yes, but it waits until libzmq has dropped all those connections. So it
+      reaches no stranger, and admitted frames need no check.
+    - libzmq may close a descriptor at any time, and another file may get its number. So a copy is
+      examined, and only a connection to this port is shut down.
+    - The transport's links must not ask, and so have no ZAP domain. A link reconnects within its
+      session, where a late answer would meet the next handshake.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import stat
+from _socket import AF_INET, AF_INET6, SHUT_RDWR, socket  # gevent replaces that of ``socket``
+from collections.abc import Collection
+from contextlib import closing, suppress
+
+import zmq
+
+from dynamokv.logs import get_logger
+from dynamokv.transport import nonblocking
+from dynamokv.transport.monitor import ConnectionMonitor
+from dynamokv.transport.socket_users import SocketAddress, user_of
+from dynamokv.transport.sockets import LOCAL_DOMAIN, ZAP_ENDPOINT, Watched
+
+log = get_logger("dynamokv.transport")
+
+
+class UserGate(Watched):
+    """Admits these ``users``, and the present user of this process. It must exist before the port
+    listens, and ``watch`` it before the loop goes on."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, asked: zmq.Socket[bytes], users: Collection[int]
+    ) -> None:
+        self._users = users
+        self._logged: set[int] = set()
+        self._unadmitted: set[int] = set()
+        # Questions, each with the descriptors whose connections have to end first.
+        self._held: list[tuple[list[bytes], set[int]]] = []
+        asked.bind(ZAP_ENDPOINT)
+        super().__init__(loop, asked)
+
+    def watch(self, monitor: ConnectionMonitor, address: SocketAddress) -> None:
+        self._monitor, self._address = monitor, address
+        monitor.on_accepted, monitor.on_ended = self._unadmitted.add, self._on_ended
+
+    def take(self) -> None:
+        question = nonblocking.receive(self.socket)
+        self.readable()
+        if question[4] == LOCAL_DOMAIN:
+            self._answer(question)
+            return
+        while self._monitor.readable():
+            self._monitor.take()
+        self._unadmitted -= set(filter(self._admit_or_cut, self._unadmitted))
+        if self._unadmitted:
+            self._held.append((question, set(self._unadmitted)))
+        else:
+            self._answer(question)
+
+    def _on_ended(self, descriptor: int) -> None:
+        self._unadmitted.discard(descriptor)
+        for question, awaited in self._held:
+            awaited.discard(descriptor)
+            if not awaited:
+                self._answer(question)
+        self._held = [(question, awaited) for question, awaited in self._held if awaited]
+
+    def _answer(self, question: list[bytes]) -> None:
+        self.socket.send_multipart([*question[:4], b"200", b"OK", b"", b""], nonblocking.NOBLOCK)
+        self.check_after_send()
+
+    def _admit_or_cut(self, descriptor: int) -> bool:
+        """Whether it is admitted. One that cannot be examined ends at its handshake's timeout."""
+        with suppress(OSError):
+            if stat.S_ISSOCK(os.fstat(descriptor).st_mode):
+                with closing(socket(fileno=os.dup(descriptor))) as copy:
+                    is_tcp = copy.family in (AF_INET, AF_INET6)
+                    if is_tcp and _ipv4(*copy.getsockname()) == self._address:
+                        if self._admits(user_of(_ipv4(*copy.getpeername()), self._address)):
+                            return True
+                        copy.shutdown(SHUT_RDWR)
+        return False
+
+    def _admits(self, user: int | None) -> bool:
+        if user == os.geteuid() or user in self._users:
+            return True
+        if user is not None and user not in self._logged:
+            self._logged.add(user)
+            log.warning(
+                "refused a connection of the user with id %d: to admit other users of this "
+                "machine, give them and this member a secret_file",
+                user,
+            )
+        return False
+
+
+def _ipv4(host: str, port: int, *_: int) -> SocketAddress:
+    return host.removeprefix("::ffff:"), port

@@ -1,0 +1,123 @@
+"""Who can use a member without a secret, by its port and by its files."""
+
+import logging
+import multiprocessing
+import os
+import socket
+import sys
+from contextlib import suppress
+
+import pytest
+
+import dynamokv
+from dynamokv.runtime.startup import access
+from dynamokv.storage.memory import MemoryEngine
+from dynamokv.transport import socket_users, user_gate
+from tests.api.test_shared_mistakes import NOBODY, needs_root
+from tests.waiting import SECONDS
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells a socket's user")
+
+
+def read(address):
+    with dynamokv.connect([address], timeout=SECONDS) as client:
+        return client.get("key")
+
+
+def read_as_nobody(address):
+    """The value of the key, or the error."""
+
+    def child(end):
+        os.setuid(NOBODY)
+        try:
+            end.send(read(address))
+        except dynamokv.DynamoKVError as error:
+            end.send(f"{type(error).__name__}: {error}")
+
+    here, there = multiprocessing.Pipe()
+    process = multiprocessing.get_context("fork").Process(target=child, args=(there,))
+    process.start()
+    there.close()
+    found = here.recv()
+    process.join(SECONDS)
+    return found
+
+
+@needs_root
+@pytest.mark.slow
+def test_a_url_of_a_directory_admits_no_other_user(tmp_path, caplog):
+    """Any user of the machine could read and rewrite sessions through the member's port."""
+    with dynamokv.from_url(f"dynamokv://{tmp_path}/ring?partitions=8") as kv:
+        kv.put("key", 1)
+        assert read(kv.address) == 1
+        error = read_as_nobody(kv.address)
+        assert error.startswith("AuthenticationError")
+        assert "another user" in error
+        assert read(kv.address) == 1
+    assert caplog.text.count(f"id {NOBODY}") == 1
+    assert "has no secret" not in caplog.text
+
+
+@needs_root
+@pytest.mark.parametrize("settings", [{"address": "127.0.0.1:0"}, {"insecure": True}, {}])
+def test_an_address_admits_all_users_and_a_directory_its_owner(tmp_path, caplog, settings):
+    caplog.set_level(logging.INFO, "dynamokv")
+    if not settings:
+        os.chown(tmp_path, NOBODY, NOBODY)
+    with dynamokv.join(data_dir=tmp_path, partitions=8, **settings) as kv:
+        kv.put("key", 1)
+        assert read(kv.address) == read_as_nobody(kv.address) == 1
+    assert ("every user of this machine" in caplog.text) == bool(settings)
+
+
+@pytest.mark.parametrize("user", [NOBODY - 1, None])
+def test_a_connection_of_another_user_does_not_pass_beside_an_admitted_one(monkeypatch, user):
+    with dynamokv.join(partitions=8) as kv, socket.socket() as other:
+        other.settimeout(SECONDS)
+        other.connect(("127.0.0.1", int(kv.address.rpartition(":")[2])))
+        users = {other.getsockname(): user}
+        monkeypatch.setattr(user_gate, "user_of", lambda at, _: users.get(at, os.geteuid()))
+        assert read(kv.address) is None
+        other.setblocking(False)  # it has ended already, or ``recv`` raises
+        with suppress(ConnectionError):
+            while other.recv(100):
+                pass
+
+
+def test_a_system_that_tells_no_users_says_that_the_port_is_open(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(access, "are_users_known", lambda: False)
+    with dynamokv.join(data_dir=tmp_path, partitions=8) as kv:
+        assert read(kv.address) is None
+    assert "every user of this machine" in caplog.text
+
+
+@pytest.mark.parametrize("has_netlink", [True, False])
+def test_only_an_open_socket_has_a_user(monkeypatch, has_netlink):
+    if not has_netlink:
+        monkeypatch.setattr(socket_users, "_NETLINK_SOCK_DIAG", -1)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        with socket.create_connection(server.getsockname()) as client:
+            ends = client.getsockname(), client.getpeername()
+            assert socket_users.user_of(*ends) == os.geteuid()
+        assert socket_users.user_of(*ends) is None
+        assert socket_users.user_of(server.getsockname(), ("127.0.0.1", 1)) is None
+    with dynamokv.join(partitions=8) as kv:
+        assert kv._session.running().transport.gate is not None
+        assert read(kv.address) is None
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_files_and_sockets_are_private_whatever_the_umask(tmp_path, shared):
+    ring, before = tmp_path / "app" / "ring", os.umask(0)
+    try:
+        with dynamokv.join(data_dir=ring, shared=shared, partitions=8):
+            assert {path.stat().st_mode & 0o777 for path in ring.iterdir()} == {0o600}
+    finally:
+        os.umask(before)
+    assert [path.stat().st_mode & 0o777 for path in (ring.parent, ring)] == [0o755, 0o700]
+
+
+def test_the_directory_of_a_custom_engine_is_closed_to_others(tmp_path):
+    tmp_path.chmod(0o755)
+    dynamokv.join(data_dir=tmp_path, engine=lambda _: MemoryEngine(), partitions=8).close()
+    assert tmp_path.stat().st_mode & 0o777 == 0o750
