@@ -47,6 +47,7 @@ from dynamokv.ports import (
     StorageEngine,
 )
 from dynamokv.protocol.effects import After, Changed, Write, WriteFailed
+from dynamokv.runtime.directory_guard import DirectoryGuard
 from dynamokv.runtime.stream_jobs import StreamJobs
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.types import Durability
@@ -85,6 +86,7 @@ class CommitQueue:
         change_listener: gets the changes of each applied batch.
         watched: the rows whose changes are released as ``Changed``.
         stream_jobs: carries out the effects of streams; ``None`` if the engine has none.
+        guard: refuses all batches once the store has lost its directory.
         last_error: the error of the last batch; empty if it succeeded.
     """
 
@@ -98,6 +100,7 @@ class CommitQueue:
         self.change_listener: ChangeListener | None = None
         self.watched: Collection[bytes] = ()
         self.on_stage: Callable[[Staged], None] | None = None
+        self.guard: DirectoryGuard | None = None
         self.commits = 0
         self.failures = 0
         self.last_error = ""
@@ -226,9 +229,12 @@ class CommitQueue:
         synced, self._sync_wanted = self._sync_wanted, self.synced_always
         self._note_changes(rows)
         self._stored.clear()
-        if synced or self.engine.congested:
+        loss = "" if self.guard is None else self.guard.check()
+        if synced or loss or self.engine.congested:
             self._busy = True
             apply = partial(_failure, self.engine.apply, rows, sync=synced)
+            if loss:
+                apply = partial(_failure, _refuse, loss)
             self._start((apply, partial(self._committed, batch)))
             return
         error = _failure(self.engine.apply, rows, sync=False)
@@ -398,6 +404,10 @@ def _failure(action: Callable[P, None], *args: P.args, **kwargs: P.kwargs) -> st
     except Exception as error:  # a foreign engine may raise anything; the node lives
         return text_of(error)
     return ""
+
+
+def _refuse(reason: str) -> None:
+    raise StorageError(reason)
 
 
 def text_of(error: Exception) -> str:

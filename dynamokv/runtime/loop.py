@@ -117,6 +117,12 @@ class Runtime:
     def node_id(self) -> NodeId:
         return self.state.node_id
 
+    @property
+    def lost_directory(self) -> str:
+        """Why the data directory is not this member's any more; empty while it is."""
+        guard = None if self.committer is None else self.committer.guard
+        return "" if guard is None else guard.loss
+
     def when_place_is_lost(self, callback: Callable[[], None]) -> None:
         """Set ``on_place_lost``, and call it if that has happened during the start."""
         self.on_place_lost = callback

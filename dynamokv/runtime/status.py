@@ -180,7 +180,7 @@ def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[dict[str, A
         config,
         phase="closed" if runtime.closed else phase_of(core),
         sound=runtime.background.healthy,
-        disk_error=runtime.committer.last_error,
+        disk_error=runtime.lost_directory or runtime.committer.last_error,
         storage=runtime.committer.engine.stats(),
     )
     return {**found, "keys_error": runtime.keys_error, "server": detect(config.server).name}, levels

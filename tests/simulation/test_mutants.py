@@ -14,6 +14,7 @@ from tests.simulation.campaign.plan import draw, draw_for_leases
 from tests.simulation.campaign.run import play
 from tests.simulation.mutants import run
 from tests.simulation.mutants.__main__ import main
+from tests.simulation.mutants.directories import DIRECTORIES
 from tests.simulation.mutants.eviction import EVICTION, bounded_run
 from tests.simulation.mutants.growth import GROWTH
 from tests.simulation.mutants.hand_over import HAND_OVER
@@ -163,7 +164,9 @@ def test_the_short_runs_of_leases_find_a_mutant(name: str) -> None:
 @pytest.mark.slow
 @pytest.mark.unmeasured
 @pytest.mark.parametrize(
-    "mutant", [*REMOVALS, *HAND_OVER, *HEALTH, *GROWTH, *RETRIES], ids=lambda mutant: mutant.name
+    "mutant",
+    [*REMOVALS, *HAND_OVER, *HEALTH, *GROWTH, *DIRECTORIES, *RETRIES],
+    ids=lambda mutant: mutant.name,
 )
 def test_a_rule_of_routine_operations_is_missed_by_its_scenario(mutant: Mutant) -> None:
     """The scenarios are tests themselves, so they are known to pass without a mutant."""

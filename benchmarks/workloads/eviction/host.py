@@ -14,6 +14,7 @@ from typing import Any, Final
 from benchmarks.harness import servers, stores
 from dynamokv import DynamoKVError
 from dynamokv.runtime.shared import directory
+from dynamokv.runtime.user_folder import IN_MEMORY, folder_of_user
 
 LIFETIME_SECONDS: Final = 86_400
 COUNTER: Final = "logins"
@@ -155,7 +156,7 @@ def counters(host: Host) -> Counter[str]:
 def shared_folder(host: Host) -> Path:
     """Where a shared member without a data directory has its files."""
     name = directory._digest(f"{host.handle.config.cluster} {host.handle.config.address}")
-    return directory.folder_of_user(directory.IN_MEMORY) / name
+    return folder_of_user(IN_MEMORY) / name
 
 
 def address(host: Host) -> str:

@@ -18,6 +18,7 @@ Rules:
       Those that have seen the file lock it. A process that starts and finds no lock deletes it.
     - A process that attaches creates nothing and locks nothing. So it may be of another user, such
       as root, and leaves no file that the service could not open.
+    - Locks are lost with their files. Each process takes its own again in the new directory.
     - The path of a socket has 107 bytes at most. A longer one is replaced by a short one of this
       user.
 """
@@ -39,12 +40,14 @@ from xxhash import xxh3_64_hexdigest
 from dynamokv.classes import NamedTuple
 from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig
 from dynamokv.errors import ConfigError, DiskFull, StorageError
+from dynamokv.runtime.path_lock import is_path_locked
 from dynamokv.runtime.read_table.files import STAMP
 from dynamokv.runtime.servers.base import Role
 from dynamokv.runtime.servers.detection import detect
 from dynamokv.runtime.shared.drained import DrainMark
 from dynamokv.runtime.shared.settings import is_fixed
-from dynamokv.storage.files import FULL, RealFiles, open_private, owner_of, whose
+from dynamokv.runtime.user_folder import IN_MEMORY, folder_of_user
+from dynamokv.storage.files import FULL, LOCK_NAME, RealFiles, open_private, owner_of, whose
 from dynamokv.types import Durability
 
 SOCKET_BYTES_MAX: Final = 107
@@ -58,9 +61,6 @@ RANK: Final = "RANK-{}.lock"
 USERS: Final = "USERS{}.lock"
 LAST: Final = "LAST.lock"
 LEFT: Final = "LEFT.lock"
-
-IN_MEMORY: Final = Path("/dev/shm")
-"""A file system without a disk, on Linux."""
 
 HINT_SHARE: Final = 1 / 8
 """Share of that file system for hints. Another member that is down must not fill it."""
@@ -128,10 +128,8 @@ class SharedDirectory:
         if not self.attaches:
             self._create(folder)
             _delete_unless_locked(folder / LEFT)
+            self._claim_rank()
             self._begin_use()
-            self._claims.append(_locked(folder / RANK.format(self._rank), fcntl.LOCK_SH))
-            if is_fixed(config.address) and not self.in_memory:
-                self._claims.append(_locked(folder / CLAIM, fcntl.LOCK_SH))
         self.socket = self.find_socket()
         name = DIRECT_SOCKET if self.socket.name == SOCKET else f"{self.socket.name}.calls"
         self.direct_socket = self.socket.with_name(name)
@@ -166,6 +164,35 @@ class SharedDirectory:
             pass
         except OSError as error:
             raise _cannot_open(path, error) from error
+
+    def _claim_rank(self) -> None:
+        names = [RANK.format(self._rank)]
+        if is_fixed(self.config.address) and not self.in_memory:
+            names.append(CLAIM)
+        self._claims = [_locked(self._folder / name, fcntl.LOCK_SH) for name in names]
+
+    def is_open(self) -> bool:
+        """Whether a member runs at this path, even if its directory is gone."""
+        return is_path_locked(self._folder)
+
+    def renew_locks(self) -> bool:
+        """Take this process's locks again if their files are gone. Returns False while the member
+        runs and no process has opened the new directory: the old one may be put back."""
+        folder = self._folder
+        if self._use is None or not self._use.is_displaced(self._users):
+            return True
+        if self.in_memory:
+            folder_of_user(IN_MEMORY)
+        elif owner_of(folder / LOCK_NAME) is None and self.is_open():
+            return False
+        self._create(folder)
+        if self._lock is not None:
+            self._lock = _locked(folder / LOCK, fcntl.LOCK_EX | fcntl.LOCK_NB) or self._lock
+        if self._presence is not None:
+            self._presence = _locked(folder / PRESENCE, fcntl.LOCK_SH)
+        self._claim_rank()
+        self._use = _locked(self._users, fcntl.LOCK_SH)
+        return True
 
     def take(self) -> bool:
         """Take the lock. Returns whether this process may run the member now."""
@@ -292,7 +319,7 @@ class SharedDirectory:
 
     def wipe(self) -> None:
         """Delete the data of a member in memory that has lost its place in the ring."""
-        for path in self._folder.iterdir():
+        for path in self._folder.glob("*"):
             stays = path.name == STAMP or (path.suffix == ".lock" and path.name != LEFT)
             if not stays and not path.is_dir():
                 path.unlink()
@@ -327,27 +354,6 @@ def _in_memory(config: NodeConfig, folder: Path) -> NodeConfig:
     return replace(config, data_dir=folder, durability=Durability.OS, hint_bytes=hint_bytes)
 
 
-def folder_of_user(parent: Path, user: int | None = None, *, create: bool = True) -> Path:
-    """A folder that only one user may enter: by default, the user of this process."""
-    user = os.getuid() if user is None else user
-    if not os.access(parent, os.W_OK):
-        parent = Path(os.environ.get("TMPDIR") or "/tmp")
-    folder = parent / f"dynamokv-{user}"
-    if create:
-        with suppress(FileExistsError):
-            folder.mkdir(mode=0o700)
-            if user != os.getuid():
-                os.lchown(folder, user, -1)
-    with suppress(FileNotFoundError):
-        state = folder.stat(follow_symlinks=False)
-        if state.st_uid != user or state.st_mode & 0o077:
-            raise ConfigError(
-                f"the directory {folder} is open to other users, or belongs to another user: "
-                "delete it"
-            )
-    return folder
-
-
 def _digest(text: str) -> str:
     return xxh3_64_hexdigest(text.encode("utf-8", "surrogateescape"))
 
@@ -367,6 +373,14 @@ class _Lock:
 
     def is_deleted(self) -> bool:
         return not os.fstat(self._descriptor).st_nlink
+
+    def is_displaced(self, path: Path) -> bool:
+        """Whether it is held, and the path does not lead to its file any more."""
+        try:
+            held = self._descriptor
+            return held >= 0 and not os.path.samestat(os.fstat(held), path.stat())
+        except OSError as error:
+            return isinstance(error, FileNotFoundError)
 
     def release(self) -> None:
         if self._descriptor >= 0:

@@ -114,8 +114,9 @@ class Host:
     async def _run_member(self, directory: SharedDirectory) -> None:
         directory.publish(Start("", "it is opening its store"))
         follows_kill = directory.has_socket()
-        with suppress(OSError):
-            directory.socket.unlink()
+        if not directory.is_open():
+            with suppress(OSError):
+                directory.socket.unlink()
         member = await open_node(
             directory.config,
             self._timeout,
@@ -231,10 +232,12 @@ class Host:
     async def _poll(self) -> None:
         directory = self._directory
         self._note_leaving()
+        if not directory.renew_locks():
+            return
         if self.member is None:
             if await self.run_if_free():
                 log.info("this process runs the shared member now")
-        elif directory.must_yield():
+        elif directory.must_yield() and not self.member.lost_directory:
             log.info("a server, or a process with a fixed address, takes over the shared member")
             await self._give_up()
         elif self._returns_at is not None and time.monotonic() > self._returns_at:
@@ -253,7 +256,7 @@ class Host:
         await asyncio.shield(self._ending)
 
     def _on_place_lost(self) -> None:
-        """The ring has removed the member. The next process that runs it joins as a new one."""
+        """The member has lost its place or its directory. The next one joins under a new id."""
         wipe = self._directory.in_memory
         self._ending = asyncio.create_task(self._end_and_give_back(wipe=wipe))
 

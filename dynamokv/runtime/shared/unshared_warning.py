@@ -15,6 +15,7 @@ from dynamokv.config import NodeConfig
 from dynamokv.logs import get_logger
 from dynamokv.runtime.servers.base import Role
 from dynamokv.runtime.servers.detection import detect
+from dynamokv.runtime.user_folder import IN_MEMORY, folder_of_user
 
 log = get_logger("dynamokv.runtime")
 
@@ -42,8 +43,6 @@ def warn_of_others(config: NodeConfig) -> None:
     server = detect(config.server)
     if server.role is not Role.SERVER or server.name == "dynamokv":
         return
-    from dynamokv.runtime.shared.directory import IN_MEMORY, folder_of_user
-
     file = os.open(
         folder_of_user(IN_MEMORY) / "alone", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
     )

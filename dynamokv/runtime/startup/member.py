@@ -22,17 +22,25 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.runtime import forked, metrics
 from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.runtime.committer import Committer
+from dynamokv.runtime.directory_guard import DirectoryGuard
 from dynamokv.runtime.forwarding import forward_after_leaving
 from dynamokv.runtime.key_files import open_keys
 from dynamokv.runtime.leaving import Exit
 from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.path_lock import PathLock
 from dynamokv.runtime.rate_limits import apply_limits
 from dynamokv.runtime.read_table.files import MemberCopyTable
 from dynamokv.runtime.shared.unshared_warning import tell_alone, warn_of_others
-from dynamokv.runtime.startup import access, boot, other_site, own_address
+from dynamokv.runtime.startup import access, boot, lost_directory, other_site, own_address
 from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.readiness import arrived
-from dynamokv.runtime.startup.set_aside import REMOVED, former_ring, set_aside
+from dynamokv.runtime.startup.set_aside import (
+    REMOVED,
+    forget_replacement,
+    former_ring,
+    member_to_replace,
+    set_aside,
+)
 from dynamokv.runtime.status import why_alone
 from dynamokv.runtime.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -63,8 +71,10 @@ def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine
         from dynamokv.storage.lsm.small_space import SmallSpaceEngine  # few members need it
 
         directory = Path(config.data_dir)
-        return SmallSpaceEngine(directory, options, _is_bookkeeping, bound, in_memory=in_memory)
-    return LSMEngine(Path(config.data_dir), options)
+        return SmallSpaceEngine(
+            directory, options, _is_bookkeeping, bound, in_memory=in_memory, lock=PathLock
+        )
+    return LSMEngine(Path(config.data_dir), options, lock=PathLock)
 
 
 def _is_bookkeeping(key: bytes) -> bool:
@@ -101,6 +111,8 @@ async def open_node(
             try:
                 await arrived(member, timeout)
             except JoinRefused:
+                if member.state.settings.replace and forget_replacement(config):
+                    continue  # the ring has removed that member meanwhile
                 if not (is_durable and member.has_lost_place):
                     raise
             if not (is_durable and member.has_lost_place):
@@ -137,7 +149,11 @@ def _as_returning(config: NodeConfig) -> dict[str, Any]:
     """What differs for a new member whose directory held a removed one. It looks for that ring,
     and does not keep its application waiting while it copies."""
     former = tuple(former_ring(config))
-    return {"former_ring": former, "replace": "", "wait": False} if former else {}
+    return (
+        {"former_ring": former, "replace": member_to_replace(config), "wait": False}
+        if former
+        else {}
+    )
 
 
 async def _member(
@@ -202,13 +218,12 @@ async def _member(
     copied = runtime.startup.progress
     runtime.startup.progress = lambda: (copied(), node.life.copies.steps)
     _follow_space(runtime, committer, is_new=known.topology is None)
+    _start_disk_jobs(runtime, committer, config)
     apply_limits(runtime, config)
     forward_after_leaving(runtime, config)
     warn_of_others(config)
     if keys is not None:
         keys.follow(runtime)
-    if config.durability is Durability.INTERVAL:
-        runtime.background.every("fsync", config.fsync_interval, committer.flush_soon)
     return runtime
 
 
@@ -247,6 +262,16 @@ def _follow_space(runtime: Runtime, committer: Committer, *, is_new: bool) -> No
         engine.watch_bound(on_full)
     if isinstance(engine, LSMEngine):
         engine.space.on_garbage = partial(on_garbage, engine.reclaim)
+
+
+def _start_disk_jobs(runtime: Runtime, committer: Committer, config: NodeConfig) -> None:
+    if config.durability is Durability.INTERVAL:
+        runtime.background.every("fsync", config.fsync_interval, committer.flush_soon)
+    if config.data_dir is not None:
+        directory, clock = config.data_dir.resolve(), runtime.state.clock.monotonic
+        committer.guard = DirectoryGuard(committer.engine, directory, clock)
+        watch = lost_directory.DirectoryWatch(runtime, config.data_dir, committer.guard)
+        runtime.background.every("directory", lost_directory.CHECK_SECONDS, watch)
 
 
 def _soon(runtime: Runtime, callback: Callable[[], None]) -> None:

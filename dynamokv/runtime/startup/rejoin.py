@@ -2,7 +2,8 @@
 and the application keeps its handle.
 
 A member with a data directory rejoins only under ``remove_after`` or ``leave_on_exit``, or if its
-ring has yielded. Otherwise it was removed on purpose, or its place was given away.
+ring has yielded, or its directory is lost. Otherwise it was removed on purpose, or its place was
+given away.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ async def rejoin(lost: Runtime, config: NodeConfig, timeout: float) -> Runtime:
     succeeds or is cancelled."""
     life = lost.member.life
     lost.before_close = None  # it has nothing to hand over
-    if not life.yielding.successor:
+    if not (life.yielding.successor or lost.lost_directory):
         log.warning(
             "this member was away for too long, and the ring has removed it: joining again as a "
             "new member"

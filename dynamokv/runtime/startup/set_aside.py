@@ -8,24 +8,26 @@ Rules:
     - Of the built-in engine, only its own files move. A custom engine owns its whole directory,
       apart from the member's locks, sockets and key files.
     - The addresses of the ring are kept too. The new member waits for that ring, and asks there as
-      well as at its seeds.
+      well as at its seeds. After the loss of a directory, so is the id of the member to replace.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
 from dynamokv.config import NodeConfig
 from dynamokv.errors import StorageError
 from dynamokv.storage.files import LOCK_NAME, DirectoryLock, RealFiles, owner_of
+from dynamokv.storage.lsm.atomic_files import write_file
 from dynamokv.storage.lsm.file_names import DAMAGED, UNNUMBERED, is_ours
 
 REMOVED: Final = "removed"
 UNFINISHED: Final = "removed.tmp"
 ADDRESSES: Final = "ADDRESSES"
+REPLACES: Final = "REPLACES"
 
 _STAYING: Final = (LOCK_NAME, REMOVED, UNFINISHED, "lost+found")
 _STAYING_SUFFIXES: Final = (".lock", ".sock", ".stamp")
@@ -65,6 +67,32 @@ def former_ring(config: NodeConfig) -> list[str]:
         return (config.data_dir / REMOVED / ADDRESSES).read_text(errors="replace").split()
     except OSError:
         return []
+
+
+def prepare_replacement(directory: Path, addresses: Iterable[str], member: str) -> None:
+    """Let the next start set aside any store in the directory, and replace the member with this id.
+    Raises ``OSError``."""
+    with closing(RealFiles()) as files:
+        files.make_dir(directory)
+        _begin(files, directory / UNFINISHED, addresses)
+        write_file(files, directory / UNFINISHED / REPLACES, [member.encode()])
+
+
+def member_to_replace(config: NodeConfig) -> str:
+    """The id of the member that has lost this directory; empty if there is none."""
+    if config.data_dir is not None:
+        with suppress(OSError):
+            return (config.data_dir / REMOVED / REPLACES).read_text(errors="replace")
+    return ""
+
+
+def forget_replacement(config: NodeConfig) -> bool:
+    """Let the next start replace no member. Returns whether it would have."""
+    if config.data_dir is not None:
+        with suppress(OSError):
+            (config.data_dir / REMOVED / REPLACES).unlink()
+            return True
+    return False
 
 
 def _begin(files: RealFiles, target: Path, addresses: Iterable[str]) -> None:

@@ -29,6 +29,7 @@ from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs, JobT
 from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Outcome, job_bytes
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
 from dynamokv.storage.lsm.compaction.supervisor import CompactionWorker
+from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.framing import RECORD_BYTES
 from dynamokv.storage.lsm.manifest.manifest import MANIFEST_BYTES_MAX, Manifest
 from dynamokv.storage.lsm.opening import Opening
@@ -121,7 +122,7 @@ class LSMEngine:
         self.manifest = Manifest(self._files, directory, salt, manifest_bytes)
         self.store = TableStore(self._files, directory, options, self.manifest, self.log.stop)
         self._get_cached = self.store.rows.get
-        self._closed = False
+        self._closed = self._fenced = False
         # A simulated disk exists in this process only, so a child process could not read it.
         use_workers = background and isinstance(self._files, RealFiles)
         self._workers = (
@@ -185,7 +186,8 @@ class LSMEngine:
 
     def _sync(self) -> bool:
         self.log.sync_ahead(SYNC_AHEAD_BYTES)
-        self.wal.mark_synced()
+        if not self._fenced:
+            self.wal.mark_synced()
         self.space.tick()
         return False
 
@@ -306,6 +308,17 @@ class LSMEngine:
         """Counters since opening, and sizes in bytes. ``rows`` is an estimate: a key counts once
         for each SSTable that holds it."""
         return statistics(self)
+
+    def written_paths(self) -> list[Path]:
+        """Return the paths of the log and the manifest that the store appends to."""
+        numbers = {FileType.WAL: self.log.number, FileType.MANIFEST: self.manifest.writer.number}
+        return [self.directory / file_name(kind, it) for kind, it in numbers.items() if it]
+
+    def fence(self, reason: str) -> None:
+        """Refuse all further writes, and begin no flush or compaction. Reads go on."""
+        self._fenced = True
+        self.log.stop(reason)
+        self.store.failure = reason
 
     def _damaged(self, error: TableDamaged) -> None:
         self._report_damage(error.number, error.reason)

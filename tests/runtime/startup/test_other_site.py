@@ -9,6 +9,7 @@ import pytest
 import dynamokv
 from dynamokv.api.host import member_of_host
 from dynamokv.cli import main
+from dynamokv.runtime.directory_guard import DirectoryGuard
 from dynamokv.runtime.startup import other_site
 
 pytestmark = pytest.mark.slow
@@ -106,8 +107,13 @@ def test_the_command_line_does_not_write_to_production(production, tmp_path, cap
     assert member.get("key") is None
 
 
-def test_another_volume_at_the_same_path_is_a_sidecar_or_a_replacement(production, tmp_path):
+def test_another_volume_at_the_same_path_is_a_sidecar_or_a_replacement(
+    production, tmp_path, monkeypatch
+):
     member, settings = production
+    # As in two containers: the member keeps its volume, and their paths have separate locks.
+    monkeypatch.setattr(DirectoryGuard, "check", lambda _: "")
+    monkeypatch.setattr("dynamokv.runtime.path_lock.IN_MEMORY", tmp_path)
     member.put("key", 1)
     (tmp_path / "ring").rename(tmp_path / "out of sight")
     assert command(**settings, data_dir=tmp_path / "ring") == 1

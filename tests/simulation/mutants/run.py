@@ -30,6 +30,7 @@ from tests.simulation.mutants.batches import BATCHES
 from tests.simulation.mutants.channels import CHANNELS
 from tests.simulation.mutants.collecting import COLLECTING
 from tests.simulation.mutants.copies import COPIES
+from tests.simulation.mutants.directories import DIRECTORIES
 from tests.simulation.mutants.doubt import DOUBT
 from tests.simulation.mutants.eviction import EVICTION
 from tests.simulation.mutants.growth import GROWTH
@@ -59,6 +60,7 @@ from tests.simulation.mutants.workers import WORKERS
 KINDS: Final = (
     *(PROTOCOL, PUTS, LIVENESS, HINTS, REPAIR, RING),
     CHANNELS,
+    DIRECTORIES,
     DOUBT,
     EVICTION,
     GROWTH,

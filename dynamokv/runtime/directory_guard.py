@@ -1,0 +1,92 @@
+"""Fencing of a store whose directory was deleted, emptied, moved, or hidden by a mount. Writes to
+its open files still succeed, but the next start would not find them.
+
+Rules:
+    - The directory is lost if a path of the store leads to no file, or to another one than before.
+      Any other error may pass, and proves nothing.
+    - A batch begins only if the paths were checked within ``TRUST_SECONDS``. A check for each batch
+      would cost every write further waits for the GIL.
+    - The loss is final, and stops flushes and compactions too. They work by path, where the files
+      of another store may be by now.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+from pathlib import Path
+from typing import Final
+
+from dynamokv.ports import StorageEngine
+from dynamokv.storage.files import LOCK_NAME
+from dynamokv.storage.lsm.engine import LSMEngine
+
+TRUST_SECONDS: Final = 0.1
+
+_GONE: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ESTALE})
+
+
+def _inode(path: Path) -> object:
+    found = path.stat()
+    return found.st_dev, found.st_ino
+
+
+class DirectoryGuard:
+    """Watches the directory of a store that has just been opened.
+
+    Args:
+        identify: what tells the file at a path from all others; None or ``OSError`` without one.
+
+    Attributes:
+        loss: why the directory is not the store's any more; empty while it is.
+    """
+
+    def __init__(
+        self,
+        engine: StorageEngine,
+        directory: Path,
+        clock: Callable[[], float],
+        identify: Callable[[Path], object] = _inode,
+    ) -> None:
+        self.loss = ""
+        self.directory, self._clock, self._identify = directory, clock, identify
+        self._built_in = engine if isinstance(engine, LSMEngine) else None
+        self._known: dict[Path, object] = {}
+        self._trusted_until = -inf
+        if self._built_in is None:
+            # The files of a custom engine come and go, but most have a lock of this name.
+            for path in (directory, directory / LOCK_NAME):
+                with suppress(OSError):
+                    self._known[path] = identify(path)
+        self.check()
+
+    def check(self) -> str:
+        """Returns ``loss``, as of ``TRUST_SECONDS`` ago or later."""
+        if not self.loss and (now := self._clock()) >= self._trusted_until:
+            self._trusted_until = now + TRUST_SECONDS
+            paths = self._paths()
+            self._known = {path: self._known[path] for path in paths if path in self._known}
+            # Asked twice, because the store itself may just have replaced the file.
+            if any(self._is_lost(path) and path in self._paths() for path in paths):
+                self._fence()
+        return self.loss
+
+    def _paths(self) -> list[Path]:
+        return [*self._known] if self._built_in is None else self._built_in.written_paths()
+
+    def _is_lost(self, path: Path) -> bool:
+        try:
+            found = self._identify(path)
+        except OSError as error:
+            return error.errno in _GONE
+        return found is None or self._known.setdefault(path, found) != found
+
+    def _fence(self) -> None:
+        self.loss = (
+            "the data directory was deleted, emptied, moved or mounted over. If this member has no "
+            f"peer to copy from, put back {self.directory} if you can, and restart the application"
+        )
+        if self._built_in is not None:
+            self._built_in.fence(self.loss)

@@ -1,0 +1,83 @@
+"""Self-replacement: a member that has lost its directory (``directory_guard``) joins again with an
+empty one, as its own replacement, and copies its share from its peers.
+
+Rules:
+    - A member with the only copy of a partition stays, and refuses writes. An empty successor
+      would answer that its keys do not exist, although the directory may only have moved.
+    - The successor has a new id, because the votes and promises of this member are lost. It names
+      the member that it replaces, whose port it may not get, and it never founds a ring.
+    - That is on the disk before this member closes, for whichever process opens the directory next.
+      Any store that is there by then is set aside: it may be an old copy, or a part of this one.
+    - A shared member in memory just starts again, as after a reboot.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from dynamokv.classes import NamedTuple
+from dynamokv.errors import StorageError
+from dynamokv.logs import get_logger
+from dynamokv.protocol.node import MemberNode
+from dynamokv.runtime.directory_guard import DirectoryGuard
+from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.startup.set_aside import prepare_replacement
+from dynamokv.storage.files import resolved
+
+log = get_logger("dynamokv.runtime")
+
+CHECK_SECONDS: Final = 0.5
+"""Time between two checks of a member that does not write."""
+
+
+class Replacement(NamedTuple):
+    """The settings of the successor (``process_state.Settings``)."""
+
+    former_ring: tuple[str, ...]
+    replace: str
+
+
+def replacement_of(member: MemberNode) -> Replacement | None:
+    """How this member is replaced; None if its peers cannot give its data back."""
+    state = member.state
+    has_only_copy = any(
+        {*owners} & {*state.member_ids} == {state.node_id} for owners in state.owners
+    )
+    if has_only_copy or member.life.left or member.life.replaced:
+        return None
+    return Replacement(member.life.ring_addresses, state.node_id.hex())
+
+
+class DirectoryWatch:
+    """The background job that checks the directory of a member, and has the member replaced."""
+
+    def __init__(self, runtime: Runtime, data_dir: Path, guard: DirectoryGuard) -> None:
+        self._runtime, self._data_dir, self._guard = runtime, data_dir, guard
+        self._was_lost = False
+        self._error = ""
+
+    def __call__(self) -> None:
+        runtime = self._runtime
+        # One turn later, so that the command that deletes the directory can finish.
+        is_due, self._was_lost = self._was_lost, bool(self._guard.check())
+        if not is_due or runtime.closed or runtime.has_lost_place or not runtime.on_place_lost:
+            return
+        if not runtime.state.settings.durable or self._prepare():
+            log.warning("this member has lost its data directory, and starts again as a new one")
+            runtime.has_lost_place = True
+            runtime.on_place_lost()
+
+    def _prepare(self) -> bool:
+        if (replacement := replacement_of(self._runtime.member)) is None:
+            return False
+        try:
+            if resolved(self._data_dir) != self._guard.directory:
+                raise StorageError(f"{self._data_dir} now leads elsewhere: restart the application")
+            prepare_replacement(self._guard.directory, *replacement)
+        except (OSError, StorageError) as error:
+            if self._error != str(error):
+                self._error = str(error)
+                log.error("a new data directory cannot be made, which will be retried: %s", error)
+            return False
+        return True

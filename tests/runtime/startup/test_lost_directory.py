@@ -1,0 +1,141 @@
+"""Real members whose directories are taken away."""
+
+import shutil
+import sys
+from contextlib import ExitStack, suppress
+
+import pytest
+
+import dynamokv
+from dynamokv.runtime import directory_guard
+from dynamokv.runtime.startup import lost_directory
+from dynamokv.runtime.startup.set_aside import prepare_replacement
+from dynamokv.storage.memory import MemoryEngine
+from tests.support.ports import free_addresses
+from tests.waiting import until
+
+needs_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux locks a path")
+
+
+@pytest.fixture(autouse=True)
+def quick_checks(monkeypatch):
+    monkeypatch.setattr(lost_directory, "CHECK_SECONDS", 0.05)
+    monkeypatch.setattr(directory_guard, "TRUST_SECONDS", 0.0)
+
+
+def join(directory, **settings):
+    return dynamokv.join(data_dir=directory, partitions=4, **settings)
+
+
+def moved(directory):
+    return directory.rename(directory.with_name("elsewhere"))
+
+
+def deleted(directory):
+    shutil.rmtree(moved(directory))  # in place, it could meet a file that the member just creates
+
+
+def emptied(directory):
+    for path in [*directory.iterdir()]:
+        path.unlink()
+
+
+def swapped(directory):
+    shutil.copytree(moved(directory), directory)
+
+
+@needs_linux
+@pytest.mark.parametrize("lose", [deleted, emptied, moved, swapped])
+def test_the_only_member_refuses_writes_and_no_other_starts_beside_it(tmp_path, lose):
+    """It stayed healthy, and acknowledged writes that no restart could find."""
+    with join(ring := tmp_path / "ring") as kv:
+        kv.put("key", 1)
+        lose(ring)
+        until(lambda: "mounted over" in kv.status()["not_ready_because"], "it notices by itself")
+        assert not kv.status()["ready"]
+        with pytest.raises(dynamokv.QuorumError, match="mounted over"):
+            kv.put("key", 2)
+        assert kv.get("key") == 1
+        with pytest.raises(dynamokv.DataDirLocked, match="still runs"):
+            join(ring)
+    with join(ring) as kv:
+        assert kv.get("key") == (1 if lose is swapped else None)
+
+
+def test_a_mark_that_the_old_store_has_left_does_not_hinder_a_new_one(tmp_path):
+    join(tmp_path).close()
+    for path in {*tmp_path.iterdir()} - {tmp_path / "SYNCED"}:
+        path.unlink()
+    with join(tmp_path) as kv:
+        kv.put("key", 1)
+        assert kv.get("key") == 1
+
+
+def test_a_custom_engine_is_fenced_too(tmp_path):
+    (ring := tmp_path / "ring").mkdir()
+    with join(ring, engine=lambda _: MemoryEngine()) as kv:
+        moved(ring)
+        with pytest.raises(dynamokv.QuorumError, match="mounted over"):
+            kv.put("key", 1)
+
+
+def test_new_logs_and_a_deleted_lock_are_no_loss(tmp_path):
+    with join(tmp_path, memtable_bytes=65536) as kv:
+        [first] = tmp_path.glob("wal-*")
+        (tmp_path / "LOCK").unlink()
+        until(lambda: kv.put("key", bytes(30_000)) and not first.exists(), "a flush")
+        kv.put("key", 1)
+        assert kv.status()["healthy"]
+
+
+@needs_linux
+@pytest.mark.slow
+def test_a_new_worker_gets_the_member_that_runs_and_takes_over_from_it(tmp_path):
+    with join(ring := tmp_path / "ring", shared=True) as first:
+        first.put("key", 1)
+        deleted(ring)
+        with join(ring, shared=True) as second:
+            assert second.get("key") == 1
+            first.close()
+            second.put("key", 2, timeout=30)
+
+
+def is_healed(kv, old, count):
+    with suppress(dynamokv.DynamoKVError):
+        status = kv.status()
+        return (
+            status["healthy"] and len(status["members"]) == count and old not in status["members"]
+        )
+    return False
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("shared", "lose"), [(False, deleted), (True, emptied)])
+def test_a_member_heals_from_its_peers_under_the_same_handles(tmp_path, shared, lose):
+    with ExitStack() as stack:
+        ring = tmp_path / "ring"
+        handles = [stack.enter_context(join(ring, shared=shared)) for _ in range(1 + shared)]
+        for name in "ab":
+            stack.enter_context(join(tmp_path / name, seeds=[handles[0].address]))
+        handles[0].put("key", 1)
+        old = handles[0].status()["node_id"]
+        lose(ring)
+        until(lambda: is_healed(handles[0], old, 3), "it has replaced itself", 60)
+        assert {kv.get("key", consistency=dynamokv.Consistency.ALL) for kv in handles} == {1}
+
+
+@pytest.mark.slow
+def test_a_shared_member_in_memory_starts_again():
+    with dynamokv.join(*free_addresses(1), shared=True, partitions=4) as kv:
+        before = kv.status()
+        shutil.rmtree(before["data_dir"], ignore_errors=True)
+        until(lambda: is_healed(kv, before["node_id"], 1), "it has started again")
+        kv.put("key", 1)
+
+
+@pytest.mark.slow
+def test_a_successor_just_joins_if_its_former_self_was_removed(tmp_path):
+    with join(tmp_path / "peer") as peer:
+        prepare_replacement(tmp_path / "new", [peer.address], "ab" * 16)
+        with join(tmp_path / "new") as kv:
+            assert len(kv.status()["members"]) == 2
