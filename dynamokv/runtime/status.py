@@ -29,6 +29,7 @@ from dynamokv.protocol.membership import alerts
 from dynamokv.protocol.membership import health as judgement
 from dynamokv.protocol.membership.progress import changes, filling
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.standing import standing_status
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.runtime.loop import Runtime
@@ -246,6 +247,7 @@ def status_of(
         "majority_lost": alerts.why_no_majority(state),
         "disk_error": disk_error,
         "in_doubt": doubt_status(state),
+        "standing": standing_status(state),
         "full": full,
         "memory_full": bool(full) and not state.settings.durable,
         "data_dir": data_dir_of(config),
