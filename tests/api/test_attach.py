@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import dynamokv
-from dynamokv import NodeConfig
+from dynamokv import NodeConfig, limits
 from tests.support.ports import free_addresses
 
 
@@ -61,3 +61,17 @@ def test_the_setting_comes_from_environment_and_file(tmp_path, monkeypatch):
     assert NodeConfig.load().shared == "attach"
     with pytest.raises(dynamokv.ConfigError, match="true, false or 'attach', not 'atach'"):
         NodeConfig(shared="atach")
+
+
+@pytest.mark.parametrize("resolver", ["latest", "keep_all"])
+def test_a_batch_may_be_larger_than_a_frame(tmp_path, monkeypatch, resolver):
+    """The member sent one answer, which the worker dropped."""
+    values = {f"{n}": bytes([n]) * 20_000 for n in range(20)}
+    with (
+        dynamokv.join(shared=True, data_dir=tmp_path, read_lease=0) as service,
+        dynamokv.join(shared="attach", data_dir=tmp_path) as worker,
+    ):
+        service.bucket("tiles").batch_put(values).raise_for_errors()
+        monkeypatch.setattr(limits, "ANSWER_BYTES_MAX", 70_000)
+        monkeypatch.setattr(limits, "FRAME_BYTES_MAX", 300_000)
+        assert worker.bucket("tiles", resolver=resolver).batch_get(values) == values

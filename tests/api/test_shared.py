@@ -281,7 +281,7 @@ def test_a_socket_that_cannot_be_made_is_tried_again(tmp_path: Path) -> None:
         second.put("key", 1)
     taken = tmp_path / SOCKET
     taken.mkdir()
-    with pytest.raises(dynamokv.StorageError, match="cannot be used as a socket"):
+    with pytest.raises(dynamokv.StorageError, match=r"cannot be used as a socket.*file system"):
         dynamokv.join(shared=True, data_dir=tmp_path)
     taken.rmdir()
     with dynamokv.join(shared=True, data_dir=tmp_path) as again:

@@ -165,6 +165,10 @@ def listen_privately(path: Path) -> socket.socket:
         listener.listen()
     except OSError as error:
         listener.close()
-        raise StorageError(f"{path} cannot be used as a socket: {error.strerror}") from error
+        raise StorageError(
+            f"{path} cannot be used as a socket: {error.strerror}. If its file system has no Unix "
+            "sockets, as a folder that Docker Desktop or a virtual machine mounts from the host, "
+            "put the data directory on a local disk or a named volume"
+        ) from error
     listener.setblocking(False)
     return listener

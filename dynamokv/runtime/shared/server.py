@@ -31,6 +31,7 @@ from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.message_size import chunks
+from dynamokv.wire.record import fitting
 from dynamokv.wire.schema import Trait, having
 
 if TYPE_CHECKING:
@@ -203,6 +204,10 @@ class Workers(Watched):
         self.waiting -= 1
         if self._closing and type(reply) is m.Failed and reply.code in NOT_SERVED:
             reply = m.Refused(reply.id, m.RefusedReason.NOT_READY, m.CLOSING)
+        elif type(reply) is m.GetDone and reply.records[1:]:
+            # The core takes this for a call of its own process, and has not cut it to fit a frame.
+            first = fitting(reply.records)
+            reply = reply._replace(records=first, seals=reply.seals[: len(first)])
         send(reply)
 
     def _send(self, route: bytes, message: Any) -> None:
