@@ -10,7 +10,6 @@ Rules:
 
 from __future__ import annotations
 
-import fcntl
 import os
 import sys
 from contextlib import suppress
@@ -24,6 +23,7 @@ from dynamokv import forks
 from dynamokv.errors import ConfigError, DataDirLocked
 from dynamokv.runtime.user_folder import IN_MEMORY, folder_of_user
 from dynamokv.storage.files import DirectoryLock, open_private, owner_of
+from dynamokv.system import fcntl
 
 _FLOCK: Final = Struct("hhqqi4x")
 _F_OFD_GETLK, _F_OFD_SETLK = 36, 37

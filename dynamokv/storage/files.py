@@ -18,7 +18,6 @@ Rules:
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import sys
 from contextlib import suppress
@@ -28,6 +27,7 @@ from typing import Final
 from dynamokv import forks
 from dynamokv.errors import DataDirLocked, DiskFull, StorageError
 from dynamokv.resources import NO_DESCRIPTOR
+from dynamokv.system import fcntl, pwd
 
 LOCK_NAME: Final = "LOCK"
 
@@ -429,8 +429,6 @@ def owner_of(path: Path) -> int | None:
 
 
 def _name(user: int) -> str:
-    import pwd  # for the error only
-
     try:
         return pwd.getpwuid(user).pw_name
     except KeyError:

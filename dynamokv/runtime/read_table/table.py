@@ -29,7 +29,7 @@ from __future__ import annotations
 
 import os
 from math import inf
-from mmap import MAP_PRIVATE, mmap
+from mmap import ACCESS_COPY, mmap
 from struct import Struct
 from time import monotonic, time_ns
 from typing import Final
@@ -110,7 +110,7 @@ class TableReader:
     def let_go(self) -> None:
         """Become an empty, closed table in a little memory of its own. No other thread may be
         using this object."""
-        type(self).__init__(self, mmap(-1, _SPARE_BYTES, MAP_PRIVATE))
+        type(self).__init__(self, mmap(-1, _SPARE_BYTES, access=ACCESS_COPY))
 
     def get(self, name: bytes) -> bytes | None:
         memory = self._memory

@@ -17,11 +17,12 @@ from typing import Any
 from dynamokv.interrupts import ignoring
 from dynamokv.runtime.servers import processes, uvicorn
 from dynamokv.runtime.servers.base import PreForkServer, lasts
+from dynamokv.system import IS_POSIX
 
 
 def worker() -> Any:
     """gunicorn's object for this process, if it is a worker. Its methods handle the signals."""
-    for number in (signal.SIGUSR1, signal.SIGABRT):
+    for number in (signal.SIGUSR1, signal.SIGABRT) if IS_POSIX else ():
         found = getattr(signal.getsignal(number), "__self__", None)
         if hasattr(found, "max_requests") and getattr(found, "ppid", None) == os.getppid():
             return found

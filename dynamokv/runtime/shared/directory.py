@@ -25,7 +25,6 @@ Rules:
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 from collections.abc import Iterator
@@ -48,6 +47,7 @@ from dynamokv.runtime.shared.drained import DrainMark
 from dynamokv.runtime.shared.settings import is_fixed
 from dynamokv.runtime.user_folder import IN_MEMORY, folder_of_user
 from dynamokv.storage.files import FULL, LOCK_NAME, RealFiles, open_private, owner_of, whose
+from dynamokv.system import fcntl, require_posix
 from dynamokv.types import Durability
 
 SOCKET_BYTES_MAX: Final = 107
@@ -96,6 +96,7 @@ class SharedDirectory:
     """
 
     def __init__(self, config: NodeConfig) -> None:
+        require_posix()
         self.in_memory = config.data_dir is None
         self.attaches = config.shared == "attach"
         if config.data_dir is not None:

@@ -6,7 +6,6 @@ of a web server it is a mistake: what one process writes, the others do not find
 
 from __future__ import annotations
 
-import fcntl
 import os
 from typing import Final
 
@@ -16,6 +15,7 @@ from dynamokv.logs import get_logger
 from dynamokv.runtime.servers.base import Role
 from dynamokv.runtime.servers.detection import detect
 from dynamokv.runtime.user_folder import IN_MEMORY, folder_of_user
+from dynamokv.system import fcntl
 
 log = get_logger("dynamokv.runtime")
 

@@ -18,7 +18,6 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
@@ -36,6 +35,7 @@ from dynamokv.runtime.startup.client import open_client
 from dynamokv.runtime.startup.own_address import OwnAddress
 from dynamokv.runtime.status import data_dir_of
 from dynamokv.storage.files import LOCK_NAME, open_private
+from dynamokv.system import fcntl
 from dynamokv.transport import host_names
 from dynamokv.wire import codec
 from dynamokv.wire.messages import StatusReply, StatusRequest
