@@ -27,6 +27,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
@@ -61,6 +62,10 @@ RANK: Final = "RANK-{}.lock"
 USERS: Final = "USERS{}.lock"
 LAST: Final = "LAST.lock"
 LEFT: Final = "LEFT.lock"
+
+RENEW_SECONDS: Final = 1.0
+"""Lost lock files are made again after this time. A command that is still deleting the directory
+would fail on them."""
 
 HINT_SHARE: Final = 1 / 8
 """Share of that file system for hints. Another member that is down must not fill it."""
@@ -120,6 +125,7 @@ class SharedDirectory:
         self._last: _Lock | None = None
         self._use: _Lock | None = None
         self._is_exiting = False
+        self._renews_at: float | None = None
         self.program = detect(config.server)
         self.program.observe()
         application = self.program.application()
@@ -181,7 +187,11 @@ class SharedDirectory:
         runs and no process has opened the new directory: the old one may be put back."""
         folder = self._folder
         if self._use is None or not self._use.is_displaced(self._users):
+            self._renews_at = None
             return True
+        self._renews_at = self._renews_at or time.monotonic() + RENEW_SECONDS
+        if time.monotonic() < self._renews_at:
+            return False
         if self.in_memory:
             folder_of_user(IN_MEMORY)
         elif owner_of(folder / LOCK_NAME) is None and self.is_open():
@@ -260,9 +270,11 @@ class SharedDirectory:
         return Start(progress, waits_for) if is_published else None
 
     def is_last(self) -> bool:
-        """Whether no other process shares a member in memory."""
+        """Whether no other process shares a member in memory, or its data is gone."""
         if not self.in_memory:
             return False
+        if not self._folder.is_dir():
+            return True
         self._leave_others()
         alone = _locked(self._folder / PRESENCE, fcntl.LOCK_EX | fcntl.LOCK_NB)
         if alone is None:
@@ -311,7 +323,8 @@ class SharedDirectory:
             self._left.release()
         if self._presence is not None:
             self._leave_others()
-            self._wipe_if_alone()
+            if self._folder.is_dir():
+                self._wipe_if_alone()
 
     def _leave_others(self) -> None:
         if self._presence is not None:

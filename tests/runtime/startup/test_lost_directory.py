@@ -8,6 +8,7 @@ import pytest
 
 import dynamokv
 from dynamokv.runtime import directory_guard
+from dynamokv.runtime.shared import directory as shared_directory
 from dynamokv.runtime.startup import lost_directory
 from dynamokv.runtime.startup.set_aside import prepare_replacement
 from dynamokv.storage.memory import MemoryEngine
@@ -139,3 +140,15 @@ def test_a_successor_just_joins_if_its_former_self_was_removed(tmp_path):
         prepare_replacement(tmp_path / "new", [peer.address], "ab" * 16)
         with join(tmp_path / "new") as kv:
             assert len(kv.status()["members"]) == 2
+
+
+def test_no_lock_file_is_made_under_the_command_that_deletes_the_directory(tmp_path, monkeypatch):
+    monkeypatch.setattr(shared_directory, "RENEW_SECONDS", 3600.0)
+    directory = shared_directory.SharedDirectory(
+        dynamokv.NodeConfig(data_dir=tmp_path, shared=True)
+    )
+    for path in tmp_path.iterdir():
+        path.unlink()
+    assert not directory.renew_locks()
+    assert not list(tmp_path.iterdir())
+    directory.leave()
