@@ -216,7 +216,9 @@ def test_beside_an_earlier_release_a_member_leaves_only_if_n_stay(count, action,
 def test_each_of_two_members_restarts_while_the_other_serves():
     ring, *members = ring_of(2)
     for member in members:
+        filled = member.state.counters["filled_rows"]
         stop(ring, STEP_ASIDE, member)
+        assert member.state.counters["filled_rows"] == filled
         ring.cluster.run(12.0)
         assert stepped_aside(record_of(ring.members[0])) == {member.state.node_id}
         ring.members.append(again := ring.back(member))
