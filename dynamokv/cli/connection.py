@@ -16,6 +16,7 @@ import re
 import shlex
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from os import environ, fsencode
 from pathlib import Path
 from typing import Any, Final, TypeAlias
@@ -83,15 +84,21 @@ def seconds(word: str) -> float:
 
 
 def connected(
-    arguments: argparse.Namespace, ring: Sequence[str], *, waits: bool = True, **settings: Any
+    arguments: argparse.Namespace,
+    ring: Sequence[str],
+    *,
+    waits: bool = True,
+    any_site: bool = False,
+    **settings: Any,
 ) -> Store:
-    """An open handle of the ring that these words name. ``waits``: for a member of this host that
+    """An open handle of the ring that these words name. ``any_site``: the command changes nothing
+    and reads no key, so a second site may run it. ``waits``: for a member of this host that
     is starting; otherwise its seeds are asked."""
     for name in _OPTIONS:
         if getattr(arguments, name) is not None:
             settings[name] = getattr(arguments, name)
     try:
-        return _opened(ring, settings, waits)
+        return _opened(ring, settings, waits=waits, any_site=any_site)
     except (dynamokv.ConfigError, dynamokv.JoinError) as error:
         meant = _misplaced_ring(arguments, ring)
         if meant is None and RECOVER_ADVICE in str(error):
@@ -135,7 +142,7 @@ def _are_addresses(words: Sequence[str]) -> bool:
     return parsing.have_ports(words) or all(re.match(r"\d+\.\d|\[", word) for word in words)
 
 
-def _opened(ring: Sequence[str], settings: dict[str, Any], waits: bool) -> Store:
+def _opened(ring: Sequence[str], settings: dict[str, Any], *, waits: bool, any_site: bool) -> Store:
     if list(ring) == [""]:
         raise dynamokv.ConfigError(
             "the ring is empty, as if $CACHE_URL were not set: pass the URL of the application, "
@@ -155,23 +162,28 @@ def _opened(ring: Sequence[str], settings: dict[str, Any], waits: bool) -> Store
         member, timeout = load(url, settings)
         assert isinstance(member, dynamokv.NodeConfig)
         timeout = timeout or CONNECT_SECONDS
-        if "seeds" in in_url and (client := _client_instead(member, timeout, waits=waits)):
+        if "seeds" in in_url and not _is_running(member, or_starting=waits):
+            client = client_of(member) if any_site else _own_client(member, timeout, waits=waits)
             return dynamokv.connect(config=client, timeout=timeout)
     return dynamokv.from_url(url, **settings).start()
 
 
-def _client_instead(
-    member: dynamokv.NodeConfig, timeout: float, *, waits: bool
-) -> dynamokv.ClientConfig | None:
-    """The settings of a client, unless a process of this host runs this shared member. Raises
-    ``AddressInUse`` for the URL of a second site."""
-    from dynamokv.runtime.shared.directory import SharedDirectory  # few commands need these
-    from dynamokv.runtime.startup.other_site import check_command
+def _is_running(member: dynamokv.NodeConfig, *, or_starting: bool) -> bool:
+    """Whether a process of this host runs this shared member."""
+    from dynamokv.runtime.shared.directory import SharedDirectory  # few commands need it
 
     directory = SharedDirectory(member)
-    if directory.is_taken() and (waits or directory.start() is None):
-        return None
-    own = asyncio.run(check_command(member, directory.is_taken, timeout / 2))
+    return directory.is_taken() and (or_starting or directory.start() is None)
+
+
+def _own_client(
+    member: dynamokv.NodeConfig, timeout: float, *, waits: bool
+) -> dynamokv.ClientConfig:
+    """The settings of a client. Raises ``AddressInUse`` for the URL of a second site."""
+    from dynamokv.runtime.startup.other_site import check_command  # few commands need it
+
+    is_taken = partial(_is_running, member, or_starting=True)
+    own = asyncio.run(check_command(member, is_taken, timeout / 2))
     client = client_of(member)
     if waits or not own or own in client.nodes:
         return client

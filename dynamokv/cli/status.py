@@ -69,7 +69,9 @@ def status_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def show_status(arguments: argparse.Namespace) -> int:
-    with connection.connected(arguments, arguments.addresses, timeout=arguments.timeout) as client:
+    with connection.connected(
+        arguments, arguments.addresses, any_site=True, timeout=arguments.timeout
+    ) as client:
         status = status_of(client, arguments.addresses, arguments.timeout)
         if arguments.check:
             passes, said = check(status, client, arguments.addresses, _changes(status))
@@ -270,7 +272,7 @@ def page_arguments(parser: argparse.ArgumentParser) -> None:
 
 def serve_page(arguments: argparse.Namespace) -> int:
     with (
-        connection.connected(arguments, arguments.addresses) as client,
+        connection.connected(arguments, arguments.addresses, any_site=True) as client,
         serving(WholeRing(client, arguments.addresses), PAGE_HOST, arguments.port) as url,
     ):
         print(url, flush=True)

@@ -12,7 +12,7 @@ Rules:
       member has stopped, nothing else tells this process from its replacement.
     - A directory that has had a place in the ring is not refused: the other one may be the
       intruder. Nor is a process with ``replace``.
-    - A command is refused too, before it becomes a client of the seeds.
+    - A command is refused too, before it becomes a client of the seeds. ``status`` is not.
 """
 
 from __future__ import annotations
