@@ -61,7 +61,7 @@ class UserGate(Watched):
             return
         while self._monitor.readable():
             self._monitor.take()
-        self._unadmitted -= set(filter(self._admit_or_cut, self._unadmitted))
+        self._unadmitted -= {it for it in self._unadmitted if self._admit_or_cut(it)}
         if self._unadmitted:
             self._held.append((question, set(self._unadmitted)))
         else:
