@@ -242,7 +242,7 @@ class ClientNode:
         return []
 
     def _on_moved(self, member: NodeId, address: str | None) -> list[Effect]:
-        """At the address of another member, it is reached under that one's name already."""
+        """Connect to a member at a seed's address, unless the topology has that address already."""
         known = addresses_of(self.state.topology)
         if address is None or address in known.values() or member not in known:
             return []
