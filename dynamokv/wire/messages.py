@@ -50,7 +50,7 @@ from dynamokv.wire.rivals import Rival, Yield
 from dynamokv.wire.rounds import Agreed, BusyRound, Horizons, Round
 from dynamokv.wire.stops import Absence, CopyProgress, StopNotice
 from dynamokv.wire.uses import AskUses, Uses
-from dynamokv.wire.vitals import ClockLead, Vitals
+from dynamokv.wire.vitals import CacheRoom, ClockLead, Vitals
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
 
 VACANT: Final = "vacant:"
@@ -581,6 +581,7 @@ Message: TypeAlias = (
     | Absence
     | Vitals
     | ClockLead
+    | CacheRoom
     | ChangeRequest
     | RecoverRequest
     | RecoverState

@@ -21,3 +21,10 @@ class ClockLead(NamedTuple):
     """How far that time is ahead of the sender's clock; 0 if the sender would accept the write."""
 
     ahead_ms: int
+
+
+class CacheRoom(NamedTuple):
+    """The bytes that the sender can give to each of its partitions before it has to evict
+    (``protocol/eviction/budget.py``). It needs ``Feature.CACHE_ROOM``."""
+
+    partition_bytes: int

@@ -157,6 +157,7 @@ MESSAGES: tuple[Message, ...] = (
     rivals.Yield(179, rivals.YieldStep.COMMIT, "rival:1"),
     stops.Absence(b"d" * 16, 180),
     read_leases.Invalidate(181, 182, 183, ROWS, [b"one", b"other"]),
+    vitals.CacheRoom(184),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -390,7 +390,7 @@ def test_tags_stand_in_order() -> None:
     """So that the next free one is found at the end."""
     tags = list(TAG_OF.values())
     assert tags == sorted(tags)
-    assert set(range(1, tags[-1] + 1)) - set(tags) == {18, 19, 20, 39}
+    assert set(range(1, tags[-1] + 1)) - set(tags) == {18, 19, 20, 39, *range(104, 108)}
 
 
 # --- The schema refuses a put that no record can hold. - A delete with a value became a record that
@@ -436,7 +436,7 @@ NOTICES = {
     *("Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons", "Mark"),
     *("LeaseRequest", "LeaseReturned", "WritesSettled", "StopNotice", "CopyProgress"),
     *("Rival", "Yield", "Absence"),
-    *("Vitals", "ClockLead"),
+    *("Vitals", "ClockLead", "CacheRoom"),
 }
 
 LOCK = atomic_name(LEASE_BUCKET.encode(), b"job")
