@@ -49,7 +49,7 @@ from dynamokv.wire.read_leases import LeaseMessage
 from dynamokv.wire.rivals import Rival, Yield
 from dynamokv.wire.rounds import Agreed, BusyRound, Horizons, Round
 from dynamokv.wire.stops import Absence, CopyProgress, StopNotice
-from dynamokv.wire.uses import AskUses, Uses
+from dynamokv.wire.uses import AskUses, Reads, Uses
 from dynamokv.wire.vitals import CacheRoom, ClockLead, Vitals
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
 
@@ -613,6 +613,7 @@ Message: TypeAlias = (
     | BusyRound
     | AskUses
     | Uses
+    | Reads
     | Agreed
     | Horizons
     | Scan

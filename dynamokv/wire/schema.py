@@ -48,7 +48,7 @@ from dynamokv.wire.probes import Probe, ProbeFor
 from dynamokv.wire.rivals import Rival, Yield, YieldStep
 from dynamokv.wire.rounds import BusyRound, Round
 from dynamokv.wire.stops import Absence, CopyProgress, StopNotice
-from dynamokv.wire.uses import AskUses, Uses
+from dynamokv.wire.uses import AskUses, Reads, Uses
 from dynamokv.wire.vitals import CacheRoom, ClockLead, Vitals
 from dynamokv.wire.votes import Accept, Prepare
 
@@ -315,6 +315,7 @@ _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
     (101, Yield, (NUMBER, YIELD_STEP, TEXT)),
     (102, Absence, (NODE_ID, NUMBER)),
     (103, read_leases.Invalidate, (NUMBER, NUMBER, DURATION, ROWS, BLOBS)),
+    (104, Reads, (NUMBER, NUMBERS, NUMBERS, NUMBERS)),
     (108, CacheRoom, (NUMBER,)),
 )
 

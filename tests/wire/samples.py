@@ -157,6 +157,7 @@ MESSAGES: tuple[Message, ...] = (
     rivals.Yield(179, rivals.YieldStep.COMMIT, "rival:1"),
     stops.Absence(b"d" * 16, 180),
     read_leases.Invalidate(181, 182, 183, ROWS, [b"one", b"other"]),
+    uses.Reads(185, [0, 186], [1, 8], [0, 187]),
     vitals.CacheRoom(184),
 )
 

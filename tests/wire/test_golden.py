@@ -152,6 +152,7 @@ TAGS = [
     (101, "Yield", "attempt step address"),
     (102, "Absence", "member away_ms"),
     (103, "Invalidate", "id epoch budget_ms keys records"),
+    (104, "Reads", "id ages_ms counts spans_ms"),
     (108, "CacheRoom", "partition_bytes"),
 ]
 

@@ -390,7 +390,7 @@ def test_tags_stand_in_order() -> None:
     """So that the next free one is found at the end."""
     tags = list(TAG_OF.values())
     assert tags == sorted(tags)
-    assert set(range(1, tags[-1] + 1)) - set(tags) == {18, 19, 20, 39, *range(104, 108)}
+    assert set(range(1, tags[-1] + 1)) - set(tags) == {18, 19, 20, 39, *range(105, 108)}
 
 
 # --- The schema refuses a put that no record can hold. - A delete with a value became a record that
@@ -430,7 +430,7 @@ OTHER_ANSWERS = {
     *("Promise", "Accepted", "Outvoted", "Superseded", "ProbeAck", "ProbeNack", "WrongCluster"),
     *("SameRoots", "Branches", "Differing", "Compared", "Features"),
     *("StreamsOffered", "BlockFetched", "ChangesFetched", "Marked"),
-    *("LeaseGranted", "LeaseRefused", "CopiesDropped", "Uses"),
+    *("LeaseGranted", "LeaseRefused", "CopiesDropped", "Uses", "Reads"),
 }
 NOTICES = {
     *("Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons", "Mark"),

@@ -1,6 +1,6 @@
 """Stamps of reads."""
 
-from dynamokv.wire.uses import STAMP_MASK, UNUSED_MS, age_of, slot_of
+from dynamokv.wire.uses import COUNT_MASK, STAMP_MASK, UNUSED_MS, age_of, counted, slot_of
 
 NOW_MS = 1_800_000_000_000
 
@@ -15,6 +15,13 @@ def test_no_stamp_is_the_greatest_age():
 
 def test_a_read_before_the_clock_was_set_back_is_a_recent_one():
     assert age_of(NOW_MS & STAMP_MASK, NOW_MS - 60_000) == 0
+
+
+def test_a_stamp_counts_one_read_a_tick_up_to_its_limit():
+    stamps = [0]
+    for later_ms in range(1000):
+        stamps.append(counted(stamps[-1], NOW_MS + later_ms))
+    assert [stamps[at] & COUNT_MASK for at in (1, 16, 17, 1000)] == [1, 1, 2, COUNT_MASK]
 
 
 def test_names_are_spread_over_the_slots():

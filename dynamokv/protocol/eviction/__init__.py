@@ -1,8 +1,8 @@
-"""Eviction: a member near its bound removes expired values, then the least recently used of those
+"""Eviction: a member near its bound removes expired values, then the least useful of those
 that are marked (``wire/evictable.py``).
 
-- ``use_times`` notes when each key was read, and ``candidates`` says what may be removed.
-- ``sampling`` finds the oldest candidates, and ``evictor`` decides when and how many go.
+- ``use_times`` notes the reads of each key, and ``candidates`` says what may be removed.
+- ``sampling`` finds candidates, ``policy`` ranks them, ``evictor`` decides when and how many go.
 - ``removal`` takes them from all owners.
 - ``backpressure`` lets writes wait for the room.
 - ``expiry_sweep`` frees expired values while a member is away, also far from a bound.

@@ -111,6 +111,8 @@ class WaitingWrites:
             if not (self.writes and _is_barrier(message)):
                 return None
             size_bytes = 0
+        keys = message.keys if isinstance(message, _OF_REPLICAS) else message.names
+        evictor.expect(size_bytes / len(keys))
         write = _Waiting(origin, message, size_bytes, _is_marked(message), now)
         if not self._has_to_wait(write, now):
             return self._admit(write)

@@ -17,18 +17,19 @@ from dynamokv.protocol.eviction.shedding import Shedding
 from dynamokv.protocol.eviction.use_times import UseTimes
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases.replies import READS
+from dynamokv.wire.atomic import Claim, ClaimAll
 from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import ROW_PREFIX_BYTES
 from dynamokv.wire.messages import CALL, Fetch
 from dynamokv.wire.schema import is_write
-from dynamokv.wire.uses import AskUses, Uses
+from dynamokv.wire.uses import AskUses, Reads, Uses
 
 NEAR_SHARE: Final = 1 / 2
 NEAR_BYTES: Final = 1024 * MiB
 """A store is near its bound from this share on, or with this little room, which writes could fill
 between two checks."""
 
-BYTES_PER_SLOT: Final = 256
+BYTES_PER_SLOT: Final = 512
 SLOTS_MIN: Final = 1 << 12
 SLOTS_MAX: Final = 1 << 20
 """The use times have a slot for each such part of the room, within these limits."""
@@ -61,7 +62,8 @@ class Eviction:
         self._greeted: set[bytes] = set()
         self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
             AskUses: self._on_ask,
-            Uses: self._on_uses,
+            Reads: self._on_uses,
+            Uses: lambda peer, answer: self._on_uses(peer, answer.as_reads()),
         }
 
     @property
@@ -130,7 +132,7 @@ class Eviction:
             return self._hold(Origin(peer, message.id if id is None else id), message)
         if kind in READS:
             uses.note(message.names)
-        elif kind is Fetch and message.purpose is CALL:
+        elif kind is ClaimAll or kind is Claim or (kind is Fetch and message.purpose is CALL):
             uses.note([key[ROW_PREFIX_BYTES:] for key in message.keys])
         return None
 
@@ -145,11 +147,14 @@ class Eviction:
 
     def _on_ask(self, peer: bytes, question: AskUses) -> list[Effect]:
         """Another owner is near its bound."""
-        uses = self._uses(inf)
-        ages_ms = [uses.age_ms(key[ROW_PREFIX_BYTES:]) for key in question.keys]
-        return [Send(peer, Uses(question.id, ages_ms))] if question.keys else []
+        names, features = [key[ROW_PREFIX_BYTES:] for key in question.keys], self._state.features
+        reads = self._uses(inf).report(question.id, names)
+        is_current = features.supports(peer, Feature.READ_COUNTS)
+        answer = Send(peer, reads if is_current else Uses(reads.id, reads.ages_ms))
+        effects = features.ask([peer], self._state.clock.monotonic())
+        return [*effects, answer] if names else effects
 
-    def _on_uses(self, peer: bytes, answer: Uses) -> list[Effect]:
+    def _on_uses(self, peer: bytes, answer: Reads) -> list[Effect]:
         if self._near is not None:
             self._near[0].on_uses(peer, answer)
         return []

@@ -8,12 +8,13 @@
 Rules:
     - Each member draws the share at which it starts. Owners fill at the same pace, and would
       otherwise all evict the same values.
-    - Before a value goes, the other owners are asked when they last served it. An owner that is
+    - Before a value goes, the other owners are asked about their reads of it. An owner that is
       late, or of an earlier release, has no say.
     - After several samples of which all were spared, none is. Otherwise reads could keep a store
       full.
-    - Small values go at the pace at which their tombstones are collected. Their eviction gains
-      nothing before that, and would otherwise go on until the cache is empty.
+    - In a store that is crowded with tombstones, small values go only for larger ones. For their
+      like, they would free so little that the cache would end up empty.
+    - Busy values lose their protection only if nothing else keeps room for unmarked data.
     - If nothing can be removed, writes do not wait, and the evictor rests.
 """
 
@@ -23,22 +24,22 @@ from collections.abc import Callable
 from math import inf
 from typing import Final
 
-from dynamokv import limits
 from dynamokv.ports import Bounded
 from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.eviction.candidates import Candidate
+from dynamokv.protocol.eviction.candidates import SMALL_BYTES, Candidate
 from dynamokv.protocol.eviction.removal import POLL_SECONDS, VICTIMS_MAX, Remover
 from dynamokv.protocol.eviction.sampling import RowScanner, Sample
 from dynamokv.protocol.eviction.use_times import UseTimes
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import partition_of
-from dynamokv.wire.uses import AskUses, Uses
+from dynamokv.wire.uses import AskUses, Reads
 
 TARGET: Final = 0.87
 START: Final = 0.90
 JITTER: Final = 0.02
 CLOSE_ENOUGH: Final = 0.01
+LAST_RESORT: Final = 0.99
 """Shares of the room for data."""
 
 ASK_SECONDS: Final = 0.5
@@ -55,16 +56,15 @@ REST_SECONDS: Final = 1.0
 REST_SCANS: Final = 10
 """After a sample without victims: the longer of that time, and this many times its duration."""
 
-SMALL_SHARE: Final = 1 / 16
-SMALL_ROW_BYTES: Final = 400
-"""The share of the room whose small values go in one ``tombstone_grace``, at this size each."""
+LARGER_BYTES: Final = 2 * SMALL_BYTES
+"""A write of this many bytes for each key has values that are not small."""
 
 
 class _Question:
     """Victims about which the other owners are being asked."""
 
-    def __init__(self, id: int, victims: list[Candidate], cutoff_ms: float, began: float) -> None:
-        self.id, self.victims, self.cutoff_ms, self.began = id, victims, cutoff_ms, began
+    def __init__(self, id: int, victims: list[Candidate], sample: Sample, began: float) -> None:
+        self.id, self.victims, self.sample, self.began = id, victims, sample, began
         self.asked: dict[bytes, list[Candidate]] = {}
 
 
@@ -95,7 +95,19 @@ class Evictor:
         self._question: _Question | None = None
         self._samples_in_vain = 0
         self._rests_until = -inf
-        self._small: list[tuple[float, int]] = []
+        self._expects_larger = self._kept_small = self._kept_any = False
+
+    def expect(self, key_bytes: float) -> None:
+        """A write of this many bytes for each key has arrived. It may be worth the values that the
+        last search has kept."""
+        is_larger = key_bytes >= LARGER_BYTES
+        self._expects_larger |= is_larger
+        if (is_larger and self._kept_small) or (self._kept_any and self._is_last_resort):
+            self.has_hope = True
+
+    @property
+    def _is_last_resort(self) -> bool:
+        return self._store.used_share >= LAST_RESORT
 
     def wake(self, now: float, *, is_urgent: bool = False) -> None:
         """Begin a round, unless one is in progress, or it rests. ``is_urgent``: a write waits."""
@@ -128,13 +140,13 @@ class Evictor:
         excess = store.used_share + waiting_bytes / store.limit_bytes - TARGET
         if excess < CLOSE_ENOUGH:
             self.due, self.start_share, self.has_hope = inf, self._draw_start(), True
+            self._expects_larger = False
             return []
         if sample is not None and now <= sample.fresh_until:
-            if victims := self._choose(sample, excess * store.limit_bytes, now):
-                return self._ask(victims, sample.cutoff_ms if self._spares else inf, now)
+            if victims := self._choose(sample, excess * store.limit_bytes):
+                return self._ask(victims, sample, now)
             self._samples_in_vain += 1
-        with_small = self._small_allowance(now) > 0
-        self._sample = Sample(self._state, self._scanner, self._uses, with_small=with_small)
+        self._sample = Sample(self._state, self._scanner, self._uses)
         return self._scan(self._sample, now)
 
     @property
@@ -144,39 +156,32 @@ class Evictor:
     def _scan(self, sample: Sample, now: float) -> list[Effect]:
         sample.step(now)
         self.due = now + STEP_SECONDS
-        return self._rest(now, now - sample.began) if sample.is_empty else []
+        if not sample.is_complete:
+            return []
+        with_small = self._expects_larger or self._is_last_resort or not sample.is_crowded
+        room = TARGET / max(self._store.used_share, CLOSE_ENOUGH)
+        has_victims = sample.select(room, with_small=with_small) or (
+            self._is_last_resort and sample.select(0.0, with_small=True)
+        )
+        self._kept_any = bool(sample.marked) and not has_victims
+        self._kept_small = self._kept_any and not with_small
+        return [] if has_victims else self._rest(now, now - sample.began)
 
-    def _choose(self, sample: Sample, excess_bytes: float, now: float) -> list[Candidate]:
+    def _choose(self, sample: Sample, excess_bytes: float) -> list[Candidate]:
         victims: list[Candidate] = []
-        allowance = left = self._small_allowance(now)
         for victim in sample.victims(spares=self._spares):
-            if victim.is_small:
-                if left <= 0:
-                    continue
-                left -= 1
             victims.append(victim)
             excess_bytes -= victim.value_bytes
             if excess_bytes <= 0 or len(victims) == VICTIMS_MAX:
                 break
-        if left < allowance:
-            self._small.append((now, allowance - left))
         return victims
 
-    def _small_allowance(self, now: float) -> int:
-        """How many small values may go now. No tombstone is collected while a member is away."""
+    def _ask(self, victims: list[Candidate], sample: Sample, now: float) -> list[Effect]:
         state = self._state
-        if state.up.issuperset(state.member_ids):
-            since = now - state.settings.tombstone_grace - limits.COLLECT_SECONDS
-            self._small = [entry for entry in self._small if entry[0] > since]
-        most = int(self._store.limit_bytes * SMALL_SHARE / SMALL_ROW_BYTES) + 1
-        return most - sum(count for _, count in self._small)
-
-    def _ask(self, victims: list[Candidate], cutoff_ms: float, now: float) -> list[Effect]:
-        state = self._state
-        question = _Question(self._new_id(), victims, cutoff_ms, now)
+        question = _Question(self._new_id(), victims, sample, now)
         wall_ms = state.clock.wall_ms()
         for victim in victims:
-            if cutoff_ms < inf and not victim.has_expired(wall_ms):
+            if self._spares and victim.is_marked and not victim.has_expired(wall_ms):
                 for owner in state.other_owners(partition_of(victim.key)):
                     if owner in state.up and state.features.supports(owner, Feature.USE_TIMES):
                         question.asked.setdefault(owner, []).append(victim)
@@ -188,16 +193,17 @@ class Evictor:
             for owner, asked in question.asked.items()
         ]
 
-    def on_uses(self, peer: bytes, answer: Uses) -> None:
-        """Spare the victims that another owner has served lately."""
+    def on_uses(self, peer: bytes, answer: Reads) -> None:
+        """Spare the victims that have risen by the reads of another owner."""
         question, clock = self._question, self._state.clock
         if question is None or question.id != answer.id:
             return
-        wall_ms = clock.wall_ms()
-        for victim, age_ms in zip(question.asked.pop(peer, ()), answer.ages_ms, strict=False):
-            if age_ms < self._uses.age_ms(victim.name):
-                self._uses.note([victim.name], age_ms)
-            if wall_ms - age_ms > question.cutoff_ms and victim in question.victims:
+        # Otherwise a late answer would make a known read look like a new one.
+        delay_ms = round((clock.monotonic() - question.began) * 1000)
+        reported = zip(question.asked.pop(peer, ()), *answer[1:], strict=False)
+        for victim, age_ms, reads, span_ms in reported:
+            self._uses.learn(victim.name, age_ms + delay_ms, reads, span_ms)
+            if question.sample.has_risen(victim) and victim in question.victims:
                 question.victims.remove(victim)
         if not question.asked:
             self.due = clock.monotonic()

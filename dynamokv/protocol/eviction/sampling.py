@@ -1,4 +1,4 @@
-"""Sampled LRU: a scan collects candidates, and the oldest quarter of them may be evicted.
+"""Sampling: a scan collects candidates, and the ``policy`` says which of them may be evicted.
 
 The hash scatters the keys, so any run of rows is a random sample. A small store is one sample, and
 its order is exact. No index is kept, so memory does not grow with the number of keys.
@@ -16,6 +16,7 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.limits import MiB
+from dynamokv.protocol.eviction import policy
 from dynamokv.protocol.eviction.candidates import SMALL_BYTES, Candidate, candidate_of
 from dynamokv.protocol.eviction.use_times import UseTimes
 from dynamokv.protocol.node_state import NodeState
@@ -31,8 +32,8 @@ SAMPLE_BYTES: Final = 64 * MiB
 
 FEW_CANDIDATES: Final = 16
 
-OLDEST_SHARE: Final = 1 / 4
-"""So each eviction costs the scan of four values."""
+CROWDED_SHARE: Final = 1 / 8
+"""A store is crowded if rows that only wait for their collection take this share of it."""
 
 FRESH_SECONDS: Final = 1.0
 FRESH_SCANS: Final = 20
@@ -92,82 +93,96 @@ class RowScanner:
 
 
 class Sample:
-    """The candidates of one run of rows.
-
-    Args:
-        with_small: small values count as candidates.
+    """The candidates of one run of rows. All are rated as of the time at which it began.
 
     Attributes:
         is_complete: ``step`` has read enough.
         fresh_until: in the clock's monotonic seconds.
-        cutoff_ms: a candidate that was used after this wall time is no longer among the oldest.
+        marked: the values that may be evicted, by their rows.
     """
 
-    def __init__(
-        self, state: NodeState, scanner: RowScanner, uses: UseTimes, *, with_small: bool
-    ) -> None:
+    def __init__(self, state: NodeState, scanner: RowScanner, uses: UseTimes) -> None:
         self.is_complete = False
         self.began = self.fresh_until = state.clock.monotonic()
-        self.cutoff_ms = 0
+        self.marked: dict[bytes, policy.Rated] = {}
         self._state, self._scanner, self._uses = state, scanner, uses
-        self._with_small = with_small
+        self._began_ms = state.clock.wall_ms()
         self._end = scanner.turns + 1, scanner.position[1]
-        self._read_bytes = 0
+        self._read_bytes = self._dead_bytes = self._unmarked_bytes = 0
         self._found: dict[bytes, Candidate] = {}
+        self._cutoff = 0.0
         # The next to go is last in each.
         self._expiring: list[Candidate] = []
-        self._oldest: list[Candidate] = []
+        self._lowest: list[Candidate] = []
 
     def step(self, now: float) -> None:
         """Read the next page."""
-        found, wall_ms = self._found, self._state.clock.wall_ms()
         for key, record in self._scanner.page():
-            self._read_bytes += len(record)
-            if len(record) < SMALL_BYTES and records.latest_value(record, wall_ms) is None:
-                continue  # A tombstone, of which a cache may have more than values.
-            it = candidate_of(key, record)
-            if it is not None and self._counts(it, wall_ms):
-                found[key] = it
+            # The last page of a turn overlaps the first.
+            if self._scanner.position <= self._end or key < self._end[1]:
+                self._add(key, record)
         enough = FEW_CANDIDATES if self._read_bytes >= SAMPLE_BYTES else SAMPLE_CANDIDATES
-        if len(found) >= enough or self._scanner.position >= self._end:
-            self._sort(wall_ms)
+        if len(self._found) >= enough or self._scanner.position >= self._end:
             self.is_complete = True
             self.fresh_until = now + max(FRESH_SECONDS, FRESH_SCANS * (now - self.began))
 
+    def _add(self, key: bytes, record: bytes) -> None:
+        size_bytes = len(key) + len(record) + policy.ROW_BYTES
+        self._read_bytes += size_bytes
+        is_dead = records.latest_value(record, self._began_ms) is None
+        # A cache may have more tombstones than values, so they are not decoded.
+        it = None if is_dead and len(record) < SMALL_BYTES else candidate_of(key, record)
+        if it is not None and it.is_marked:
+            self._found[key], self.marked[key] = it, self._rate(it, size_bytes)
+        elif it is not None and it.has_expired(self._began_ms - SKEW_MS):
+            self._found[key] = it
+        elif is_dead:
+            self._dead_bytes += size_bytes
+        else:
+            self._unmarked_bytes += size_bytes
+
+    def _rate(self, it: Candidate, size_bytes: int) -> policy.Rated:
+        return policy.rate(it, size_bytes, self._uses.history(it.name), self._began_ms)
+
     @property
-    def is_empty(self) -> bool:
-        """Whether it is complete without a candidate."""
-        return self.is_complete and not self._found
+    def is_crowded(self) -> bool:
+        return self._dead_bytes > self._read_bytes * CROWDED_SHARE
 
-    def _counts(self, candidate: Candidate, wall_ms: int) -> bool:
-        if candidate.is_marked:
-            return self._with_small or not candidate.is_small
-        # Otherwise sessions that expire next week could be the whole sample.
-        return candidate.has_expired(wall_ms - SKEW_MS)
+    def select(self, room: float, *, with_small: bool) -> bool:
+        """Line up the victims, and return whether there are any.
 
-    def _sort(self, wall_ms: int) -> None:
-        found = self._found.values()
-        self._expiring = sorted(
-            [it for it in found if it.expires_ms], key=lambda it: -it.expires_ms
-        )
-        used = sorted((self._used_ms(it, wall_ms), it) for it in found if it.is_marked)
-        if oldest := used[: int(len(used) * OLDEST_SHARE) + 1]:
-            self.cutoff_ms = oldest[-1][0]
-            self._oldest = [it for _, it in reversed(oldest)]
+        Args:
+            room: what the store may hold, as a multiple of what it does.
+            with_small: small values may go too.
+        """
+        room_bytes = self._read_bytes * room - self._unmarked_bytes
+        lowest = policy.lowest([*self.marked.values()], room_bytes)
+        self._cutoff = lowest[-1].priority if lowest else 0.0
+        ranked = [it.candidate for it in reversed(lowest)]
+        expiring = [it for it in self._found.values() if it.expires_ms]
+        expiring.sort(key=lambda it: -it.expires_ms)
+        self._lowest = [it for it in ranked if with_small or not it.is_small]
+        self._expiring = [it for it in expiring if with_small or not it.is_small]
+        return bool(self._lowest) or self._has_expired()
 
-    def _used_ms(self, candidate: Candidate, wall_ms: int) -> int:
-        return max(candidate.written_ms, wall_ms - self._uses.age_ms(candidate.name))
+    def _has_expired(self) -> bool:
+        return bool(self._expiring) and self._expiring[-1].has_expired(self._state.clock.wall_ms())
+
+    def has_risen(self, candidate: Candidate) -> bool:
+        """Whether reads that the sample did not know take a marked value out of the victims."""
+        before = self.marked[candidate.key]
+        rated = self._rate(candidate, before.size_bytes)
+        return rated.priority > self._cutoff or rated.is_busy > before.is_busy
 
     def victims(self, *, spares: bool) -> Iterator[Candidate]:
-        """Take the candidates that are as they were: expired ones, then the oldest. ``spares``:
-        without those that were read since."""
-        wall_ms = self._state.clock.wall_ms()
+        """Take the victims that are as they were: expired ones, then those of the lowest priority.
+        ``spares``: without those that have risen."""
         while True:
-            if self._expiring and self._expiring[-1].has_expired(wall_ms):
+            if self._has_expired():
                 it = self._expiring.pop()
-            elif self._oldest:
-                it = self._oldest.pop()
-                if spares and self._used_ms(it, wall_ms) > self.cutoff_ms:
+            elif self._lowest:
+                it = self._lowest.pop()
+                if spares and self.has_risen(it):
                     continue
             else:
                 return

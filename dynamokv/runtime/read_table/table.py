@@ -38,7 +38,7 @@ from weakref import WeakSet
 from xxhash import xxh3_64_digest, xxh3_64_intdigest
 
 from dynamokv import forks
-from dynamokv.wire.uses import STAMP_MASK, slot_of
+from dynamokv.wire.uses import COUNT_MASK, counted, slot_of
 
 WAYS: Final = 8
 """Slots in a bucket. A ninth key replaces the oldest."""
@@ -132,7 +132,8 @@ class TableReader:
             return None
         self._counter[0] += 1
         if slots:
-            self._uses[slot_of(name, slots)] = time_ns() // 1_000_000 & STAMP_MASK
+            use = slot_of(name, slots)
+            self._uses[use] = counted(self._uses[use], time_ns() // 1_000_000)
         return entry[length:]
 
     def _read_gate(self) -> tuple[bytes, float, int, int, int]:
@@ -212,7 +213,10 @@ class ReadTable(TableReader):
         self._write_gate()
 
     def last_use(self, name: bytes) -> int:
-        return self._uses[slot_of(name, self._slots)] if self._slots else 0
+        use = slot_of(name, self._slots or 1)
+        if (stamp := self._uses[use]) & COUNT_MASK:
+            self._uses[use] = stamp & ~COUNT_MASK
+        return stamp
 
     def set_limited(self, *, is_limited: bool) -> None:
         """Tell the readers whether the member has a rate limit for their calls."""

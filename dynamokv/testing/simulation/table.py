@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 
 from dynamokv.ports import Clock
-from dynamokv.wire.uses import STAMP_MASK
+from dynamokv.wire.uses import COUNT_MASK, counted
 
 
 class DictTable:
@@ -27,7 +27,7 @@ class DictTable:
         copy = self.copies.get(name) if self.is_open else None
         self.hits += copy is not None
         if copy is not None and self._uses is not None:
-            self._uses[name] = self._clock.wall_ms() & STAMP_MASK
+            self._uses[name] = counted(self._uses.get(name, 0), self._clock.wall_ms())
         return copy
 
     def put(self, name: bytes, copy: bytes) -> None:
@@ -46,7 +46,10 @@ class DictTable:
         self._uses = {}
 
     def last_use(self, name: bytes) -> int:
-        return (self._uses or {}).get(name, 0)
+        uses = self._uses or {}
+        if stamp := uses.get(name, 0):
+            uses[name] = stamp & ~COUNT_MASK
+        return stamp
 
     def close(self) -> None:
         self._until = (-inf, 0)

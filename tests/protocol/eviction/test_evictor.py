@@ -1,4 +1,4 @@
-"""A ring near its bound removes expired values, then the least recently used of the marked ones."""
+"""A ring near its bound removes expired values, then the least useful of the marked ones."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from dynamokv.protocol.effects import Received
 from dynamokv.protocol.eviction import dispatch, evictor
 from dynamokv.wire import messages as m
 from dynamokv.wire.features import Feature
-from dynamokv.wire.uses import AskUses, Uses
+from dynamokv.wire.uses import AskUses, Reads, Uses
 from tests.protocol.eviction.caching import BYTES_MAX, FITTING, PAGE_BYTES, Cache
 
 both_kinds = pytest.mark.parametrize("is_atomic", [False, True])
@@ -52,12 +52,14 @@ def test_a_read_counts_as_use(is_atomic, reader):
         # All others are used after the last read that any core has seen.
         for key in old[2:]:
             cache.get(key, via)
-        cache.run(0.01)
-        assert all(via.table.get(cache.name(key)) for key in old[:2])
+        for _ in range(3):
+            cache.run(0.04)
+            assert all(via.table.get(cache.name(key)) for key in old[:2])
     else:
         cache.get(old[0], via), cache.get(old[1], via)
     cache.push()
-    assert cache.kept(old[:3]) == old[:2]
+    assert cache.kept(old[:2]) == old[:2]
+    assert cache.kept(old) != old
 
 
 def test_a_read_of_the_own_replica_counts_as_use():
@@ -131,34 +133,22 @@ def test_a_member_of_an_earlier_release_is_not_asked():
     assert (earlier.state.uses, bool(cache.members[2].state.uses)) == (None, True)
 
 
+@pytest.mark.parametrize(
+    ("level", "kind"), [(Feature.USE_TIMES, Uses), (Feature.READ_COUNTS, Reads)]
+)
+def test_a_member_gets_the_answer_that_its_release_knows(level, kind):
+    cache = Cache(bounds=(None, None), n=2)
+    peer = cache.members[1].state.node_id
+    cache.first.state.features.levels[peer] = level
+    [sent] = cache.first.core.eviction.handlers[AskUses](peer, AskUses(1, [cache.row("key")]))
+    assert type(sent.message) is kind
+
+
 def test_an_answer_that_nobody_waits_for_is_ignored():
     cache = Cache(bounds=(BYTES_MAX, None, None))
     for member in cache.members[:2]:
         member.feed(Received(cache.members[2].state.node_id, Uses(1, [0])))
     assert not cache.count("unexpected_messages")
-
-
-def test_small_values_go_no_faster_than_their_tombstones_are_collected():
-    """Their eviction frees nothing at first, so it went on until the cache was empty."""
-    cache, count = Cache(bounds=(BYTES_MAX // 4,), n=1, tombstone_grace=5.0), 0
-    while type(cache.ask(cache.writing(count, 20))) is not m.Failed:
-        count += 1
-    most = BYTES_MAX // 4 * evictor.SMALL_SHARE / evictor.SMALL_ROW_BYTES + 1
-    assert 0 < count - len(cache.kept(range(count))) <= most
-    cache.run(60.0)
-    assert cache.share() < evictor.START + evictor.JITTER
-    assert len(cache.kept(range(count))) > count * 3 / 4
-
-
-def test_no_more_small_values_go_while_a_member_is_away():
-    cache, count = Cache(bounds=(BYTES_MAX // 8, None, None), tombstone_grace=1.0), 0
-    cache.cluster.kill(cache.members[2])
-    while cache.share() < 0.93:
-        cache.put(count := count + 1, 20)
-    cache.run(1.0)
-    evicted = cache.count("evicted")
-    cache.run(20.0)
-    assert cache.count("evicted") == evicted > 0
 
 
 def test_a_member_far_from_its_bound_notes_nothing_until_it_is_half_full(monkeypatch):

@@ -53,8 +53,9 @@ def test_a_large_store_is_sampled_in_parts(cache, monkeypatch, name, limit):
     monkeypatch.setattr(sampling, name, limit)
     monkeypatch.setattr(sampling, "STEP_ROWS", 1)
     state = cache.first.state
-    sample = Sample(state, RowScanner(state), UseTimes(state.clock, None, 64), with_small=True)
+    sample = Sample(state, RowScanner(state), UseTimes(state.clock, None, 64))
     while not sample.is_complete:
         sample.step(0.0)
+    assert sample.select(1.0, with_small=True)
     sampled = sorted(sorted(KEYS, key=cache.row)[:16])
     assert [it.key for it in sample.victims(spares=True)] == [*map(cache.row, sampled[:5])]

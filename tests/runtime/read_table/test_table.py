@@ -13,7 +13,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.runtime.read_table import table as layout
 from dynamokv.runtime.read_table.table import ReadTable, TableReader
-from dynamokv.wire.uses import age_of
+from dynamokv.wire.uses import COUNT_MASK, age_of
 
 FOREVER = inf, 1 << 60
 
@@ -196,5 +196,6 @@ def test_readers_note_their_hits_only_when_the_member_asks_for_that():
     before_ms = time.time_ns() // 1_000_000
     assert (reader.get(b"key"), reader.get(b"missing")) == (b"copy", None)
     after_ms = time.time_ns() // 1_000_000
-    assert age_of(table.last_use(b"key"), after_ms) <= after_ms - before_ms
+    assert [table.last_use(b"key") & COUNT_MASK for _ in range(2)] == [1, 0]
+    assert age_of(table.last_use(b"key"), after_ms) <= after_ms - before_ms + COUNT_MASK
     assert table.last_use(b"missing") == 0
