@@ -32,7 +32,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import cbor2
@@ -50,6 +50,7 @@ if TYPE_CHECKING:
 PLAIN = frozenset({type(None), bool, int, float, str, bytes})
 """Immutable types that contain no other values."""
 
+_STRINGS = frozenset({str, bytes})
 _CONTAINERS = (dict, list, tuple, set, frozenset)
 
 _FOREIGN_TAGS = (1, 5, 25, 28, 29, 30, 35, 36, 52, 54, 256, 260, 261, 43000, 55799)
@@ -119,11 +120,15 @@ def _load_closed(data: bytes) -> Any:
     )
 
 
-def _dump_large(value: bytes) -> bytes:
+class _Oversized(Exception):
+    """Its argument is a size that the encoding of a value would have at least."""
+
+
+def _dump_large(value: bytes, bytes_max: float) -> bytes:
     """The result of ``dumps`` for a byte string with a length of 32 bits."""
     size = len(value)
-    if size > limits.VALUE_BYTES_MAX:
-        return _dumps(value)  # for ``encode_value`` to refuse
+    if size > bytes_max:
+        raise _Oversized(size)
     head = _LARGE_HEAD + size.to_bytes(4)
     fits = len(head) + size <= _MARKED_BYTES_MAX
     return b"".join((head, value, _DEFAULT if fits else b""))
@@ -139,16 +144,21 @@ def _load_large(data: bytes) -> Any:
 class CborSerializer:
     """The default ``serializer``."""
 
-    def dumps(self, value: object, /) -> bytes:
+    def dumps(self, value: object, bytes_max: float = math.inf, /) -> bytes:
         """Encode. Raises ``ValueError`` or ``TypeError`` for a value that would not be equal after
-        a round trip."""
+        a round trip. One whose strings alone exceed ``bytes_max`` is refused before any copy."""
         if type(value) is bytes:
-            return _dump_large(value) if len(value) >= _LARGE_BYTES else _dumps(value) + _DEFAULT
+            if len(value) >= _LARGE_BYTES:
+                return _dump_large(value, bytes_max)
+            return _dumps(value) + _DEFAULT
         if type(value) in PLAIN:
+            if type(value) is str and len(value) > bytes_max:
+                raise _Oversized(len(value))
             data = _dumps(value)
         else:
             shape: list[str] = []
-            _check(value, 0, shape)
+            if (size := _check(value, 0, shape)) > bytes_max:
+                raise _Oversized(size)
             data = _dumps(value, encoders=_ENCODERS)
             if "1" in shape:
                 return data + _packed(shape) + _DEFAULT_WITH_TUPLES
@@ -192,17 +202,17 @@ class TypedSerializer:
         self.value_type = value_type
         self.inner = inner
 
-    def to_plain(self, value: object) -> Any:
+    def to_plain(self, value: object, bytes_max: float = limits.VALUE_BYTES_MAX) -> Any:
         """The plain form. Raises ``InvalidValue`` unless the value is read back the same."""
         # A custom serializer may support no other types than JSON's.
         plain = self.value_type.to_plain(value, prefer_json=self.inner is not CBOR)
-        stored = self._discreetly(_encode_any_size, plain)
+        stored = self._discreetly(partial(encode_value, bytes_max=bytes_max), plain)
         self.value_type.check(value, self._discreetly(decode_value, stored))
         return plain
 
-    def dumps(self, value: object, /) -> bytes:
+    def dumps(self, value: object, bytes_max: float = math.inf, /) -> bytes:
         """The stored form, with its mark."""
-        return _encode_any_size(self.to_plain(value), self.inner)
+        return encode_value(self.to_plain(value, bytes_max), self.inner, bytes_max)
 
     def loads(self, data: bytes, /) -> object:
         """The value of a stored form."""
@@ -233,7 +243,14 @@ def encode_value(
         ValueTooLarge: over ``bytes_max`` encoded.
     """
     try:
-        data = serializer.dumps(value)
+        if serializer is CBOR:
+            data = CBOR.dumps(value, bytes_max)
+        elif type(serializer) is TypedSerializer:
+            return serializer.dumps(value, bytes_max)
+        else:
+            data = serializer.dumps(value)
+    except _Oversized as error:
+        raise too_large(error.args[0], bytes_max) from None
     except Exception as error:  # an application's serializer may raise anything
         raise_interrupt(error)
         if type(serializer) is TypedSerializer:
@@ -251,12 +268,9 @@ def encode_value(
     if type(data) is not bytes:
         raise SerializationError(f"serializer.dumps() must return bytes, not {_type_name(data)}")
     if serializer is not CBOR and len(data) <= _MARKED_BYTES_MAX:
-        return data if type(serializer) is TypedSerializer else _OWN + data
+        return _OWN + data
     if len(data) > bytes_max:
-        raise ValueTooLarge(
-            f"the value has {len(data):,} bytes encoded, the limit is {bytes_max:,}: "
-            "keep it in a blob store (files, S3), and store only its location"
-        )
+        raise too_large(len(data), bytes_max)
     return data
 
 
@@ -270,9 +284,13 @@ def evictable_value(data: bytes) -> bytes:
     return EVICTABLE + data
 
 
-def _encode_any_size(value: object, serializer: Serializer) -> bytes:
-    """For ``TypedSerializer``, whose caller has the limit."""
-    return encode_value(value, serializer, math.inf)
+def too_large(size_bytes: int, bytes_max: float) -> ValueTooLarge:
+    """The error for a value whose encoding has this size, or more."""
+    return ValueTooLarge(
+        f"the value has at least {size_bytes:,} bytes encoded, the limit is {bytes_max:,} "
+        f"({bytes_max / limits.MiB:.0f} MiB): keep it in a blob store (files, S3), and store only "
+        "its location"
+    )
 
 
 def decode_value(data: bytes, serializer: Serializer) -> Any:
@@ -325,16 +343,17 @@ def _atoms() -> tuple[type, ...]:
     return *PLAIN, datetime, date, Decimal, UUID
 
 
-def _check(value: object, depth: int, shape: list[str]) -> None:
+def _check(value: object, depth: int, shape: list[str]) -> int:
     """Refuse values that would not be equal after a round trip, and record which arrays are
-    tuples."""
+    tuples. Returns the length of the strings in it, other than the keys of dicts."""
     if not isinstance(value, _CONTAINERS) and isinstance(value, _atoms()):
         _check_atom(value)
-        return
+        return len(value) if isinstance(value, (str, bytes)) else 0
     if depth == limits.VALUE_DEPTH_MAX:
         raise ValueError(
             f"the value is nested deeper than {limits.VALUE_DEPTH_MAX} levels, or contains itself"
         )
+    size = 0
     if isinstance(value, dict):
         has_subclasses = False
         if type(value) is not dict:
@@ -345,21 +364,28 @@ def _check(value: object, depth: int, shape: list[str]) -> None:
                     raise TypeError(f"a dict key of type {_type_name(key)} is not supported")
                 _check(key, depth, shape)
                 has_subclasses |= type(key) not in _atoms()
-            if type(item) not in PLAIN:
-                _check(item, depth + 1, shape)
+            if (kind := type(item)) in _STRINGS:
+                size += len(item)
+            elif kind not in PLAIN:
+                size += _check(item, depth + 1, shape)
         if has_subclasses and len(set(_loads(_dumps([*dict.keys(value)])))) < dict.__len__(value):
             raise ValueError("two keys of a dict would be equal once stored as their base type")
     elif isinstance(value, (list, tuple)):
         shape.append("1" if isinstance(value, tuple) else "0")
         for item in value:
-            if type(item) not in PLAIN:
-                _check(item, depth + 1, shape)
+            if (kind := type(item)) in _STRINGS:
+                size += len(item)
+            elif kind not in PLAIN:
+                size += _check(item, depth + 1, shape)
     elif isinstance(value, (set, frozenset)):
         for item in value:
-            if type(item) not in PLAIN:
-                _check(item, depth + 1, [])
+            if (kind := type(item)) in _STRINGS:
+                size += len(item)
+            elif kind not in PLAIN:
+                size += _check(item, depth + 1, [])
     else:
         raise TypeError(f"the default serializer has no encoding for {_type_name(value)}")
+    return size
 
 
 def _encode_underlying_dict(encoder: cbor2.CBOREncoder, value: dict[Any, Any]) -> None:

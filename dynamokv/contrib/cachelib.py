@@ -23,6 +23,7 @@ from typing import Any, Final
 
 import dynamokv
 from dynamokv.api.large.bucket import LargeBucket, set_all, warn_uncached
+from dynamokv.api.large.pickles import pickled
 from dynamokv.config.parsing import cache_timeout
 from dynamokv.contrib.boot import start, store_of
 from dynamokv.contrib.extras import extra
@@ -107,7 +108,11 @@ class DynamoKVCache(BaseCache):
         return super()._normalize_timeout(None if timeout is None else _seconds(timeout))
 
     def _dump(self, value: Any) -> Any:
-        data = value if type(value) is int else self.serializer.dumps(value)
+        if type(value) is int:
+            return value
+        # The default serializer would copy a value twice, whatever its size.
+        is_default = type(self.serializer) is RedisSerializer
+        data = b"!" + pickled(value) if is_default else self.serializer.dumps(value)
         if data is None:
             raise dynamokv.SerializationError(
                 f"{type(self.serializer).__name__} cannot encode this {type(value).__name__}: "
@@ -187,8 +192,13 @@ class DynamoKVCache(BaseCache):
             return self.delete_many(*mapping)
         sessions = [key for key, value in mapping.items() if self._is_session(key, value)]
         entries: dict[str | bytes, tuple[str, Any]] = {_key(it[0]): it for it in mapping.items()}
-        items = {name: self._dump(value) for name, (_, value) in entries.items()}
-        kept = {name: items.pop(name) for name in set(map(_key, sessions))}
+        kept = {name: self._dump(entries.pop(name)[1]) for name in set(map(_key, sessions))}
+        items: dict[str | bytes, Any] = {}
+        for name, (_, value) in entries.items():
+            try:
+                items[name] = self._dump(value)
+            except dynamokv.ValueTooLarge as error:
+                self._bucket.skip(name, error)
         result = set_all(items, lambda name: self._bucket_for(*entries[name]), seconds or None)
         self._bucket.batch_put(kept, ttl=seconds or None).raise_for_errors()
         result.raise_for_errors()

@@ -1,6 +1,7 @@
 """Large entries in virtual time: whole values or misses, and no parts that stay."""
 
 import hashlib
+import tracemalloc
 import zlib
 from dataclasses import dataclass
 
@@ -11,6 +12,7 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.large import calls, heads
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.large.calls import LargeEntries
+from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.testing import Ring
 from dynamokv.wire.atomic import Action
 from tests.documents import ROOT
@@ -180,6 +182,70 @@ def test_a_write_that_finds_no_room_leaves_no_parts(ring):
     assert ttls(ring) == []
 
 
+def test_the_parts_of_a_write_that_an_outage_has_failed_go_when_it_ends(ring):
+    """They stayed for ten minutes, and filled the members."""
+
+    def commit(head):
+        ring.partition([ring[0]], [ring[1], ring[2]])
+        ring.advance(5)
+        return atomic_calls.ask(bucket._scope, "key", None, Action.WRITE, head)
+
+    bucket = bucket_at(ring[0])
+    with pytest.raises(dynamokv.QuorumError):
+        bucket._run(bucket._large.write("key", A, None, commit, heads.NONE))
+    ring.advance(12)
+    assert len(list(ring[1].atomic(heads.PARTS_BUCKET))) == 3
+    ring.heal()
+    ring.advance(8)
+    assert ttls(ring) == []
+
+
+def test_the_parts_of_a_cancelled_write_go_at_once_and_late_ones_too(ring):
+    bucket = bucket_at(ring[0])
+    write = bucket._large.write("key", A, None, None, heads.NONE)
+    *early, late = next(write)
+    bucket._session.call_all(early)
+    write.close()
+    ring.advance(0.2)
+    assert ttls(ring) == []
+    assert bucket._session.call(late).applied
+    ring.advance(ring[0]._scope.budget_ms / 1000 + 1)
+    assert ttls(ring) == []
+
+
+def test_a_write_that_fails_after_its_head_keeps_its_parts(ring, monkeypatch):
+    before(monkeypatch, "_label", kill)
+    with pytest.raises(Killed):
+        bucket_at(ring[0]).put("key", TEXT)
+    ring.advance(ring[0]._scope.budget_ms / 1000 + 1)
+    assert bucket_at(ring[1]).get("key") == TEXT
+
+
+def test_an_add_of_a_key_that_exists_sends_no_parts(ring, monkeypatch):
+    bucket_at(ring[0]).put("key", 1)
+    before(monkeypatch, "_put_parts", kill)
+    assert not bucket_at(ring[0]).add("key", A)
+
+
+def test_a_value_over_the_limit_is_refused_without_a_copy(ring):
+    kv, text = ring[0], "x" * (33 << 20)
+    data, cache = text.encode(), DynamoKVCache(kv)
+    cached = kv.cached(name="f")(lambda: value)
+    tracemalloc.start()
+    try:
+        for value in (text, data, {"rows": [(text,)]}, [A] * 40):
+            for put in (kv.put, bucket_at(kv).put, bucket_at(kv).add):
+                with pytest.raises(dynamokv.ValueTooLarge):
+                    put("key", value)
+            assert cached() is value
+        assert cache.set("key", "stale")
+        assert cache.set_many({"key": data, "other": 1}) == ["other"]
+        assert not any([cache.has("key"), cache.add("key", data), cache.set("key", data)])
+        assert tracemalloc.get_traced_memory()[1] < len(data) / 4
+    finally:
+        tracemalloc.stop()
+
+
 def test_decompression_stops_at_the_size_in_the_head(monkeypatch):
     head, _ = heads.split(bytes(1000), bytes(16), is_lasting=False)
     made = []
@@ -234,4 +300,4 @@ def test_a_result_that_is_too_large_is_returned_and_logged(ring, caplog, monkeyp
     results = [1, A]
     f = ring[0].cached(name="f")(lambda: results.pop())
     assert (f() == A, f()) == (True, 1)
-    assert "is not cached: the value has 1,100,005 bytes" in caplog.text
+    assert "is not cached: the value has at least 1,100,000 bytes" in caplog.text

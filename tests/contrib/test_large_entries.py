@@ -64,7 +64,7 @@ def test_a_session_that_is_too_large_is_an_error_but_not_its_copy(django_cache, 
     cache.set_many({session: 1, copy: 1})
     cache.set(copy, TOO_LARGE)
     for write in (cache.set, cache.add):
-        with pytest.raises(dynamokv.ValueTooLarge, match="32 MiB"):
+        with pytest.raises(dynamokv.ValueTooLarge, match=f"{heads.BYTES_MAX:,}"):
             write(session, TOO_LARGE)
     assert cache.get_many([session, copy]) == {session: 1}
     assert copy not in caplog.text

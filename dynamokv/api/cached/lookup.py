@@ -11,7 +11,7 @@ Rules:
       claim would then be renewed forever.
     - A ring that sheds load, or has answered this call before, is asked again after a failure. The
       stampede may be the cause, and every caller that gave up would compute. A full ring is not.
-    - A result over 1 MiB is a large entry. One that is too large for that is only returned.
+    - A result over 1 MiB is a large entry. One that is too large for that is returned as it is.
     - Only a result may be evicted, which is as if it had expired. A claim is an integer, and an
       invalidation is a delete. So nothing that keeps a stale result away can be evicted.
 """
@@ -19,7 +19,6 @@ Rules:
 from __future__ import annotations
 
 import contextlib
-import math
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
@@ -211,7 +210,12 @@ class Lookup:
     def _keep(self, result: object) -> Call[None] | None:
         """Take the function's result. Returns the call that stores it, if the caller should wait
         for one."""
-        data = encode_value(result, self._scope.serializer, math.inf)
+        try:
+            data = encode_value(result, self._scope.serializer, heads.BYTES_MAX)
+        except ValueTooLarge as error:
+            log.warning("the result for %s is not cached: %s", self._key, error)
+            self._value = result
+            return None
         self._value = decode_value(data, self._scope.serializer)
         # A claim that was not confirmed may take effect late, after an invalidation.
         if self._claim is None or not self._claim.was_taken:
@@ -224,10 +228,7 @@ class Lookup:
 
     def _store_large(self, claim: ResultClaim, data: bytes) -> Call[None]:
         large, ttl = LargeEntries(self._session, self._scope), self._scope.ttl_ms / 1000
-        try:
-            yield from large.write(self._key, data, ttl, claim.fulfil, heads.UNDECODABLE)
-        except ValueTooLarge as error:
-            log.warning("the result for %s is not cached: %s", self._key, error)
+        return large.write(self._key, data, ttl, claim.fulfil, heads.UNDECODABLE)
 
     @contextlib.contextmanager
     def _computing(self) -> Iterator[None]:

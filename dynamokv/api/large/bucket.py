@@ -19,6 +19,7 @@ from dynamokv.api.atomic.batches import batch_get
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.batches import pairs_of
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
+from dynamokv.api.large import heads
 from dynamokv.api.large.calls import LargeEntries, log
 from dynamokv.api.large.heads import KINDS, NONE, head_in
 from dynamokv.api.receipts import BatchResult
@@ -230,10 +231,18 @@ class LargeBucket(AtomicBucket[Any]):
         except ValueTooLarge:
             if not self._may_split():
                 raise
-        data = encode_value(value, scope.serializer, math.inf)
-        return self._large.write(
+        data = encode_value(value, scope.serializer, heads.BYTES_MAX)
+        write = self._large.write(
             key, data, ttl_ms / 1000, commit, NONE, is_lasting=self._is_lasting
         )
+        return self._if_free(key, timeout, write) if version == 0 and request is None else write
+
+    def _if_free(
+        self, key: Key, timeout: Duration | None, write: Call[m.AtomicDone]
+    ) -> Call[m.AtomicDone]:
+        """The parts of an ``add`` that is bound to fail would evict other entries."""
+        found = yield from calls.ask(self._scope, key, timeout, Action.READ)
+        return found._replace(applied=False) if found.applied else (yield from write)
 
     def _ttl_ms(self, ttl: Duration | None) -> int:
         return self._scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)

@@ -5,6 +5,7 @@ Rules:
       follows the new head, or deletes the broken one, so that ``add`` finds the key free.
     - Parts expire soon until their head is written, so those of a killed writer do not stay. Then
       they get the expiry of the head. A reader repeats that step if it was left undone.
+    - A write that ends before its label is rolled back (``abandoned``).
     - If the head never expires, the parts do, unless they are read. A small write does not learn
       what it replaces, so nobody may know that they are garbage.
     - A label is written after its head, and names the key. So the parts of a label whose key holds
@@ -19,7 +20,8 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, Final, TypeVar
 from weakref import WeakKeyDictionary
 
@@ -32,7 +34,8 @@ from dynamokv.api.atomic.calls import ask
 from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.large import heads
-from dynamokv.api.large.heads import KINDS, PARTS_BUCKET, Head, head_in, part_names
+from dynamokv.api.large.abandoned import AbandonedParts
+from dynamokv.api.large.heads import KINDS, PARTS_BUCKET, Head, head_in
 from dynamokv.api.listing import Pages
 from dynamokv.api.replies import lacks_room
 from dynamokv.api.sessions.access import Access
@@ -43,10 +46,12 @@ from dynamokv.errors import (
     Overloaded,
     QuorumError,
     SerializationError,
+    UsageError,
 )
 from dynamokv.logs import get_logger
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import VALUE, Action
+from dynamokv.wire.part_names import part_names, sized_token
 
 T = TypeVar("T")
 
@@ -108,27 +113,33 @@ class LargeEntries:
         is_lasting: bool = False,
     ) -> Call[T]:
         """Store an encoded value. ``commit`` writes the head to the key, or finds that it may not.
-        Returns its result. Raises ``ValueTooLarge``, and the errors of a write."""
+        Returns its result. Raises the errors of a write."""
         head, parts = heads.split(data, gil.urandom(heads.TOKEN_BYTES), is_lasting=is_lasting)
-        head = head._replace(is_evictable=self._scope.evict)
-        names, scope = part_names(head.token, head.parts), self._parts.evicting(head.is_evictable)
+        token = sized_token(sum(map(len, parts)), head.token)
+        head = head._replace(token=token, is_evictable=self._scope.evict)
         seconds = min(ttl + MARGIN_SECONDS, UNCOMMITTED_SECONDS) if ttl else UNCOMMITTED_SECONDS
         until_ms = self._scope.clock.wall_ms() + seconds * 1000
         self._note(key)
-        has_parts = False
+        sent: list[str] = []
+        has_head = has_label = False
         try:
-            for group in _groups(list(zip(names, parts, strict=True))):
-                (yield from batches.batch_put(scope, group, seconds, None)).raise_for_errors()
-            has_parts = True
+            for group in _groups(list(zip(part_names(token, head.parts), parts, strict=True))):
+                sent += [name for name, _ in group]
+                yield from self._put_parts(group, seconds)
+            has_head = True
             outcome = yield from commit(head.content(stand_in))
+            with _tidying():
+                yield from self._label(key, head, _lifetime(head, ttl))
+                has_label = True
         except DynamoKVError as error:
-            if lacks_room(error) and not (has_parts and isinstance(error, Indeterminate)):
+            if lacks_room(error) and not (has_head and isinstance(error, Indeterminate)):
                 with _tidying():  # The ring may be full of these parts, or of earlier ones.
-                    yield from self._delete(names)
+                    yield from self._delete(sent)
                     yield from self.sweep(key)
             raise
-        with _tidying():
-            yield from self._label(key, head, _lifetime(head, ttl))
+        finally:
+            if not has_label:
+                self._abandon(sent, seconds, partial(self._holds, key, token) if has_head else None)
         yield from self.sweep(key)
         # Not always this head: a repeated ``request`` may have found that of its first attempt.
         found = yield from ask(self._scope, key, None, Action.READ)
@@ -163,10 +174,34 @@ class LargeEntries:
             while not pages.over:
                 labels = yield from batches.page_of_items(self._session, self._parts, pages)
                 for label, (owner, token, parts) in labels:
-                    found = yield from ask(self._scope, owner, None, Action.READ)
-                    if (head := head_in(found.content)) is None or head.token != token:
+                    if not (yield from self._holds(owner, token)):
                         yield from self._delete(part_names(token, parts))
                         yield from self._delete([label])
+
+    def _put_parts(self, parts: Sequence[tuple[str, memoryview]], seconds: float) -> Call[None]:
+        scope = self._parts.evicting(self._scope.evict)
+        items = [(name, bytes(part)) for name, part in parts]
+        try:
+            (yield from batches.batch_put(scope, items, seconds, None)).raise_for_errors()
+        except UsageError as veto:
+            if not lacks_room(veto):
+                raise
+            # An owner has no room for the whole entry, which is no mistake of the caller.
+            error = Overloaded(str(veto))
+            error.no_room = True
+            raise error from None
+
+    def _abandon(
+        self, names: list[str], seconds: float, are_used: Callable[[], Call[bool]] | None
+    ) -> None:
+        with suppress(DynamoKVError):  # The handle is closed.
+            scheduler = self._session.scheduler()
+            AbandonedParts(scheduler, self._parts, names, seconds, are_used).delete_soon()
+
+    def _holds(self, key: Key, token: bytes) -> Call[bool]:
+        """Whether a key holds the head with this token."""
+        head = head_in((yield from ask(self._scope, key, None, Action.READ)).content)
+        return head is not None and head.token == token
 
     def _read(self, key: Key, head: Head, expires_ms: int) -> Call[bytes | None]:
         """The encoded value, or None if a part is missing or wrong."""

@@ -18,23 +18,18 @@ from xxhash import xxh3_128_digest
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
-from dynamokv.errors import ValueTooLarge
 from dynamokv.wire import evictable
+from dynamokv.wire.part_names import PART_BYTES as PART_BYTES
+from dynamokv.wire.part_names import PARTS_BUCKET as PARTS_BUCKET
 
 BYTES_MAX: Final = 32 * limits.MiB + 4096
 """An encoded value: 32 MiB, and room for what a serializer adds. A reader holds it in memory."""
-
-PART_BYTES: Final = limits.MiB // 2
-"""A part, which is an ordinary value. With its encoding, it stays well below their limit."""
 
 KIND: Final = b"\2"
 """Begins the content of an atomic key with a head, as ``VALUE`` begins that with a value."""
 
 KINDS: Final = (KIND, evictable.HEAD)
 """The first bytes of all heads, also of those that may be evicted."""
-
-PARTS_BUCKET: Final = "dynamokv.parts"
-"""The atomic bucket of all parts and labels."""
 
 TOKEN_BYTES: Final = 16
 
@@ -101,20 +96,10 @@ def head_in(content: bytes) -> Head | None:
     return head if is_valid else None
 
 
-def part_names(token: bytes, parts: int) -> list[str]:
-    """The keys of the parts of one write."""
-    return [f"part:{token.hex()}:{number}" for number in range(parts)]
-
-
-def split(data: bytes, token: bytes, *, is_lasting: bool) -> tuple[Head, list[bytes]]:
-    """The head and the parts of an encoded value. Raises ``ValueTooLarge``."""
-    if len(data) > BYTES_MAX:
-        raise ValueTooLarge(
-            f"the value has {len(data):,} bytes encoded, the limit is 32 MiB: keep it in a blob "
-            "store (files, S3), and store only its location"
-        )
+def split(data: bytes, token: bytes, *, is_lasting: bool) -> tuple[Head, list[memoryview]]:
+    """The head and the parts of an encoded value of at most ``BYTES_MAX``."""
     payload = min(data, zlib.compress(data, 1), key=len) if _shrinks(data) else data
-    parts = [payload[at : at + PART_BYTES] for at in range(0, len(payload), PART_BYTES)]
+    parts = [memoryview(payload)[at : at + PART_BYTES] for at in range(0, len(payload), PART_BYTES)]
     checksum = xxh3_128_digest(data)
     return Head(token, len(parts), payload is not data, is_lasting, len(data), checksum), parts
 

@@ -1,0 +1,79 @@
+"""Rollback of a large write that has failed or was cancelled: its parts go in the background.
+
+Rules:
+    - What failed the write may fail the deletes too. They are repeated until the parts expire.
+    - A request of the write may still be under way. So the parts are deleted once more after its
+      timeout.
+    - A head that was sent may have been written. Then the parts go only after that timeout, and
+      only if the key holds something else.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.calls import Call, Scope
+from dynamokv.api.sessions.scheduler import Scheduler, Task
+from dynamokv.errors import DynamoKVError
+
+RETRY_SECONDS: Final = 1.0
+
+
+class AbandonedParts:
+    """The parts that one write has sent.
+
+    Args:
+        scope: of the bucket of parts.
+        seconds: until they have expired.
+        are_used: finds out whether the key holds their head. None if it cannot.
+    """
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        scope: Scope,
+        names: list[str],
+        seconds: float,
+        are_used: Callable[[], Call[bool]] | None,
+    ) -> None:
+        self._scheduler, self._scope = scheduler, scope
+        self._names, self._are_used = names, are_used
+        self._until = scope.clock.monotonic() + seconds
+        self._task = Task(scheduler, self._roll_back())
+
+    def delete_soon(self) -> None:
+        """Begin. Any thread may call, and none waits."""
+        if not self._scheduler.is_inherited:
+            self._scheduler.post_if_open(self._task.start)
+
+    def _roll_back(self) -> Call[None]:
+        scheduler = self._scheduler
+        scheduler.on_close[self._task.wake] = None
+        with suppress(DynamoKVError):
+            if self._are_used is None:
+                yield from self._delete()
+            if not scheduler.closed:
+                yield self._scope.budget_ms / 1000
+            if not (scheduler.closed or (yield from self._is_committed())):
+                yield from self._delete()
+        del scheduler.on_close[self._task.wake]
+
+    def _is_committed(self) -> Call[bool]:
+        return self._are_used is not None and (yield from self._persist(self._are_used))
+
+    def _delete(self) -> Call[None]:
+        for name in self._names:
+            yield from self._persist(partial(atomic_calls.delete, self._scope, name))
+
+    def _persist(self, call: Callable[[], Call[bool]]) -> Call[bool]:
+        while True:
+            try:
+                return (yield from call())
+            except DynamoKVError:
+                if self._scheduler.closed or self._scope.clock.monotonic() >= self._until:
+                    raise
+            yield RETRY_SECONDS
