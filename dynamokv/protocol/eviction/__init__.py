@@ -4,7 +4,7 @@ that are marked (``wire/evictable.py``).
 - ``use_times`` notes the reads of each key, and ``candidates`` says what may be removed.
 - ``sampling`` finds candidates, ``policy`` ranks them, ``evictor`` decides when and how many go.
 - ``removal`` takes them from all owners.
-- ``backpressure`` lets writes wait for the room.
+- ``backpressure`` lets writes wait for the room, and ``oversize`` finds those that cannot fit.
 - ``expiry_sweep`` frees expired values while a member is away, also far from a bound.
 - ``dispatch`` connects these with the node.
 

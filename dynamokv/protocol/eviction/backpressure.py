@@ -24,13 +24,16 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.eviction.evictor import Evictor
+from dynamokv.protocol.eviction.oversize import LARGE_BYTES_MIN, Oversize
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.memory import any_grows, atomic_grows, memory_full, put_grows
 from dynamokv.wire import evictable
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Action, AtomicBatch, AtomicRequest, Propose, ProposeAll, calls_of
 from dynamokv.wire.keys import is_barrier_row, row_key
 from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.part_names import parts_beside
 
 MARKED_MAX: Final = 0.95
 """The share of the room up to which a coordinator takes marked values."""
@@ -86,6 +89,7 @@ class WaitingWrites:
         self.writes: list[_Waiting] = []
         self.due = inf
         self._state, self._store, self._evictor, self._pending = state, store, evictor, pending
+        self._oversize = Oversize(state, store)
         self._released: set[Origin] = set()
         self._share, self._admitted_bytes, self._counts_until = 0.0, 0, -inf
 
@@ -101,6 +105,10 @@ class WaitingWrites:
             self._released.remove(origin)
             return None
         state, evictor, size_bytes = self._state, self._evictor, message_bytes(message)
+        if size_bytes >= LARGE_BYTES_MIN:
+            refusal = self._refuse_oversized(origin, message)
+            if refusal is not None:
+                return refusal
         now = state.clock.monotonic()
         if self._share_with(size_bytes, now) < evictor.start_share and not self.writes:
             self._admitted_bytes += size_bytes
@@ -175,10 +183,28 @@ class WaitingWrites:
             self._admitted_bytes += write.size_bytes
             return None
         full = memory_full(state.settings.address, self._store.bound)
-        if type(write.message) is AtomicBatch:
+        return self._refuse(origin, write.message, full)
+
+    def _refuse_oversized(self, origin: Origin, message: Any) -> list[Effect] | None:
+        state, bound = self._state, self._store.bound
+        if isinstance(message, _OF_REPLICAS) or state.topology is None or state.closing:
+            return None
+        if not (size_bytes := self._oversize.refused_bytes(message)):
+            return None
+        cure = f"no eviction makes room for an entry of {size_bytes:,} bytes, so {bound.cure}"
+        full = memory_full(state.settings.address, bound._replace(cure=cure))
+        is_part = type(message) is AtomicRequest and parts_beside(message.names[0])
+        if is_part and _is_marked(message):
+            # No other owner is tried after this code. Its copy would empty this member's cache.
+            veto = m.Failed.because(origin.id, m.FailedCode.USAGE, full.text, no_room=True)
+            return [e.answer(origin, veto)]
+        return self._refuse(origin, message, full)
+
+    def _refuse(self, origin: Origin, request: Any, full: Refusal) -> list[Effect]:
+        if type(request) is AtomicBatch:
             failed = m.Failed.because(origin.id, m.FailedCode.REGROUP, full.text, no_room=True)
             return [e.answer(origin, failed)]
-        return self._pending.pass_on(origin, write.message, full)
+        return self._pending.pass_on(origin, request, full)
 
 
 def _grows(state: NodeState, message: Any) -> bool:

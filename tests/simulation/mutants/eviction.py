@@ -10,6 +10,7 @@ from dynamokv.protocol.eviction.backpressure import WaitingWrites
 from dynamokv.protocol.eviction.dispatch import Eviction
 from dynamokv.protocol.eviction.evictor import Evictor
 from dynamokv.protocol.eviction.expiry_sweep import ExpirySweep
+from dynamokv.protocol.eviction.oversize import Oversize
 from dynamokv.protocol.eviction.removal import FreeOp, Remover
 from dynamokv.protocol.eviction.use_times import UseTimes
 from dynamokv.protocol.node_state import NodeState
@@ -19,6 +20,7 @@ from tests.protocol.eviction import (
     test_candidates,
     test_evictor,
     test_expiry_sweep,
+    test_oversize,
     test_removal,
 )
 from tests.simulation.campaign.plan import draw_bounded
@@ -208,5 +210,17 @@ EVICTION: Final = (
         "reads from local memory count as use",
         (Edit(NodeState.read_here, "self.uses.note((name,))", "pass"),),
         trial=shown_by(test_evictor.test_a_read_of_the_own_replica_counts_as_use),
+    ),
+    Mutant(
+        "each part of an entry is judged alone",
+        "an entry that cannot fit evicts nothing",
+        (Edit(Oversize.refused_bytes, "parts_beside(name) or ", ""),),
+        trial=shown_by(test_oversize.test_the_smallest_owner_refuses_a_part_for_its_whole_entry),
+    ),
+    Mutant(
+        "an entry is measured against the whole room",
+        "an entry that cannot fit evicts nothing",
+        (Edit(Oversize._fits, "return staying + needed", "return needed"),),
+        trial=shown_by(test_oversize.test_a_value_has_to_fit_beside_the_data_that_stays, True),
     ),
 )
