@@ -41,6 +41,19 @@ _SECRETS: Final = ("secret", "secret_file")
 _QUOTES: Final = "\"'`\u2018\u2019\u201c\u201d"
 _SEPARATORS: Final = "write '?' before the first parameter, and '&' between parameters"
 
+_PLACEHOLDER: Final = r"\{\{? ?[A-Za-z_][\w.]* ?\}|%\(\w+\)s"
+_UNFILLED: Final = "the URL has a placeholder, as in an f-string without its f: write its value"
+
+_SLIPS: Final = {
+    rf"[{_QUOTES}]$": "the directory in the URL ends with a quotation mark: remove the quotes",
+    r"[,;\\]$": "the directory in the URL ends with a comma, semicolon or backslash: remove it",
+    rf"(?<![${{])(?:{_PLACEHOLDER})": _UNFILLED,
+    r"^/(localhost|\d+(\.\d+){3}|[^/]+:\d+)(,[^/]*)?(/\d*)?$": (
+        f"the URL has a host in place of its directory (three slashes, not two): {FORMS}"
+    ),
+}
+"""Patterns of paths that are valid, but hardly meant. A %-escape avoids each."""
+
 _FILES_OF_A_RING: Final = ("CURRENT", "LOCK")
 """A data directory that was ever opened has one of these."""
 
@@ -100,6 +113,8 @@ def parse(url: object) -> Url:
     url = parsing.unquoted(url)
     if url.startswith(tuple(_QUOTES)):
         raise ConfigError("the URL begins with a quotation mark: remove the quotes")
+    if re.match(rf"(?i)(export )?\w+ ?= ?[{_QUOTES}]?dynamokv:", url):
+        raise ConfigError("the URL begins with the name of a variable: keep only what follows '='")
     parts = re.fullmatch(r"(?is)([a-z][a-z0-9+.-]{0,30})://([^/?]*)([^?]*)\??(.*)", url)
     if parts is None:
         raise ConfigError(f"the URL does not begin with dynamokv://: {FORMS}")
@@ -107,15 +122,21 @@ def parse(url: object) -> Url:
     if scheme.lower() != "dynamokv":
         raise ConfigError(f"the URL begins with {scheme}://, which is another protocol: {FORMS}")
     if "#" in url:
-        raise ConfigError("the dynamokv URL contains '#': write that character as %23")
+        raise ConfigError("the dynamokv URL contains '#': remove a comment, or write '#' as %23")
     if hosts.startswith("$"):
         raise ConfigError("the URL has a $variable that no shell has expanded: write its value")
+    if re.search(_PLACEHOLDER, hosts):
+        raise ConfigError(_UNFILLED)
     if hosts in (".", "..") or re.fullmatch(r"~[\w.-]*", hosts):
         hosts, path = "", hosts + path
     if hosts and "@" in hosts + path:
         raise ConfigError("the URL takes no user or password: pass the ring's secret as ?secret=")
     if _has_parameter(_without_secret(hosts)):
         raise ConfigError(f"the URL has a parameter among its hosts: {_SEPARATORS}")
+    if hosts and re.fullmatch(r"/\d+/?", path):
+        raise ConfigError(
+            "the URL has both a host and a path: remove the database number, which only Redis has"
+        )
     if hosts and path not in ("", "/"):
         raise ConfigError(f"the URL has both a host and a path (two slashes, not three): {FORMS}")
     if not hosts and not path.strip("/"):
@@ -146,10 +167,10 @@ def with_one_timeout(settings: Mapping[str, Any]) -> dict[str, Any]:
 def _directory(path: str) -> str:
     """The data directory that the path of a URL means."""
     literal = _without_secret(_decoded(path))
-    if _has_parameter(path):
+    if _has_parameter(path) or re.search(r"/(seeds|secret_file|data_bytes_max)=", path):
         slip = f"the URL has a parameter in its directory: {_SEPARATORS}"
-    elif path[-1] in _QUOTES:
-        slip = "the directory in the URL ends with a quotation mark: remove the quotes"
+    elif slips := [text for pattern, text in _SLIPS.items() if re.search(pattern, path)]:
+        slip = slips[0]
     elif re.match(r"/?(~|\.\.?(/|$))", path):
         slip = ""
     else:
