@@ -90,12 +90,13 @@ class LostPutLookup:
         self._level = level
         self._is_barrier_due = self._has_barrier = False
         self._repaired: set[bytes] = set()
+        self._read_names = 0  # An answer with large records has the first ones only.
 
     def question(self, left_ms: int) -> m.GetRequest | m.PutRequest:
         """The read or the barrier that is due. It leaves time for the case that an owner hangs."""
         level, budget_ms = self._level, (left_ms + 1) // 2
         if not self._is_barrier_due:
-            return m.GetRequest(0, 0, budget_ms, level, True, self._put.names)
+            return m.GetRequest(0, 0, budget_ms, level, True, self._put.names[self._read_names :])
         return m.PutRequest(0, 0, budget_ms, level, False, True, 0, [self._barrier()], [b""], [])
 
     def on_answer(self, answer: Any) -> Next:
@@ -115,9 +116,10 @@ class LostPutLookup:
 
     def _on_read(self, read: m.GetDone) -> Next:
         names, state = self._put.names, self._state
-        if len(read.records) < len(names):
+        if not read.records:
             return Next.GIVE_UP
-        for at, (record, seal) in enumerate(zip(read.records, read.seals, strict=True)):
+        shown = zip(read.records, read.seals, strict=True)
+        for at, (record, seal) in enumerate(shown, self._read_names):
             if at in self.found or not record:
                 continue
             if context := self._context_if_applied(at, record, seal):
@@ -125,6 +127,9 @@ class LostPutLookup:
                 self._repaired.update(read.replicas)
             elif self._may_be_applied(at, record):
                 return Next.GIVE_UP
+        self._read_names = (self._read_names + len(read.records)) % len(names)
+        if self._read_names:
+            return Next.ASK
         if len(self.found) < len(names):
             if state.clock.monotonic() - self._began >= state.settings.tombstone_grace:
                 return Next.GIVE_UP

@@ -232,3 +232,11 @@ def test_a_member_that_closes_during_the_lookup_gets_no_more():
 
 def test_a_lost_put_of_the_runtime_is_looked_up_too():
     assert type(sent(Worker().ask(LostRequest(PUT, 0.0, START_MS)))) is m.GetRequest
+
+
+def test_a_batch_over_large_records_is_read_in_parts():
+    """An answer that was cut at its size limit made the put indeterminate."""
+    worker = Takeover(put_request(names=[A, B], values=[b"other", b"value"])).shows(OLD)
+    assert worker.asked.names == [B]
+    worker.shows(WRITTEN).passes_barrier().shows(OLD).shows(WRITTEN)
+    assert (worker.asked.names, worker.asked.values) == ([A], [b"other"])
