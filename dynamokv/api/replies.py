@@ -44,6 +44,11 @@ def lacks_room(error: Exception) -> bool:
     return isinstance(error, errors.DynamoKVError) and error.no_room
 
 
+def is_shed(error: Exception) -> bool:
+    """Whether a request was refused by a full queue, which drains by itself."""
+    return type(error) is errors.Overloaded and not error.no_room
+
+
 def error_without_answer(requests: Sequence[Any], detail: str) -> errors.DynamoKVError:
     """The exception for requests that may have been carried out, and were not answered."""
     return error_of(m.Failed(0, code_without_answer(*requests), 1, 0, [], detail))

@@ -62,6 +62,7 @@ class _Queue(list["Turn"]):
     """The callers of one key. It is the turn of the first."""
 
     seen: Seen | None = None
+    answers = 0
 
 
 _queues: dict[tuple[object, bytes], _Queue] = {}
@@ -119,12 +120,18 @@ class Turn:
         seen = self._queue.seen
         return seen if seen is not None and seen.number > self._number else None
 
+    @property
+    def answers(self) -> int:
+        """Grows while the ring serves the callers ahead."""
+        return self._queue.answers
+
     def pass_on(
         self, number: int, version: int, content: bytes, seconds: float, streak: int
     ) -> None:
         """Leave a ``Seen`` for the callers that wait, if there are any."""
         if len(self._queue) > 1:
             self._queue.seen = Seen(number, version, content, seconds, streak)
+            self._queue.answers += 1
 
     def forget(self) -> None:
         """A write is about to outdate what was seen."""

@@ -7,6 +7,7 @@ Rules:
       sibling.
     - A write that would exceed the key's ``sibling_cap`` is not applied, and the update is
       repeated. The refused callers of a handle take turns, or most would be refused again.
+    - So it is with a request that a busy member sheds: these very callers may be its load.
     - A ``timeout`` covers the wait for that turn. The default timeout begins with the turn, so that
       there may be any number of callers.
     - An expiry that is kept is the exact time of the old one. A remaining duration would grow or
@@ -25,11 +26,11 @@ from math import inf
 from random import Random
 from typing import Any
 
-from dynamokv import errors
+from dynamokv import errors, limits
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, Key, Level, Scope, Writing
 from dynamokv.api.receipts import Receipt
-from dynamokv.api.replies import error_of
+from dynamokv.api.replies import error_of, is_shed
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.turns import TURN_SECONDS, Turn
 from dynamokv.api.values import PLAIN, decode_value
@@ -51,11 +52,14 @@ def update(
     """The receipt of the write, or of the read when nothing is written."""
     now, seconds = options.scope.clock.monotonic, options.budget_ms / 1000
     deadline = inf if timeout is None else now() + seconds
-    if receipt := (yield from _attempt(options, key, change, default, renew)):
-        return receipt
+    outcome = yield from _attempt(options, key, change, default, renew)
+    if isinstance(outcome, Receipt):
+        return outcome
 
     def capped(wait: float) -> float:
         if (left := deadline - now()) <= 0:
+            if isinstance(outcome, errors.Overloaded):
+                raise outcome
             raise errors.Overloaded(
                 f"the key {key!r} had too many concurrent writers for {seconds:g} s: nothing was "
                 "written. Pass a longer timeout, or spread the writes over several keys"
@@ -69,20 +73,27 @@ def update(
         deadline = min(deadline, now() + seconds)
         while True:
             began = now()
-            if receipt := (yield from _attempt(options, key, change, default, renew)):
-                return receipt
+            outcome = yield from _attempt(options, key, change, default, renew)
+            if isinstance(outcome, Receipt):
+                return outcome
+            longest = limits.QUEUE_SECONDS if is_shed(outcome) else now() - began
             # Seeded by the clock, so that a run in virtual time can be repeated.
-            yield capped(Random(began).random() * (now() - began))
+            yield capped(Random(began).random() * longest)
     finally:
         turn.leave()
 
 
 def _attempt(
     options: Writing, key: Key, change: Callable[[Any], Any], default: Any, renew: bool | None
-) -> Call[Receipt | None]:
-    """One read and one write. Returns None if the key has too many siblings for that write."""
+) -> Call[Receipt | errors.DynamoKVError]:
+    """One read and one write. A refusal that is worth another attempt is returned."""
     scope = options.scope._replace(level=options.level, budget_ms=options.budget_ms)
-    entry, expires_ms = yield from calls.read_expiring(scope, key, default, None, None)
+    try:
+        entry, expires_ms = yield from calls.read_expiring(scope, key, default, None, None)
+    except errors.Overloaded as error:
+        if is_shed(error):
+            return error
+        raise
     found = entry.value
     before = None if type(found) in PLAIN else encoded(found, scope.serializer)
     value = change(found)
@@ -102,8 +113,10 @@ def _attempt(
         options = options._replace(ttl_ms=0, expires_ms=expires_ms)
     try:
         return (yield from calls.put(options, key, value, entry.context))
-    except errors.TooManySiblings:
-        return None
+    except errors.DynamoKVError as error:
+        if is_shed(error) or isinstance(error, errors.TooManySiblings):
+            return error
+        raise
 
 
 def extend(

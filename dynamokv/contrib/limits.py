@@ -8,6 +8,7 @@ functions from a window to the next one, which ``update`` applies.
 Rules:
     - A hit passes only after the ring has confirmed it. If its outcome is unknown, the call raises
       and the hit may be counted: too few requests may pass, but never too many.
+    - An update names its timeout. Otherwise a flood of hits on one key would queue without bound.
     - A moving or sliding window writes nothing for a hit that it refuses, so a flood of requests
       does not compete with those that may pass.
     - Each strategy has its own keys, so that processes with different strategies can run together
@@ -73,6 +74,8 @@ class DynamoKVStorage(
     ) -> None:
         super().__init__(uri, wrap_exceptions=wrap_exceptions)
         self._kv, self._bucket = _open(uri, key_prefix, options)
+        timeout = self._kv.config.request_timeout
+        self._update = partial(self._bucket.update, renew=True, timeout=timeout)
 
     @property
     def base_exceptions(self) -> type[Exception]:
@@ -97,7 +100,7 @@ class DynamoKVStorage(
         """Add a hit to a moving window if it fits, and return whether it did."""
         hit = partial(_hit_moving, limit, expiry, amount)
         try:
-            self._bucket.update(_name(MOVING, key), hit, ttl=_moving_ttl(expiry), renew=True)
+            self._update(_name(MOVING, key), hit, ttl=_moving_ttl(expiry))
         except _Full:
             return False
         return True
@@ -112,7 +115,7 @@ class DynamoKVStorage(
         """Add a hit to a sliding window if it fits, and return whether it did."""
         hit = partial(_hit_sliding, limit, expiry, amount)
         try:
-            self._bucket.update(_name(SLIDING, key), hit, ttl=2 * expiry, renew=True)
+            self._update(_name(SLIDING, key), hit, ttl=2 * expiry)
         except _Full:
             return False
         return True
@@ -160,6 +163,8 @@ class AsyncDynamoKVStorage(
         super().__init__(uri, wrap_exceptions=wrap_exceptions)
         self._kv, bucket = _open(uri.removeprefix("async+"), key_prefix, options)
         self._bucket = bucket.asyncio
+        timeout = self._kv.config.request_timeout
+        self._update = partial(self._bucket.update, renew=True, timeout=timeout)
 
     @property
     def base_exceptions(self) -> type[Exception]:
@@ -186,7 +191,7 @@ class AsyncDynamoKVStorage(
         """Add a hit to a moving window if it fits, and return whether it did."""
         hit = partial(_hit_moving, limit, expiry, amount)
         try:
-            await self._bucket.update(_name(MOVING, key), hit, ttl=_moving_ttl(expiry), renew=True)
+            await self._update(_name(MOVING, key), hit, ttl=_moving_ttl(expiry))
         except _Full:
             return False
         return True
@@ -201,7 +206,7 @@ class AsyncDynamoKVStorage(
         """Add a hit to a sliding window if it fits, and return whether it did."""
         hit = partial(_hit_sliding, limit, expiry, amount)
         try:
-            await self._bucket.update(_name(SLIDING, key), hit, ttl=2 * expiry, renew=True)
+            await self._update(_name(SLIDING, key), hit, ttl=2 * expiry)
         except _Full:
             return False
         return True

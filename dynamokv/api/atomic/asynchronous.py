@@ -278,7 +278,8 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
                 be a coroutine function. If it raises an exception, nothing is written.
             ttl: seconds until the value expires. Applies only when the key is created.
             renew: apply ``ttl`` at every write, as ``put`` does, instead of keeping the expiry.
-            timeout: seconds for the whole call, including all retries.
+            timeout: seconds for the whole call, including all retries. The default does not count
+                the time in which earlier callers of this handle update the key.
 
         Raises:
             Overloaded: no attempt succeeded within the timeout. Nothing was written.

@@ -3,7 +3,9 @@
 The callers of one key take turns (see ``turns``). Closing a call ends its turn.
 
 Rules:
-    - One deadline covers the wait for a turn, all attempts, and the backoff between them.
+    - One deadline covers the wait for a turn, all attempts, and the backoff between them. The
+      default timeout begins again while the callers ahead are served, so there may be any number.
+    - A request that a busy member sheds is repeated: these very callers may be its load.
     - No write is begun in the last moment. It would end as ``Indeterminate``, and so would that of
       each next caller in a long queue.
     - Callers that start from each other's writes leave no gap in which another process could read
@@ -23,11 +25,12 @@ from dynamokv import errors
 from dynamokv.api import updates
 from dynamokv.api.atomic import calls
 from dynamokv.api.calls import Call, Key, Scope, milliseconds
+from dynamokv.api.replies import is_shed
 from dynamokv.api.turns import TURN_SECONDS, Seen, Turn, next_number
 from dynamokv.api.values import PLAIN
 from dynamokv.durations import Duration
 from dynamokv.interrupts import ignoring
-from dynamokv.wire.atomic import Action
+from dynamokv.wire.atomic import Action, AtomicDone
 
 STREAK_MAX: Final = 32
 PAUSE_IN_WRITES: Final = 3
@@ -113,7 +116,7 @@ class _Attempts:
 
     def run(self, change: Change, ttl_ms: int, keeps_expiry: bool = True) -> Call[Any]:
         # Created here, because a generator that never starts does not run its ``finally``.
-        scope, key, turn = self._scope, self._key, Turn(*self._queue)
+        turn = Turn(*self._queue)
         try:
             seen = None
             if not turn.enter():
@@ -123,16 +126,15 @@ class _Attempts:
                     _, version, found, _, streak = seen
                 else:
                     number = next_number()
-                    done = yield from calls.ask(scope, key, self._budget(), Action.READ)
+                    done = yield from self._ask(Action.READ)
                     version, found, streak = done.version, done.content, 0
                     turn.pass_on(number, version, found, 0.0, streak)
                 content, result = change(found)
                 if content is None:
                     return result
-                options = (self._budget(), Action.WRITE, content, version, ttl_ms, keeps_expiry)
                 number, began = next_number(), self._now()
                 turn.forget()
-                done = yield from calls.ask(scope, key, *options)
+                done = yield from self._ask(Action.WRITE, content, version, ttl_ms, keeps_expiry)
                 seconds = self._now() - began
                 if done.applied:
                     version = done.version if content else 0
@@ -143,9 +145,32 @@ class _Attempts:
         finally:
             turn.leave()
 
+    def _ask(self, action: Action, *options: Any) -> Call[AtomicDone]:
+        while True:
+            budget = self._budget()
+            try:
+                return (yield from calls.ask(self._scope, self._key, budget, action, *options))
+            except errors.Overloaded as error:
+                spare = self._deadline - self._now() - self._reserve
+                if not is_shed(error) or spare <= BACKOFF_SECONDS_MAX:
+                    raise
+            yield BACKOFF_SECONDS_MAX
+
     def _wait_for_turn(self, turn: Turn) -> Call[Seen | None]:
         """Returns what this caller may start from; None if it has to read."""
-        yield from turn.wait(TURN_SECONDS, self._capped)
+        answers = turn.answers
+
+        def follow_queue() -> None:
+            nonlocal answers
+            if self._timeout is None and answers != turn.answers:
+                answers, self._deadline = turn.answers, self._now() + self._seconds
+
+        def capped(seconds: float) -> float:
+            follow_queue()
+            return self._capped(seconds)
+
+        yield from turn.wait(TURN_SECONDS, capped)
+        follow_queue()
         seen = turn.seen
         if seen is not None and seen.streak >= STREAK_MAX:
             yield self._capped(min(PAUSE_IN_WRITES * seen.seconds, TURN_SECONDS / 2))
