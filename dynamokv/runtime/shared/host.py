@@ -202,7 +202,8 @@ class Host:
         if directory.has_socket():
             return (
                 f"{member} does not answer at {directory.socket}: the process that runs it has "
-                "only just started it, is stopping, is frozen, or is on another host"
+                "only just started it, is stopping, is frozen, or is on another host. If the "
+                "directory was replaced by a copy, restart that process"
             )
         text = f"a process runs {member}, and this one cannot see its socket {directory.socket}"
         if directory.socket.name == SOCKET:

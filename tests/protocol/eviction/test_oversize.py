@@ -60,11 +60,13 @@ def test_a_large_store_is_judged_by_its_first_rows(monkeypatch):
     assert is_refused(cache, cache.writing("large", BYTES_MAX * 3 // 5))
 
 
+@pytest.mark.slow
 def test_the_smallest_owner_refuses_a_part_for_its_whole_entry():
     cache = with_pages(bounds=(4 * PART_BYTES, None, None))
     assert is_refused(cache, parts(cache, 4)[0])
 
 
+@pytest.mark.slow
 def test_the_earlier_parts_of_an_unmarked_entry_count_once():
     cache = with_pages(bounds=(5 * PART_BYTES,))
     assert is_refused(cache, parts(cache, 6, evict=False)[0])
