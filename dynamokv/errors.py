@@ -178,6 +178,8 @@ class DiskFull(StorageError):
     accepted again once there is free space."""
 
     no_room = True
+    at_bound = False
+    """The store keeps its bound, and the disk itself still takes writes."""
 
 
 class DataDirLocked(StorageError):

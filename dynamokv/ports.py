@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final, Protocol, TypeAlias, runtime_checkable
 
 from dynamokv.classes import NamedTuple
+from dynamokv.errors import DiskFull
 
 Row: TypeAlias = tuple[bytes, bytes | None]
 """A key and its new value; ``None`` deletes the row from the store. (Tombstones are a layer above:
@@ -321,10 +322,11 @@ class Bound(NamedTuple):
         """Says that the bound is reached."""
         return f"the {self.what} of {owner} is full ({self.size}): {self.cure}"
 
-    @staticmethod
-    def is_named_in(text: str) -> bool:
-        """Whether an error's text says that a bound is reached."""
-        return " is full (" in text
+    def refusal(self, prefix: str = "") -> DiskFull:
+        """The error of a store that refuses a batch for this bound."""
+        error = DiskFull(prefix + self.text())
+        error.at_bound = True
+        return error
 
 
 @runtime_checkable
@@ -356,6 +358,30 @@ class Bounded(Protocol):
     def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
         """Call the listener now, and on any thread after each change: with the bound that the store
         has reached, or with ``None`` if it has room."""
+        ...
+
+
+class CacheBound(NamedTuple):
+    """The size near which a store's data is evicted, and whether other programs have made it
+    small."""
+
+    bytes: float
+    is_crowded: bool = False
+
+
+@runtime_checkable
+class SharesVolume(Protocol):
+    """An optional extension of ``Bounded``, for a store whose volume other programs use too. Its
+    properties are cheap, and any thread may read them."""
+
+    @property
+    def cache_bound(self) -> CacheBound:
+        """At most ``limit_bytes``."""
+        ...
+
+    @property
+    def data_bytes(self) -> float:
+        """The size of the data. Near that bound, it is without any garbage."""
         ...
 
 

@@ -86,6 +86,7 @@ def show_status(arguments: argparse.Namespace) -> int:
                 f"{node_id[:8]} is full, and refuses writes: delete keys, add members, or give it "
                 "more room (memory_bytes_max, data_bytes_max, or its disk)"
             )
+    lines += _eviction(status)
     for target, hints in status["hints"].items():
         keys, oldest = hints["keys"], duration(hints["oldest_seconds"])
         lines.append(f"{status['node_id'][:8]} keeps {keys} hints for {target[:8]}, {oldest} old")
@@ -102,6 +103,14 @@ def _essential(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> li
     rows = [("member", "address", "state", "version")]
     rows += [_known(node_id, it, metrics.get(node_id)) for node_id, it in status["members"].items()]
     return [*verdict(status), "", *table(rows)]
+
+
+def _eviction(status: dict[str, Any]) -> list[str]:
+    """The bound of the member's cache. Earlier releases do not report it."""
+    name, bound = status["node_id"][:8], status.get("eviction_bound")
+    if status.get("passed_over"):
+        return [f"{name} is passed over for writes, because other files have filled its disk"]
+    return [f"{name} evicts cache entries near a bound of {size(bound)}"] if bound else []
 
 
 def _changes(status: dict[str, Any]) -> list[str]:

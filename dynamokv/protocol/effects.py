@@ -17,7 +17,6 @@ from collections.abc import Sequence
 from typing import Any, Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
-from dynamokv.errors import DiskFull
 from dynamokv.ports import Range, Staged
 from dynamokv.ring.record import RingRecord
 from dynamokv.wire.blocks import Block, BlockSummary
@@ -101,10 +100,7 @@ class WriteFailed(NamedTuple):
 
     id: int
     reason: str
-
-    @property
-    def no_room(self) -> bool:
-        return self.reason.startswith(DiskFull.__name__)
+    no_room: bool = False
 
 
 class Changed(NamedTuple):

@@ -442,6 +442,7 @@ class MemberNode:
         self.gate.expire(now)
         if self.ready:
             effects += self.reach.vitals.tick(now) + self.health_log.tick(now)
+            effects += self.reach.set_passed_over(self.eviction.is_passed_over)
         return effects + self.life.tick(now) + self.witnesses.tick() + self.eviction.upkeep(now)
 
     # --- requests of the application and of clients -----------------------------------------------
@@ -515,7 +516,9 @@ class MemberNode:
     def _on_write_failed(self, event: e.WriteFailed) -> list[Effect]:
         counted = self.hint_delivery.on_write_failed()
         self.state.terms.end_own()
-        if self.state.writable:
+        counted += self.reach.set_passed_over(self.eviction.is_passed_over)
+        if not self.life.has_failed_write:
+            self.life.has_failed_write = True
             self.state.writable = False
             self.state.take_new_actor()
         # The engine's error text must fit into the answer to a client.

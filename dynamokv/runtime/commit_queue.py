@@ -34,7 +34,7 @@ from itertools import chain
 from operator import itemgetter
 from typing import ParamSpec, TypeAlias
 
-from dynamokv.errors import StorageError
+from dynamokv.errors import DiskFull, StorageError
 from dynamokv.logs import get_logger
 from dynamokv.ports import (
     ChangeListener,
@@ -63,6 +63,12 @@ that gets this text."""
 ERROR_TEXT_MAX = 300
 """Characters of an engine's error that are kept: it travels in messages, whose texts are limited.
 """
+
+
+class EngineFailure(str):
+    """The text of an engine's error, with the fields of ``DiskFull``."""
+
+    no_room = at_bound = False
 
 
 class _StoredRows(dict[bytes, bytes | None]):
@@ -102,7 +108,7 @@ class CommitQueue:
         self.on_stage: Callable[[Staged], None] | None = None
         self.guard: DirectoryGuard | None = None
         self.commits = 0
-        self.failures = 0
+        self.failures = self._refusals = 0
         self.last_error = ""
         # Rows of staged and queued writes; None for a deleted one.
         self._newest: dict[bytes, bytes | None] = {}
@@ -386,8 +392,9 @@ class CommitQueue:
                     released.insert(0, Changed(keys))
             return released
         self.failures += 1
-        if error != self.last_error:
-            # Log a full disk once, not for every refused write.
+        # A nearly full disk takes some writes and refuses others, so its log entries back off.
+        self._refusals += lacks_space(error)
+        if error != self.last_error and not (lacks_space(error) and self._refusals.bit_count() > 1):
             log.error("a write to the local store failed: %s", error)
         self.last_error = error
         return [
@@ -410,15 +417,26 @@ def _refuse(reason: str) -> None:
     raise StorageError(reason)
 
 
-def text_of(error: Exception) -> str:
+def text_of(error: Exception) -> EngineFailure:
     """The text of an engine's error. An error that is no ``StorageError`` is a bug of the engine,
     and is logged."""
     if not isinstance(error, StorageError):
         log.error(
             "the storage engine raised an exception that is not a StorageError", exc_info=error
         )
-    return f"{type(error).__name__}: {error}"[:ERROR_TEXT_MAX]
+    text = f"{type(error).__name__}: {error}"[:ERROR_TEXT_MAX]
+    failure = EngineFailure(text.encode(errors="replace").decode())  # a path may be no valid UTF-8
+    if isinstance(error, DiskFull):
+        failure.no_room, failure.at_bound = True, error.at_bound
+    return failure
+
+
+def lacks_space(error: str) -> bool:
+    """Whether a job has failed because the store or its disk is full."""
+    return isinstance(error, EngineFailure) and error.no_room
 
 
 def _with_reason(after: After, error: str) -> After:
-    return after._replace(reason=error) if type(after) is WriteFailed else after
+    if type(after) is WriteFailed:
+        return WriteFailed(after.id, str(error), lacks_space(error))
+    return after

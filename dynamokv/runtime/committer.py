@@ -19,7 +19,6 @@ import queue
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
 
 from dynamokv import gil
 from dynamokv.errors import ResourceExhausted
@@ -33,15 +32,14 @@ from dynamokv.types import Durability
 
 log = get_logger("dynamokv.storage")
 
-ANSWER_BYTES_MAX: Final = 4096
-"""A pipe takes this many bytes in one piece. No error text is longer."""
-
 
 class _Pipe:
     """A pipe that stays open until the thread has ended, or until neither side refers to it. Closed
     earlier, its descriptor number could belong to another file when the thread writes to it."""
 
     ends: tuple[int, ...] = ()
+    result = ""
+    """Of the job whose end a byte in the pipe announces."""
 
     def __init__(self) -> None:
         self.ends = self.readable, self.writable = os.pipe()
@@ -142,10 +140,10 @@ class Committer(CommitQueue):
 
     def _answered(self) -> None:
         """A job has finished. Called on the loop."""
-        error = gil.read(self._answers.readable, ANSWER_BYTES_MAX)[1:].decode()
+        gil.read(self._answers.readable, 1)
         on_result, self._on_result = self._on_result, None
         assert on_result is not None, "there is one answer to each job"
-        on_result(error)
+        on_result(self._answers.result)
         self.on_job_done()
 
     def _committed(self, batch: list[Write], error: str) -> None:
@@ -164,11 +162,10 @@ def _work(
 ) -> None:
     """The commit thread: run one job at a time, then close the engine."""
     while (work := jobs.get()) is not None:
-        error = work()
+        answers.result = work()
         del work  # it refers to the rows, which may be large
-        # The first byte makes the pipe readable also when there is no error text. The write cannot
-        # block: the answer to the previous job has been read.
-        gil.write(answers.writable, b"." + error.encode("utf-8", "replace"))
+        # The write cannot block: the byte of the previous job has been read.
+        gil.write(answers.writable, b".")
     try:
         engine.close()
     except Exception as raised:  # nothing more can be done: the process drops its files anyway

@@ -10,7 +10,6 @@ fields that members of earlier releases report too.
 
 from __future__ import annotations
 
-import errno
 import os
 from collections.abc import Collection, Mapping
 from itertools import takewhile
@@ -18,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.config import NodeConfig
-from dynamokv.ports import Bound, Stat
+from dynamokv.ports import Stat
 from dynamokv.protocol.doubt.catching_up import doubt_status
 from dynamokv.protocol.failure_detector.members import MemberVerdict
 from dynamokv.protocol.failure_detector.reachability import (
@@ -32,6 +31,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.standing import standing_status
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
+from dynamokv.runtime.commit_queue import EngineFailure, lacks_space
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.servers.detection import detect
 from dynamokv.types import NodeId
@@ -202,8 +202,7 @@ def _judge(
     core: MemberNode, level: int, sound: bool, disk_error: str, storage: Mapping[str, Stat]
 ) -> judgement.MemberHealth:
     """The core's judgement, with the faults that only the runtime knows."""
-    is_full = any(os.strerror(code) in disk_error for code in (errno.ENOSPC, errno.EDQUOT))
-    fault, full_disk = ("", disk_error) if is_full else (disk_error, "")
+    fault, full_disk = ("", str(disk_error)) if lacks_space(disk_error) else (str(disk_error), "")
     if not sound:
         fault = fault or "a background job has failed"
     if storage.get("quarantined"):
@@ -225,7 +224,7 @@ def status_of(
     member's."""
     state, topology = core.state, core.state.topology
     full = refusal.text if (refusal := state.memory_full) else ""
-    if full and Bound.is_named_in(disk_error):
+    if full and isinstance(disk_error, EngineFailure) and disk_error.at_bound:
         disk_error = ""  # The member still serves reads and deletes, so it stays ready.
     verdict = _judge(core, config.consistency, sound, disk_error, storage)
     if phase == "closed":
@@ -245,11 +244,12 @@ def status_of(
         "alone": why_alone(state),
         "seeds_gone": core.life.seed_check.why_gone(),
         "majority_lost": alerts.why_no_majority(state),
-        "disk_error": disk_error,
+        "disk_error": str(disk_error),
         "in_doubt": doubt_status(state),
         "standing": standing_status(state),
         "full": full,
         "memory_full": bool(full) and not state.settings.durable,
+        **core.eviction.status(),
         "data_dir": data_dir_of(config),
         "durability": config.durability.value,
         "encrypted": config.has_keys,

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from dynamokv.errors import DiskFull, StorageError
+from dynamokv.errors import StorageError
 from dynamokv.limits import ROW_SLACK_BYTES
 from dynamokv.ports import Bound, Row, Stat
 
@@ -173,7 +173,7 @@ class BoundedMemoryEngine(MemoryEngine):
             held = self.rows.get(key)
             grows = len(value) - len(held or b"") > ROW_SLACK_BYTES
             if grows or (held is None and reserve_used >= 1):
-                raise DiskFull(self.bound.text())
+                raise self.bound.refusal()
 
     def _growth_bytes(self, batch: Sequence[Row]) -> int:
         def size(key: bytes, value: bytes | None) -> int:

@@ -169,7 +169,9 @@ def test_a_full_member_is_named(capsys: pytest.CaptureFixture[str]) -> None:
         for is_full in (False, True):
             kv.put("key", bytes(1_048_500 if is_full else 1))
             assert main(["status", kv.address]) == 0
-            assert (f"{kv.status()['node_id'][:8]} is full" in capsys.readouterr().out) == is_full
+            shown = capsys.readouterr().out
+            assert (f"{kv.status()['node_id'][:8]} is full" in shown) == is_full
+            assert "near a bound of 1" in shown
 
 
 @pytest.mark.slow

@@ -121,7 +121,7 @@ class AtomicSteps:
         self, state: NodeState, rows: Iterable[Row], proposal: Message, others: list[NodeId]
     ) -> list[Effect]:
         """Store the rows of a proposal, and send it to the other owners."""
-        outcomes = _new(Written, (self.id,)), _new(WriteFailed, (self.id, ""))
+        outcomes = _new(Written, (self.id,)), _new(WriteFailed, (self.id, "", False))
         effects: list[Effect] = [_new(Write, (state.reader.stage(rows), *outcomes, False))]
         for owner in others:
             effects.append(_new(Send, (owner, proposal)))
@@ -158,8 +158,10 @@ RIVAL_SECONDS: Final = 0.02
 
 
 def first_up(state: NodeState, name: bytes) -> NodeId | None:
-    """The owner that coordinates the requests for an atomic key."""
+    """The owner that coordinates the requests for an atomic key. A full disk comes last."""
     owners = state.owners[partition_of(state.locate(name)[0])]
+    if state.full:
+        owners = tuple(sorted(owners, key=state.full.__contains__))
     return next(filter(state.up.__contains__, owners), None)
 
 

@@ -155,7 +155,7 @@ class FastPut(FastOperation):
         id, budget_ms, record = self.id, self.request.budget_ms, made.record
         self.turn = self.deadline = self.began + budget_ms / 1000
         message = _new(m.Replicate, (id, state.version, budget_ms, [key], [record], m.CALL))
-        outcomes = _new(e.Written, (id,)), _new(e.WriteFailed, (id, ""))
+        outcomes = _new(e.Written, (id,)), _new(e.WriteFailed, (id, "", False))
         rows = state.reader.stage([(key, record)])
         effects: list[Effect] = [_new(e.Write, (rows, *outcomes, False))]
         for peer in others:

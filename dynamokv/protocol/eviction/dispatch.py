@@ -10,6 +10,7 @@ from dynamokv.limits import MiB
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send
 from dynamokv.protocol.eviction.backpressure import WRITES, WaitingWrites
+from dynamokv.protocol.eviction.budget import EvictionBudget
 from dynamokv.protocol.eviction.evictor import Evictor
 from dynamokv.protocol.eviction.expiry_sweep import ExpirySweep
 from dynamokv.protocol.eviction.removal import Remover
@@ -23,6 +24,7 @@ from dynamokv.wire.keys import ROW_PREFIX_BYTES
 from dynamokv.wire.messages import CALL, Fetch
 from dynamokv.wire.schema import is_write
 from dynamokv.wire.uses import AskUses, Reads, Uses
+from dynamokv.wire.vitals import CacheRoom
 
 NEAR_SHARE: Final = 1 / 2
 NEAR_BYTES: Final = 1024 * MiB
@@ -58,11 +60,13 @@ class Eviction:
         self._state, self._pending, self._remover, self._on_due = state, pending, remover, on_due
         self._sweep = ExpirySweep(state, remover())
         self._shedding = Shedding(state, remover(), leaving_since)
+        self._budget = None if state.bounded is None else EvictionBudget(state, state.bounded)
         self._near: tuple[Evictor, WaitingWrites] | None = None
         self._greeted: set[bytes] = set()
         self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
             AskUses: self._on_ask,
             Reads: self._on_uses,
+            CacheRoom: self._on_room,
             Uses: lambda peer, answer: self._on_uses(peer, answer.as_reads()),
         }
 
@@ -76,29 +80,38 @@ class Eviction:
 
     def check_bound(self) -> None:
         """Make the evictor, if the store has come near its bound."""
-        state, store = self._state, self._state.bounded
-        if self._near is not None or store is None:
+        state, store, budget = self._state, self._state.bounded, self._budget
+        if self._near is not None or store is None or budget is None:
             return
         if (
-            store.used_share >= NEAR_SHARE
+            max(store.used_share, budget.used_share) >= NEAR_SHARE
             or store.limit_bytes * (1 - store.used_share) < NEAR_BYTES
         ):
             uses, new_id = self._uses(store.limit_bytes), self._pending.new_id
-            evictor = Evictor(state, store, uses, self._remover(), new_id)
+            evictor = Evictor(state, budget, uses, self._remover(), new_id)
             self._near = evictor, WaitingWrites(state, store, evictor, self._pending)
 
     def upkeep(self, now: float) -> list[Effect]:
         """Notice what no write has shown: growth by repair, a volume that fills, an absence."""
-        state = self._state
         self.check_bound()
         self._sweep.upkeep(now)
         self._shedding.upkeep(now)
-        if self._near is None or state.bounded is None:
+        if self._near is None or self._budget is None:
             return []
-        evictor, share = self._near[0], state.bounded.used_share
+        evictor, share = self._near[0], self._budget.used_share
         if share >= evictor.start_share:
             evictor.wake(now)
-        return self._greet(now) if share >= NEAR_SHARE else []
+        return self._budget.upkeep(now) + (self._greet(now) if share >= NEAR_SHARE else [])
+
+    @property
+    def is_passed_over(self) -> bool:
+        """Whether this member has no room, and leaves the writes to the other owners."""
+        return self._budget is not None and self._budget.is_passed_over
+
+    def status(self) -> dict[str, Any]:
+        limit_bytes = inf if self._budget is None else self._budget.limit_bytes
+        bound = None if limit_bytes == inf else int(limit_bytes)
+        return {"eviction_bound": bound, "passed_over": self.is_passed_over}
 
     def tick(self, now: float) -> list[Effect]:
         effects = self._sweep.tick(now) + self._shedding.tick(now)
@@ -137,9 +150,11 @@ class Eviction:
         return None
 
     def _hold(self, origin: Origin, write: Any) -> list[Effect] | None:
-        if self._near is None:
+        if self._near is None or self._budget is None:
             return None
         evictor, waiting = self._near
+        if self._budget.abstains and not waiting.writes:
+            return None
         due, effects = evictor.due, waiting.hold(origin, write)
         if effects is not None or due != evictor.due:
             self._on_due()
@@ -157,6 +172,11 @@ class Eviction:
     def _on_uses(self, peer: bytes, answer: Reads) -> list[Effect]:
         if self._near is not None:
             self._near[0].on_uses(peer, answer)
+        return []
+
+    def _on_room(self, peer: bytes, message: CacheRoom) -> list[Effect]:
+        if self._budget is not None:
+            self._budget.on_room(peer, message)
         return []
 
     def _greet(self, now: float) -> list[Effect]:

@@ -106,6 +106,7 @@ class Reachability:
     Attributes:
         speaks: the boot time of this run is durable, so that no later run reuses it; only then are
             probes answered.
+        is_passed_over: the disk counts as refusing, although it may take small writes.
         on_return: called when a member is up again, or no longer slow after a long time.
         missing_since: when each member that is slow or down last answered in time.
     """
@@ -116,7 +117,7 @@ class Reachability:
             state.node_id, next_boot(state), state.rng, counters=state.counters
         )
         self.on_return: list[Callable[[NodeId], list[Effect]]] = []
-        self.speaks = False
+        self.speaks = self.is_passed_over = False
         self.vitals = VitalSigns(state)
         self.missing_since: dict[NodeId, float] = {}
         self._slow_since: dict[NodeId, float] = {}
@@ -150,9 +151,17 @@ class Reachability:
         self.detector.member_table.record_disk(full=True)
         text = (
             "this member's disk refuses writes, so the member cannot vote or receive partitions, "
-            "and another voter leads: free disk space, or call leave()"
+            "and another voter leads: status() has the cause"
         )
         return [Report("ring", "WARNING", text)]
+
+    def set_passed_over(self, is_passed_over: bool) -> list[Effect]:
+        """Follow the eviction's verdict (``eviction/budget.py``)."""
+        self.is_passed_over = is_passed_over
+        if not is_passed_over:
+            return []
+        self.state.writable = False
+        return self.on_disk_refused()
 
     def on_link(self, peer: NodeId, *, up: bool) -> list[Effect]:
         """The connection to a member was established, or broke."""

@@ -148,6 +148,7 @@ class Lifecycle:
         replaced: why this node no longer serves, if it is no member any more.
         left: it is no member any more because it was told to leave. Set before ``start`` if a
             process of its host knows that, because the store does not.
+        has_failed_write: a write has failed since the identity was last stored.
         identified: the identity of this run is durable.
     """
 
@@ -184,7 +185,7 @@ class Lifecycle:
         self.replaced = ""
         self.left = False
         self.stored_topology = stored_topology
-        self.identified = False
+        self.identified = self.has_failed_write = False
         self._newcomer = False
         for part in (self.copies, self.move_rate, self.changes, self.manager):
             state.topology_listeners.append(part.on_topology_changed)
@@ -269,12 +270,12 @@ class Lifecycle:
             report = e.Report(
                 "storage",
                 "ERROR",
-                "cannot store this member's identity: the disk refused the write; check the disk "
-                "and its free space",
+                "cannot store this member's identity: the disk refused the write",
             )
-            return [report, *self.reach.on_disk_refused()]
+            news = self.reach.on_disk_refused()
+            return [report, *news] if news else []
         self.state.hybrid.raise_ceiling(event.ceiling)
-        self.state.writable = True
+        self.state.writable, self.has_failed_write = not self.reach.is_passed_over, False
         self.identified = self.reach.speaks = True
         effects: list[Effect] = [e.LossAcknowledged()] if self.state.store_forgot else []
         self.state.store_forgot = False
@@ -413,8 +414,7 @@ class Lifecycle:
             report = e.Report(
                 "ring",
                 "ERROR",
-                "cannot store a change of the topology: the disk refused the write; check the "
-                "disk and its free space",
+                "cannot store a change of the topology: the disk refused the write",
             )
             return [report, *self.reach.on_disk_refused()]
         self.state.stored_epoch = max(self.state.stored_epoch, event.epoch)

@@ -31,7 +31,7 @@ def _waits_for(life: Lifecycle) -> str:
             f"majority of the voters must be up to record the new address: {', '.join(voters)}"
         )
     if state.node_id in state.full:
-        return "the disk of this member refuses writes: free disk space"
+        return "the disk of this member refuses writes: its log has the cause, such as a full disk"
     progress = filling(life)
     if progress is not None:
         return _copying(life, progress)

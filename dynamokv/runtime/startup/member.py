@@ -15,7 +15,8 @@ from dynamokv.addresses import is_auto, spelled
 from dynamokv.config import CLUSTER_WIDE, NodeConfig
 from dynamokv.errors import ClusterMismatch, DataDirLocked, JoinRefused, JoinTimeout
 from dynamokv.logs import get_logger
-from dynamokv.ports import Bound, Bounded, StorageEngine
+from dynamokv.ports import Bound, Bounded, Row, StorageEngine
+from dynamokv.protocol.eviction.candidates import candidate_of
 from dynamokv.protocol.membership.replies import same_name
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.ring.record import RingRecord
@@ -45,6 +46,7 @@ from dynamokv.runtime.status import why_alone
 from dynamokv.runtime.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
+from dynamokv.storage.lsm.space import SMALL_DISK_BYTES, Room, volume_bytes_at
 from dynamokv.storage.memory import BoundedMemoryEngine, MemoryEngine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import Durability
@@ -67,14 +69,27 @@ def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine
         access.close_to_others(Path(config.data_dir))
         return engine
     options = LSMOptions(memtable_bytes=config.memtable_bytes, cache_bytes=config.cache_bytes)
-    if in_memory or bound is not None:
+    directory = Path(config.data_dir)
+    room = Room(is_evictable=_is_evictable, start_key=row_keys.IDENTITY_ROW)
+    if in_memory or bound is not None or 0 < volume_bytes_at(directory) <= SMALL_DISK_BYTES:
         from dynamokv.storage.lsm.small_space import SmallSpaceEngine  # few members need it
 
-        directory = Path(config.data_dir)
         return SmallSpaceEngine(
-            directory, options, _is_bookkeeping, bound, in_memory=in_memory, lock=PathLock
+            directory,
+            options,
+            _is_bookkeeping,
+            bound,
+            in_memory=in_memory,
+            room=room,
+            lock=PathLock,
         )
-    return LSMEngine(Path(config.data_dir), options, lock=PathLock)
+    return LSMEngine(directory, options, lock=PathLock, room=room)
+
+
+def _is_evictable(row: Row) -> bool:
+    key, record = row
+    found = candidate_of(key, record) if record and key < row_keys.END_OF_DATA else None
+    return found is not None and found.is_marked
 
 
 def _is_bookkeeping(key: bytes) -> bool:

@@ -22,7 +22,7 @@ from typing import Final, Protocol
 
 from dynamokv.errors import StorageError
 from dynamokv.limits import MiB
-from dynamokv.ports import Bound, FileSystem, Row, Stat
+from dynamokv.ports import Bound, CacheBound, FileSystem, Row, Stat
 from dynamokv.storage.files import DirectoryLock, RealFiles, resolved
 from dynamokv.storage.lsm.checkpoint import write_checkpoint
 from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs, JobThreads
@@ -31,9 +31,9 @@ from dynamokv.storage.lsm.compaction.run_job import random_salt, run
 from dynamokv.storage.lsm.compaction.supervisor import CompactionWorker
 from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.framing import RECORD_BYTES
-from dynamokv.storage.lsm.manifest.manifest import MANIFEST_BYTES_MAX, Manifest
+from dynamokv.storage.lsm.manifest.manifest import LENT_BYTES, MANIFEST_BYTES_MAX, Manifest
 from dynamokv.storage.lsm.opening import Opening
-from dynamokv.storage.lsm.options import LSMOptions
+from dynamokv.storage.lsm.options import LSMOptions, scaled
 from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.space import Room, Space
 from dynamokv.storage.lsm.sstable.bloom_filter import key_hash
@@ -71,8 +71,8 @@ class ProcessLock(Protocol):
 class LSMEngine:
     """The default durable storage engine: a log-structured merge (LSM) tree in a directory.
 
-    Implements ``ports.StorageEngine``, ``ports.Quarantines``, ``ports.ReportsLoss`` and
-    ``ports.Bounded``. Unrelated files in the directory are left alone.
+    Implements ``ports.StorageEngine``, ``ports.Quarantines``, ``ports.ReportsLoss``,
+    ``ports.Bounded`` and ``ports.SharesVolume``. Unrelated files in the directory are left alone.
 
     Args:
         directory: the data directory; created if it does not exist.
@@ -123,6 +123,7 @@ class LSMEngine:
         self.store = TableStore(self._files, directory, options, self.manifest, self.log.stop)
         self._get_cached = self.store.rows.get
         self._closed = self._fenced = False
+        self._start_key, self._fitted_bytes = room.start_key, 0
         # A simulated disk exists in this process only, so a child process could not read it.
         use_workers = background and isinstance(self._files, RealFiles)
         self._workers = (
@@ -173,7 +174,10 @@ class LSMEngine:
             self.bytes_cut = opening.bytes_cut
             self.files_damaged = opening.files_damaged
             self.set_aside = opening.set_aside
+            if self._start_key is not None:
+                self.manifest.refill_reserve()
             self.space.open()
+            self._fit_options()
             if self._background is not None:
                 self._background.start()
         except BaseException as error:
@@ -189,7 +193,17 @@ class LSMEngine:
         if not self._fenced:
             self.wal.mark_synced()
         self.space.tick()
+        self._fit_options()
         return False
+
+    def _fit_options(self) -> None:
+        """Size logs and tables for what other programs leave of the volume. A full store keeps its
+        sizes, because smaller ones call for compactions."""
+        space_bytes = self.space.scarce_bytes
+        if space_bytes != self._fitted_bytes and self.space.full is None:
+            self._fitted_bytes = space_bytes
+            self.store.options = scaled(self.options, space_bytes) if space_bytes else self.options
+            self.write_stall.follow_options()
 
     def _job_runner(self, worker: CompactionWorker | None) -> Callable[[CompactionTask], Outcome]:
         """Returns a function that runs large jobs in ``worker``, because a child process does not
@@ -296,6 +310,16 @@ class LSMEngine:
         """As for ``ports.Bounded``."""
         return self.space.bound
 
+    @property
+    def cache_bound(self) -> CacheBound:
+        """As for ``ports.SharesVolume``."""
+        return self.space.cache_bound
+
+    @property
+    def data_bytes(self) -> float:
+        """As for ``ports.SharesVolume``."""
+        return self.space.data_bytes
+
     def measure(self) -> None:
         """As for ``ports.Bounded``."""
         self.space.measure(always_estimates=True)
@@ -348,6 +372,12 @@ class LSMEngine:
         log = self.log
         if log.failure is not None:
             log.check()
+        if self.space.full is not None:
+            self.space.check_cache_entries(batch)
+        if self._start_key is not None and self._start_key in dict(batch):
+            self._start_key = None
+            if self.space.free_bytes < LENT_BYTES:
+                self.manifest.lend_reserve()
         if self.write_stall.is_on(self.store.view):
             self.write_stall.make_room()
         if len(batch) == 1:

@@ -64,14 +64,25 @@ def share_of_store(view: View) -> float:
     return _share(view, view.tree.tables(), STORE_SAMPLES, list(view.memtables()))
 
 
+def share_that_stays(view: View, is_evictable: Callable[[Row], bool]) -> float:
+    """The share of all tables that is neither garbage nor evictable. Raises as ``Table.get``
+    does."""
+    return 1 - _share(view, view.tree.tables(), STORE_SAMPLES, list(view.memtables()), is_evictable)
+
+
 def _share(
-    view: View, tables: Sequence[TableMeta], samples: int, memtables: Sequence[Memtable]
+    view: View,
+    tables: Sequence[TableMeta],
+    samples: int,
+    memtables: Sequence[Memtable],
+    also: Callable[[Row], bool] = lambda _: False,
 ) -> float:
     found = 0
     for table, row in _sample(view, tables, samples):
         _, newer, older = _around(view.tree, table)
         found += (
-            any(start <= row[0] < end for start, end in table.dropped)
+            also(row)
+            or any(start <= row[0] < end for start, end in table.dropped)
             or any(row[0] in memtable.rows for memtable in memtables)
             or is_garbage(row, newer, older, lambda meta: view.tables[meta.number])
         )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Final
 
@@ -113,6 +113,16 @@ class LSMOptions:
         _check("merge_bytes_per_second", self.merge_bytes_per_second, 0, 1 << 50)
         if not self.scrub_seconds >= 0:
             raise ConfigError(f"scrub_seconds must be 0 or more, not {self.scrub_seconds}")
+
+
+def scaled(options: LSMOptions, space_bytes: int) -> LSMOptions:
+    """These options, with logs, tables and levels in proportion to a space of this many bytes."""
+    return replace(
+        options,
+        memtable_bytes=min(options.memtable_bytes, max(space_bytes // 128, 64 * KiB)),
+        table_bytes=min(options.table_bytes, max(space_bytes // 64, 32 * KiB)),
+        level_bytes=min(options.level_bytes, max(space_bytes // 16, 256 * KiB)),
+    )
 
 
 def _check(name: str, value: int, lowest: int, highest: int) -> None:

@@ -14,6 +14,8 @@ Rules:
   programs, and still have all the space that a small store needs.
 - Garbage is purged when it takes a part of the headroom, or when writes have paused after
   deletions. Under load with room to spare, compactions remove it without any additional work.
+- A cache may have a lower bound than the limit (``storage/volume.py``). Garbage is purged near that
+  too, or it would take the space that the bound leaves to the application.
 - Only a change of the store leads to another estimate, so an idle store reads nothing.
 
 Threads: the store's sync thread calls ``tick``, so no request waits for the volume's figures. Any
@@ -24,16 +26,16 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-from math import inf
+from dataclasses import dataclass, field
+from math import inf, log2
 from pathlib import Path
 from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.limits import KiB, MiB
-from dynamokv.ports import Bound
+from dynamokv.ports import Bound, CacheBound, Row
 from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm import garbage
 from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs
@@ -41,12 +43,17 @@ from dynamokv.storage.lsm.file_names import DAMAGED
 from dynamokv.storage.lsm.memtable import ROW_OVERHEAD_BYTES
 from dynamokv.storage.lsm.record_writer import RecordWriter
 from dynamokv.storage.lsm.store import TableStore
+from dynamokv.storage.lsm.view import View
+from dynamokv.storage.volume import UNEVICTABLE_SHARE_MAX, Crowding, default_bound
 
 VOLUME_HEADROOM_BYTES_MAX: Final = 1024 * MiB
 """Enough for any compaction."""
 
+SMALL_DISK_BYTES: Final = 2048 * MiB
+"""Logs and compactions of the usual sizes could fill this much space."""
+
 NEAR: Final = 7 / 8
-"""Below this share of the limit, garbage counts as data, because an estimate would cost reads."""
+"""Below this share of the cache's bound, garbage counts as data: an estimate would cost reads."""
 
 MEASURES: Final = 64
 CALM_MEASURES: Final = 4
@@ -87,6 +94,9 @@ class Room:
             level 0 and the flushes beside it.
         is_enforced: writers wait for a purge when garbage takes half of the headroom. Otherwise
             garbage beyond that counts as data.
+        is_evictable: whether a row is a cache entry.
+        start_key: of the row that a member has to write before it can serve. On a full disk, its
+            first write gets a part of the manifest's reserve.
     """
 
     bytes_max: float = inf
@@ -94,6 +104,8 @@ class Room:
     bound: Bound = DISK
     volume: Bound = DISK
     is_enforced: bool = False
+    is_evictable: Callable[[Row], bool] = field(default=lambda _: False)
+    start_key: bytes | None = None
 
 
 def volume_of(directory: Path) -> tuple[int, int]:
@@ -105,6 +117,12 @@ def volume_of(directory: Path) -> tuple[int, int]:
     return volume.f_blocks * volume.f_frsize, volume.f_bavail * volume.f_frsize
 
 
+def volume_bytes_at(directory: Path) -> int:
+    """The size of the file system that a directory is on, or will be on; 0 if it is unknown."""
+    totals = (volume_of(folder)[0] for folder in (directory, *directory.parents))
+    return next(filter(None, totals), 0)
+
+
 class Space:
     """The space of one store.
 
@@ -113,6 +131,8 @@ class Space:
 
     Attributes:
         limit_bytes, headroom_bytes, bound: of the bound or of the volume, whichever allows less.
+        free_bytes: of the volume.
+        cache_bound: as for ``ports.SharesVolume``.
         full: ``bound`` while the data has reached the limit.
         purge_share: if a purge is due, the share of garbage of the tables to rewrite; else 0.
         on_garbage: called by ``tick`` while a purge is due. It has to make the writing thread call
@@ -134,6 +154,12 @@ class Space:
         self.limit_bytes = room.bytes_max - room.headroom_bytes
         self.headroom_bytes, self.bound = room.headroom_bytes, room.bound
         self.full: Bound | None = None
+        self.cache_bound = CacheBound(self.limit_bytes)
+        self.free_bytes = inf
+        self._crowding = Crowding()
+        # The total and the capacity of the volume, unless a bound allows less.
+        self._volume: tuple[float, float] | None = None
+        self._unevictable: tuple[object, float] = (None, 0.0)
         self.purge_share = 0.0
         self.on_garbage: Callable[[], object] = lambda: None
         self._on_full: Callable[[Bound | None], None] = lambda _: None
@@ -141,7 +167,7 @@ class Space:
         # As of the last measurement. The other figures count from the log's written bytes.
         self._measured: tuple[object, float] | None = None
         self._written_bytes = self._replaced_bytes = 0
-        self._files_offset = self._used_offset = 0.0
+        self._files_offset = self._used_offset = self._data_offset = 0.0
         # As of the last check for a pause.
         self._checked_at, self._checked_bytes = -inf, 0
         self._deletions, self._estimate_at = (0, 0), -inf
@@ -155,6 +181,17 @@ class Space:
     def used_bytes(self) -> float:
         """About the size of the data. All writes since the last measurement count as new data."""
         return self._used_offset + self._log.written_bytes
+
+    @property
+    def data_bytes(self) -> float:
+        """``used_bytes`` without the garbage that counts as data. Evictions would add to that."""
+        return self._data_offset + self._log.written_bytes
+
+    @property
+    def scarce_bytes(self) -> int:
+        """The capacity, rounded to a power of two, if the volume has only a small one; else 0."""
+        volume = self._volume
+        return 1 << round(log2(volume[1])) if volume and volume[1] <= SMALL_DISK_BYTES else 0
 
     @property
     def is_near(self) -> bool:
@@ -215,21 +252,47 @@ class Space:
             written, view = self._log.written_bytes, self._store.view
             state = (written, view.active.size_bytes, view.tree)
             files = self._storage_bytes()
-            if files + needed_bytes < limit * NEAR and not always_estimates:
+            cache_bytes = self._cache_bytes(files)
+            if files + needed_bytes < cache_bytes * NEAR and not always_estimates:
                 data, self._measured = float(files), None
             elif self._measured is not None and self._measured[0] == state and not needed_bytes:
                 data = self._measured[1]
             else:
                 data = min(files, self._data_bytes())
                 self._measured = (state, data)
-                if min(files - data, files + needed_bytes - limit) >= headroom / 4:
+                purge_at = cache_bytes if files - data >= files * TABLE_SHARE else limit
+                if min(files - data, files + needed_bytes - purge_at) >= headroom / 4:
                     self._want_purge(data, files)
             used = data if self._room.is_enforced else max(data, files - headroom / 2)
             self._written_bytes, self._replaced_bytes = written, 0
             self._files_offset, self._used_offset = files - written, used - written
+            self._data_offset = data - written
+            total, capacity = self._volume or (1, 1)
+            self.cache_bound = self._crowding.judge(data, cache_bytes, capacity / total)
             if self.full != (full := self.bound if used >= limit else None):
                 self.full = full
                 self._on_full(full)
+
+    def check_cache_entries(self, batch: Sequence[Row]) -> None:
+        """Raise ``DiskFull`` if these rows would bring cache entries far beyond the limit. Repair
+        would otherwise fill the volume of a member that is passed over to its last byte."""
+        is_beyond = self.data_bytes >= self.limit_bytes + self.headroom_bytes / 4
+        if is_beyond and self.cache_bound.is_crowded and any(map(self._room.is_evictable, batch)):
+            raise self.bound.refusal()
+
+    def _cache_bytes(self, files_bytes: int) -> float:
+        """The bound near which data is evicted."""
+        volume, view, limit = self._volume, self._store.view, self.limit_bytes
+        if volume is None or self._room.bytes_max < inf:
+            return limit
+        least_bytes = default_bound(*volume, 0)
+        if least_bytes >= limit or files_bytes < least_bytes * UNEVICTABLE_SHARE_MAX:
+            return min(limit, least_bytes)
+        if self._unevictable[0] is not view.tree:
+            with suppress(StorageError, OSError):  # reads and scrubs report the damage
+                share = garbage.share_that_stays(view, self._room.is_evictable)
+                self._unevictable = view.tree, share * _table_bytes(view)
+        return min(limit, default_bound(*volume, self._unevictable[1]))
 
     def _follow_deletions(self, now: float) -> None:
         """Estimate the garbage, if rows were deleted since the last estimate."""
@@ -255,14 +318,14 @@ class Space:
         view, share = self._store.view, 0.0
         with suppress(StorageError, OSError):  # reads and scrubs report the damage
             share = garbage.share_of_store(view)
-        tables = sum(table.size_bytes for table in view.tree.tables())
         rows = sum(it.size_bytes - len(it.rows) * ROW_OVERHEAD_BYTES for it in view.memtables())
-        return tables * (1 - share) + rows + self._store.manifest.writer.size_bytes
+        return _table_bytes(view) * (1 - share) + rows + self._store.manifest.writer.size_bytes
 
     def _read_volume(self) -> None:
         room, directory = self._room, self._store.directory
         total, free = volume_of(directory) if isinstance(self._store.files, RealFiles) else (0, 0)
         limits = [(room.bytes_max - room.headroom_bytes, room.headroom_bytes, room.bound)]
+        volume = None
         if total:
             headroom = min(room.headroom_bytes, VOLUME_HEADROOM_BYTES_MAX)
             # The output of a running compaction takes free space for a moment only.
@@ -270,7 +333,14 @@ class Space:
             capacity = min(max(free + max(ours, self._storage_bytes()), 1), total)
             headroom = min(headroom, capacity / 2)
             limits.append((capacity - headroom, headroom, room.volume))
-        self.limit_bytes, self.headroom_bytes, self.bound = min(limits)
+            volume = (total, capacity) if limits[1] < limits[0] else None
+        with self._lock:
+            self.limit_bytes, self.headroom_bytes, self.bound = min(limits)
+            self._volume, self.free_bytes = volume, free if total else inf
+
+
+def _table_bytes(view: View) -> int:
+    return sum(table.size_bytes for table in view.tree.tables())
 
 
 def _bytes_in(directory: Path) -> int:

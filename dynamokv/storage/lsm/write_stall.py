@@ -77,8 +77,7 @@ class WriteStall:
         self._background_jobs = background_jobs
         self._background = background
         options = store.options
-        self._memtable_bytes = options.memtable_bytes
-        self._log_bytes = LOG_FACTOR * options.memtable_bytes
+        self.follow_options()
         self._check_at_bytes = self._next_check_bytes(0)
         self._rotate_at = 0.0
         self._delayed_at: int | None = None
@@ -87,6 +86,11 @@ class WriteStall:
         self._stop_tables = options.stop_tables
         self.stalls = 0
         self.stall_seconds = 0.0
+
+    def follow_options(self) -> None:
+        """Take the sizes from the store's present options. Any thread may call this."""
+        self._memtable_bytes: int = self._store.options.memtable_bytes
+        self._log_bytes: int = LOG_FACTOR * self._memtable_bytes
 
     def is_on(self, view: View) -> bool:
         """Whether ``make_room`` has anything to do. Checked before every write."""

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from dynamokv.ports import Bound
+from dynamokv.ports import Bound, CacheBound
+from dynamokv.storage.lsm.space import DISK
 from dynamokv.storage.memory import ROW_BYTES, MemoryEngine
+from dynamokv.storage.volume import Crowding
 
 
 class SimulatedBound:
@@ -29,3 +31,26 @@ class SimulatedBound:
     def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
         self._on_full = listener
         self.measure()
+
+
+class SimulatedVolume(SimulatedBound):
+    """``ports.SharesVolume`` for a small disk of twice the limit, of which other programs take
+    ``other_bytes()``."""
+
+    def __init__(
+        self, disk: MemoryEngine, limit_bytes: int, other_bytes: Callable[[], int]
+    ) -> None:
+        super().__init__(disk, limit_bytes)
+        self.bound, self.cache_bound = DISK, CacheBound(limit_bytes)
+        self._total_bytes, self._other_bytes = 2 * limit_bytes, other_bytes
+        self._crowding = Crowding()
+
+    @property
+    def data_bytes(self) -> float:
+        return self.used_share * self.limit_bytes
+
+    def measure(self) -> None:
+        capacity = self._total_bytes - self._other_bytes()
+        self.limit_bytes, share = max(capacity // 2, 1), capacity / self._total_bytes
+        self.cache_bound = self._crowding.judge(self.data_bytes, self.limit_bytes, share)
+        super().measure()

@@ -34,7 +34,7 @@ from dynamokv.runtime.startup.client import client_core
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_loss import Kill, Loss, PowerCut
-from dynamokv.testing.simulation.bound import SimulatedBound
+from dynamokv.testing.simulation.bound import SimulatedBound, SimulatedVolume
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
@@ -148,7 +148,11 @@ class Cluster:
         assert process.committer is not None
         if machine.bytes_max is not None:
             assert isinstance(engine, MemoryDisk), "only a disk of rows has a bound"
-            process.bounded = SimulatedBound(engine, machine.bytes_max)
+            process.bounded = (
+                SimulatedBound(engine, machine.bytes_max)
+                if machine.other_bytes is None
+                else SimulatedVolume(engine, machine.bytes_max, lambda: machine.other_bytes or 0)
+            )
         core = boot.member(
             known,
             Settings(**given),

@@ -51,6 +51,7 @@ class Machine:
         loop_lag: by how much the rounds of its event loop are late; None if they are punctual.
         settings: the last settings of its processes (``process_state.Settings``).
         bytes_max: the bound on the store of its next member, which needs a ``MemoryDisk``.
+        other_bytes: if set, that bound is a volume's, of which other programs take this much.
         describe: returns the status document that its process sends to clients; by default its
             name.
         fsync_interval_seconds: time between two fsyncs at ``Durability.INTERVAL``.
@@ -87,6 +88,7 @@ class Machine:
         self.fsync_interval_seconds = FSYNC_INTERVAL_SECONDS
         self.table = DictTable(clock)
         self.bytes_max: int | None = None
+        self.other_bytes: int | None = None
 
     def open(self) -> tuple[StorageEngine, boot.Remembered]:
         """Open the store. Returns it with what it knows of the node.

@@ -218,6 +218,7 @@ def test_a_proposal_that_the_own_disk_refused_ends_the_term(together: bool, how:
                 one.step(event(peer))
     one.durable(failing="full")
     one.state.writable = True  # there is room again
+    one.state.full.clear()
     effects = one.ask(increment(1))
     assert sent(Propose, effects) == {}
     assert claim_in(effects).term > one.held().term

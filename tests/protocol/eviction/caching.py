@@ -17,14 +17,14 @@ FITTING = BYTES_MAX // PAGE_BYTES
 class Cache:
     """All keys are of one kind. A key is a number or a text."""
 
-    def __init__(self, *, is_atomic=True, bounds=(BYTES_MAX,) * 3, **settings):
+    def __init__(self, *, is_atomic=True, bounds=(BYTES_MAX,) * 3, other_bytes=None, **settings):
         self.cluster, self.is_atomic = Cluster(memory=True, shuffled=False), is_atomic
         names = [f"n{number + 1}" for number in range(len(bounds))]
         seeds = tuple(f"{name}:1" for name in names)
         self.members = []
         for name, bytes_max in zip(names, bounds, strict=True):
             machine = self.cluster.machine(name)
-            machine.bytes_max = bytes_max
+            machine.bytes_max, machine.other_bytes = bytes_max, other_bytes
             options = {"seeds": seeds, "expect_members": len(names), **settings}
             self.members.append(self.cluster.start(machine, **options))
         self.first = self.members[0]

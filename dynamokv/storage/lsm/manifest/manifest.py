@@ -13,7 +13,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -41,6 +41,10 @@ MANIFEST_BYTES_MAX: Final = 4 * MiB
 
 RESERVE_BYTES: Final = 256 * KiB
 """Space for some thousand edits."""
+
+LENT_BYTES: Final = 16 * KiB
+"""Space for the first writes of a member. Other programs take what is left of it, so each start on
+a full disk needs a part of its own."""
 
 _logger = get_logger("dynamokv.storage")
 
@@ -160,6 +164,17 @@ class Manifest:
                     self._directory,
                     error,
                 )
+
+    def lend_reserve(self) -> None:
+        """Give a part of the reserve file to the log. Never raises."""
+        with suppress(OSError), closing(self._files.open_append(self._directory / RESERVE)) as file:
+            file.truncate(max(file.size() - LENT_BYTES, 0))
+            file.sync()  # some file systems free the blocks only then
+
+    def refill_reserve(self) -> None:
+        """Take back what earlier runs were lent, as far as the disk has room. Never raises."""
+        with suppress(OSError), closing(self._files.open_append(self._directory / RESERVE)) as file:
+            file.append(bytes(max(RESERVE_BYTES - file.size(), 0)))
 
     def spend_reserve(self) -> bool:
         """Delete the reserve file to make room. False if there is none."""

@@ -1,0 +1,55 @@
+"""The default bound of a cache: how much of a volume a store takes before it evicts.
+
+The *capacity* is what other programs leave of the volume: its free space and the store's files.
+
+Rules:
+
+- A cache leaves a part of the volume to the application. The bound follows from the free space and
+  not from a fixed size, so nothing is evicted from a volume that has room, also after an upgrade.
+- The bound refuses nothing. It rises above data that cannot be evicted, up to the store's limit.
+  Otherwise such data would leave no room for any cache entry.
+- A volume is *crowded* if others use most of it, or have taken room that the data was using. The
+  second test has a memory, because a log that grows slowly would push the cache out step by step.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.ports import CacheBound
+
+SPARED_SHARE: Final = 1 / 6
+"""Of the volume, but at most half of the capacity. Eviction begins at nine tenths of the rest."""
+
+UNEVICTABLE_SHARE_MAX: Final = 0.8
+"""Of the bound."""
+
+CROWDED_SHARE: Final = 1 / 4
+OWN_SHARE: Final = 9 / 10
+"""A volume is always crowded if the capacity is below the first share, never above the second."""
+
+YIELDED_SHARE_MAX: Final = 1 / 10
+"""In between, it is crowded once the bound has fallen this far below the peak of the data."""
+
+
+def default_bound(total_bytes: float, capacity_bytes: float, unevictable_bytes: float) -> float:
+    """The bound on the data of a store that has no setting for it, apart from the store's limit."""
+    spared_bytes = min(total_bytes * SPARED_SHARE, capacity_bytes / 2)
+    return max(capacity_bytes - spared_bytes, unevictable_bytes / UNEVICTABLE_SHARE_MAX)
+
+
+class Crowding:
+    """Follows the measurements of one store, and says whether its volume is crowded."""
+
+    def __init__(self) -> None:
+        self._peak_bytes: float | None = None
+
+    def judge(self, data_bytes: float, bound_bytes: float, capacity_share: float) -> CacheBound:
+        """``capacity_share``: of the volume; 1 if a setting bounds the store sooner."""
+        if self._peak_bytes is None or data_bytes < bound_bytes / 2:
+            self._peak_bytes = data_bytes
+        # The store's own growth beyond the bound says nothing about other programs.
+        self._peak_bytes = max(self._peak_bytes, min(data_bytes, bound_bytes))
+        has_shrunk = bound_bytes < self._peak_bytes * (1 - YIELDED_SHARE_MAX)
+        crowded_below = OWN_SHARE if has_shrunk else CROWDED_SHARE
+        return CacheBound(bound_bytes, is_crowded=capacity_share < crowded_below)
