@@ -67,6 +67,12 @@ PARTITIONS_MAX: Final = 32_768
 MEMBERS_MAX: Final = 1024
 """Members of a ring. Each has a link to every other."""
 
+CLEAR_MARKS_MAX: Final = 64
+"""Caches that are cleared and not yet swept. Each is in the ring record, which all members get."""
+
+CLEAR_LENGTHS_MAX: Final = 4
+"""Key lengths that a clear mark selects. The keys of a cached function have two."""
+
 REPLICAS_MAX: Final = 9
 """Copies of a key. More copies cost more writes than any real failure rate justifies."""
 

@@ -10,6 +10,7 @@ WORKLOADS: Final = {
     "services": "a call in applications that also compute, against Redis and PostgreSQL",
     "pages": "what a Django page spends in its cache, against Redis and PostgreSQL",
     "eviction": "a full Django cache: hit ratio, space and the time of a set, against Redis",
+    "clearing": "Django's cache.clear() of 100,000 entries, against the time to write them",
     "switching": "what threads that compute lose to a lowered switch interval",
     "many": "100,000 keys, three writers, 10,000 concurrent calls",
     "encrypted": "an encrypted ring against a plain ring",

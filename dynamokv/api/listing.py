@@ -48,6 +48,7 @@ class Pages:
         over: there are no more pages.
         start: where the next page begins; empty for the first one.
         partitions: the number of partitions of the ring.
+        rows: how many the pages have had so far, also those of deleted keys.
 
     Raises:
         InvalidKey, KeyTooLarge: one of the arguments is no valid key.
@@ -56,7 +57,7 @@ class Pages:
     def __init__(self, scope: Scope, prefix: Key = "", after: Key | None = None) -> None:
         self.over = False
         self.start = b""
-        self.partitions = 0
+        self.partitions = self.rows = 0
         self._scope = scope
         self._text = isinstance(prefix, str)
         everything = isinstance(prefix, (str, bytes)) and not prefix
@@ -78,6 +79,7 @@ class Pages:
             self._ahead = ReadAhead([(self.start, self.partitions)], self._request)
         _, page = yield from self._ahead.next_page()
         self.start, self.over = page.following, self._ahead.over
+        self.rows += len(page.keys)
         keys, first = page.keys, row_keys.ROW_PREFIX_BYTES + skipped
         if not records.are_lasting(page.records):
             keys = list(compress(keys, map(partial(is_shown, scope), page.records)))

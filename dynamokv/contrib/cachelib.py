@@ -217,7 +217,7 @@ class DynamoKVCache(BaseCache):
 
     def clear(self) -> bool:
         """Delete all entries of this cache's key prefix, and return True."""
-        self._bucket.clear()
+        self._bucket.clear_cache()
         return True
 
     def inc(self, key: str, delta: int = 1) -> int:

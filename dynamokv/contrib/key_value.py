@@ -21,6 +21,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 import dynamokv
+from dynamokv.api.large.clearing import clear_cache
 from dynamokv.contrib.boot import start, store_of
 from dynamokv.contrib.extras import extra
 
@@ -43,9 +44,6 @@ KEY_BYTES_MAX: Final = 800
 
 KEYS_DEFAULT: Final = 10_000
 """The most keys that a listing returns without a ``limit``, as in the library's own stores."""
-
-DELETES_AT_ONCE: Final = 1000
-"""A collection is destroyed in batches of this size, so that its size does not matter."""
 
 TTL_MIN: Final = 0.001
 """For an entry that expires on its way to the ring. It must still replace the old value."""
@@ -163,18 +161,17 @@ class DynamoKVStore(
         return keys
 
     async def _delete_collection(self, *, collection: str) -> bool:
-        names: list[str | bytes] = []
-        deleted = 0
-        async for name in self._bucket.keys(_prefix(collection)):
-            names.append(name)
-            if len(names) == DELETES_AT_ONCE:
-                deleted += await self._delete(names)
-                names = []
-        return deleted + await self._delete(names) > 0
+        had_keys = bool(await self._get_collection_keys(collection=collection, limit=1))
+        await self._clear(_prefix(collection))
+        return had_keys
 
     async def _delete_store(self) -> bool:
-        await self._bucket.clear()
+        await self._clear("")
         return True
+
+    async def _clear(self, prefix: str) -> None:
+        bucket = self._bucket
+        await bucket._run(clear_cache(bucket._session, bucket._scope, prefix.encode()))
 
     async def _delete(self, names: Sequence[str | bytes]) -> int:
         deleted = await self._bucket.batch_delete(names)

@@ -26,6 +26,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.channels.publisher import ChannelPublisher
+from dynamokv.protocol.clearing.forward import ClearForward
 from dynamokv.protocol.coordinator.forward import ForwardOp, route
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
@@ -39,6 +40,7 @@ from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
+from dynamokv.wire.clears import ClearRequest
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having
 
@@ -46,7 +48,7 @@ _new: Final = tuple.__new__
 
 _CALLS: Final = having(Trait.CALL)
 
-_SPECIAL: Final = FEED_REQUESTS | PAGE_REQUESTS
+_SPECIAL: Final = FEED_REQUESTS | PAGE_REQUESTS | {ClearRequest}
 """Requests that are not simply forwarded. All others pay for one check of this set."""
 
 LINK_SECONDS: Final = 1.0
@@ -178,8 +180,8 @@ class ClientNode:
         now = self.state.clock.monotonic()
         deadline = now + message.budget_ms / 1000
         origin = Origin(e.LOCAL, ticket)
-        page = PageForward(self.pending.new_id(), origin, message, deadline)
-        return self.pending.start(page, now)
+        kind = ClearForward if type(message) is ClearRequest else PageForward
+        return self.pending.start(kind(self.pending.new_id(), origin, message, deadline), now)
 
     def attempt(self, request: Any) -> Attempt | None:
         """The first attempt of a request for one key, or None if the case is not plain.

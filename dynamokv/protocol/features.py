@@ -23,10 +23,12 @@ class PeerFeatures:
 
     Attributes:
         levels: the feature level of each member that has answered.
+        last_levels: the same, also after its connection has broken.
     """
 
     def __init__(self, cluster: str) -> None:
         self.levels: dict[bytes, int] = {}
+        self.last_levels: dict[bytes, int] = {}
         self._cluster = cluster
         # For each member without an answer: when it was asked first, and when last.
         self._asked: dict[bytes, tuple[float, float]] = {}
@@ -60,7 +62,7 @@ class PeerFeatures:
             return None
         level: int = message.level if kind is Features else 0
         if self._asked.pop(member, None) is not None:
-            self.levels[member] = level
+            self.levels[member] = self.last_levels[member] = level
         return level
 
     def forget(self, member: bytes) -> None:

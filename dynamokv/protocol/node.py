@@ -24,6 +24,7 @@ from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.anti_entropy.tree_builder import TreeBuilder
 from dynamokv.protocol.atomic.dispatch import QUESTIONS, REQUESTS, AtomicCoordinator
 from dynamokv.protocol.atomic.replica import on_claim_stored
+from dynamokv.protocol.clearing.dispatch import Clearing
 from dynamokv.protocol.coordinator.fast_path import FastPath
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.get import GetOp
@@ -61,6 +62,7 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import blocks, marks, rivals, rounds, stops
 from dynamokv.wire import messages as m
+from dynamokv.wire.clears import ClearRequest
 from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.probes import PROBES
 from dynamokv.wire.read_leases import Invalidate
@@ -148,6 +150,9 @@ class MemberNode:
         remover = partial(Remover, state, pending, self._coordinate, self._may_write)
         self.eviction = Eviction(
             state, pending, remover, self._reschedule, life.hand_over.leaving_since
+        )
+        self.clearing = Clearing(
+            state, pending, self.gate, life.changes, self._coordinate, self._may_write
         )
         self._steady, self._next_upkeep = False, 0.0
         self.forwards = False
@@ -246,6 +251,7 @@ class MemberNode:
             ),
             **self.read_leases.handlers,
             **self.eviction.handlers,
+            **self.clearing.handlers,
             m.Poll: serve(lambda _, peer, poll: self.feeds.on_poll(Origin(peer, poll.id), poll)),
             m.Publish: serve(lambda _, peer, it: self.feeds.on_publish(Origin(peer, it.id), it)),
             m.JoinRequest: life.on_join_request,
@@ -415,6 +421,7 @@ class MemberNode:
                 self.witnesses.due,
                 self.read_leases.due,
                 self.eviction.due,
+                self.clearing.due,
             )
         return min(self._background_due, self.pending.next_deadline(), self.state.answers.due)
 
@@ -435,7 +442,7 @@ class MemberNode:
         effects += self.collector.tick(now) + self.life.change(now) + self.scans.tick(now)
         effects += self.witnesses.end_grace(now) + self.catching_up.tick(now)
         effects += self.witnesses.announce_doubt() + self.read_leases.tick(now)
-        effects += self.eviction.tick(now)
+        effects += self.eviction.tick(now) + self.clearing.tick(now)
         if now < self._next_upkeep:
             return effects
         self._next_upkeep = now + (limits.UPKEEP_SECONDS if self.ready else limits.SEEK_SECONDS)
@@ -471,6 +478,8 @@ class MemberNode:
             return self.atomic.begin(origin, request)
         if type(request) in (m.Scan, m.ReadPage):
             return self.scans.begin(origin, request)
+        if type(request) is ClearRequest:
+            return self.clearing.calls.begin(origin, request)
         if type(request) is m.Poll:
             return self.feeds.on_poll(origin, request)
         if type(request) is m.Publish:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from dynamokv.ring.consistent_hashing import partition_shift, position_of
-from dynamokv.ring.record import JointOwners, MemberState, RingRecord, holders_of
+from dynamokv.ring.record import ClearMark, JointOwners, MemberState, RingRecord, holders_of
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 
@@ -19,6 +19,7 @@ class Ownership:
         epoch: of the topology; 0 before there is one.
         version: the latest version of a partition. Requests carry it
             (``membership/request_gate.py``).
+        clears: the marks of cleared caches (``cleared.py``).
         member_ids: the members, without lost ones.
         members_epoch: since this epoch, they are the same.
         copying: partitions that this node copies as a next owner, each with the epoch at which the
@@ -35,6 +36,7 @@ class Ownership:
         self.topology: RingRecord | None = None
         self.epoch = self.version = self.members_epoch = 0
         self.member_ids: tuple[NodeId, ...] = ()
+        self.clears: tuple[ClearMark, ...] = ()
         self.copying: dict[int, int] = {}
         self.owns_data = self.owns_all = False
         self.unprepared: set[int] = set()
@@ -53,6 +55,7 @@ class Ownership:
         self.topology = topology
         self.epoch = topology.epoch
         self.version = max(topology.versions)
+        self.clears = topology.clears
         member_ids = tuple([m.node_id for m in topology.members if m.state is not MemberState.LOST])
         if set(member_ids) != set(self.member_ids):
             self.members_epoch = topology.epoch

@@ -184,3 +184,4 @@ class ProcessState(Ownership):
         """Drop what is known of a former member."""
         self.seen_up.discard(peer)
         self.greeted_by.discard(peer)
+        self.features.last_levels.pop(peer, None)

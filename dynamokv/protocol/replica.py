@@ -26,6 +26,7 @@ from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
 from dynamokv.protocol import standing
+from dynamokv.protocol.cleared import as_listed
 from dynamokv.protocol.effects import Effect, Send, Write, refuse
 from dynamokv.protocol.node_state import ClockDrift, NodeState
 from dynamokv.protocol.overload.admission import Refusal
@@ -175,6 +176,9 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
 
 def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
     """Return the first of the rows."""
+    if state.clears and state.grants.outdated:
+        text = "a holder of a read lease may still show keys that were cleared"
+        return refuse(peer, message.id, RefusedReason.NOT_READY, text)
     try:
         return [Send(peer, read_rows(state, message))]
     except StorageError as error:
@@ -216,7 +220,9 @@ def read_partitions(
                 left -= 1
                 room -= len(record)
                 keys.append(key)
-                found.append(shown(record))
+                found.append(
+                    shown(as_listed(state.clears, key, record) if state.clears else record)
+                )
         except StorageError:
             state.damaged_read([partition])
             raise

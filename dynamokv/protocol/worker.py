@@ -28,6 +28,7 @@ from typing import Any, Final
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.channels.publisher import WorkerPublisher
+from dynamokv.protocol.clearing.forward import EARLIER_RELEASE
 from dynamokv.protocol.coordinator.retries import NOT_SERVED, is_recent
 from dynamokv.protocol.effects import Effect, Event, Send
 from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
@@ -38,6 +39,8 @@ from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
+from dynamokv.wire.clears import ClearRequest
+from dynamokv.wire.features import Feature
 from dynamokv.wire.schema import CALL_ANSWERS, code_if_applied, code_without_answer, is_write
 
 MEMBER: Final = b"member"
@@ -64,6 +67,7 @@ class LostRequest(NamedTuple):
 
 
 _ALWAYS_WAIT: Final = (LostRequest, m.ManageRequest, m.StatusRequest, m.Poll)
+_OF_LATER_RELEASES: Final = frozenset({m.ReadPage, ClearRequest})
 
 
 class _Call:
@@ -205,6 +209,8 @@ class WorkerNode:
             return self._on_topology(message)
         if type(message) is m.Identified:
             self.member = NodeId(message.node_id)
+        elif type(message) is m.Features:
+            return self._send_waiting()
         elif type(message) is m.Refused and message.detail == m.CLOSING:
             self._unlink()
             if message.id in self._calls:
@@ -232,10 +238,19 @@ class WorkerNode:
             request = call.lookup.question(left_ms)
             left_ms = request.budget_ms
         request = type(request)(id, self.state.version, left_ms, *request[3:])
-        if type(request) is m.ReadPage:
-            known = understood(self.state, MEMBER, request)
-            return [*self.state.features.ask([MEMBER], self._now()), Send(MEMBER, known)]
+        if type(request) in _OF_LATER_RELEASES:
+            asked = self.state.features.ask([MEMBER], self._now())
+            return asked + self._send_if_understood(call, request)
         return [Send(MEMBER, request)]
+
+    def _send_if_understood(self, call: _Call, request: Any) -> list[Effect]:
+        features = self.state.features
+        if type(request) is m.ReadPage:
+            return [Send(MEMBER, understood(self.state, MEMBER, request))]
+        if features.lacks(MEMBER, Feature.CLEARS):
+            failed = m.Failed.because(0, m.FailedCode.UNSUPPORTED, EARLIER_RELEASE)
+            return self._reply(request.id, call, failed)
+        return [Send(MEMBER, request)] if MEMBER in features.levels else self._pause(call)
 
     def _look_up(self, call: _Call, put: m.PutRequest) -> LostPutLookup:
         # A copy, because other threads append.

@@ -199,6 +199,47 @@ class PartitionMove(ByFields):
         check_integer("began", self.began, 1, U64_MAX)
 
 
+Selection: TypeAlias = tuple[bytes, tuple[int, ...]]
+"""The prefix and the lengths of a ``ClearMark``."""
+
+
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
+class ClearMark(ByFields):
+    """A range tombstone: what some atomic keys got before an epoch counts as deleted.
+
+    Attributes:
+        prefix: of their names, with the bucket.
+        lengths: if there are any, it covers only names in which so many bytes follow the prefix.
+        epoch: of the record that brought it, in which every partition got a new version.
+        absent: the members for which it, or a mark that it has replaced, has not waited; ascending.
+
+    Raises:
+        ValueError: a field is of another type or out of range.
+    """
+
+    prefix: bytes
+    lengths: tuple[int, ...]
+    epoch: int
+    absent: tuple[NodeId, ...] = ()
+
+    def __post_init__(self) -> None:
+        check_type("prefix", self.prefix, bytes)
+        longest = limits.BUCKET_NAME_BYTES_MAX + limits.KEY_BYTES_MAX
+        check_integer("the length of a prefix", len(self.prefix), 1, longest)
+        check_integers("length", self.lengths, 0, limits.KEY_BYTES_MAX)
+        check_integer("epoch", self.epoch, 1, U64_MAX)
+        for node_id in self.absent:
+            check_bytes("absent", node_id, NODE_ID_BYTES)
+
+    @property
+    def selection(self) -> Selection:
+        return self.prefix, self.lengths
+
+    def covers(self, name: bytes) -> bool:
+        rest = len(name) - len(self.prefix)
+        return name.startswith(self.prefix) and (not self.lengths or rest in self.lengths)
+
+
 def check_type(name: str, value: object, expected: type) -> None:
     """Refuse a value of any other type, subclasses included."""
     if type(value) is not expected:
@@ -285,6 +326,7 @@ class RingRecord(ByFields):
         owners: for each partition its 1 to n owners, the primary first.
         versions: for each partition the epoch at which those who count for it last changed.
         moves: for each partition its move, or None.
+        clears: the marks of caches that are cleared and not yet swept; none in a copy for a client.
 
     Raises:
         ValueError: a field is of another type, out of range, or contradicts another one.
@@ -303,6 +345,7 @@ class RingRecord(ByFields):
     owners: tuple[tuple[NodeId, ...], ...]
     versions: tuple[int, ...]
     moves: tuple[PartitionMove | None, ...]
+    clears: tuple[ClearMark, ...] = ()
 
     def __post_init__(self) -> None:
         check_bytes("cluster_id", self.cluster_id, CLUSTER_ID_BYTES)
@@ -325,6 +368,8 @@ class RingRecord(ByFields):
                     f"partitions, not {shown(value)}"
                 )
         self._check_partitions()
+        for mark in check_row("clears", self.clears, 0, limits.CLEAR_MARKS_MAX):
+            check_integer("the epoch of a clear mark", mark.epoch, 1, min(self.versions))
 
     def _check_voters(self) -> None:
         able = {member.node_id for member in self.members if member.state is not MemberState.LOST}
@@ -461,6 +506,20 @@ class RingRecord(ByFields):
                 versions[partition] = self.epoch + 1
             moves[partition] = None
         return self._next(moves=tuple(moves), versions=tuple(versions))
+
+    def cleared(self, selections: Iterable[Selection], absent: Collection[bytes]) -> RingRecord:
+        """These keys get new marks, and all partitions a new version. Not for ``batched``."""
+        epoch, marks = self.epoch + 1, {mark.selection: mark for mark in self.clears}
+        ids = sorted(member.node_id for member in self.members)
+        for selection in sorted(selections):
+            earlier = marks[selection].absent if selection in marks else ()
+            missed = tuple([it for it in ids if it in absent or it in earlier])
+            marks[selection] = ClearMark(*selection, epoch, missed)
+        return self._next(clears=tuple(marks.values()), versions=(epoch,) * self.partitions)
+
+    def swept(self) -> RingRecord:
+        """The marks are removed, because no cleared value is left."""
+        return self._next(clears=())
 
     def batched(self, *steps: Step) -> RingRecord:
         """Several steps in one record, in this order. Each gets the result of the one before it:

@@ -21,6 +21,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.ring.record import (
     U64_MAX,
+    ClearMark,
     MemberState,
     MovePhase,
     PartitionMove,
@@ -34,6 +35,8 @@ from dynamokv.ring.record import (
 from dynamokv.types import NodeId
 
 FORMAT: Final = 1
+FORMAT_WITH_CLEARS: Final = 2
+"""It has one more field, and is used only while there are clear marks."""
 
 _FIELDS: Final = 14
 _FIELDS_MAX: Final = 64
@@ -56,8 +59,9 @@ def encode(record: RingRecord) -> list[Any]:
     next_owners = {move.next_owners for move in record.moves if move is not None}
     packed = {owners: _pack([owners], positions) for owners in next_owners}
     epoch = record.epoch
+    clears = [[it.prefix, [*it.lengths], it.epoch, [*it.absent]] for it in record.clears]
     return [
-        FORMAT,
+        FORMAT_WITH_CLEARS if clears else FORMAT,
         record.cluster_id,
         record.cluster,
         epoch,
@@ -75,6 +79,7 @@ def encode(record: RingRecord) -> list[Any]:
             for partition, move in enumerate(record.moves)
             if move is not None
         ],
+        *([clears] if clears else []),
     ]
 
 
@@ -86,9 +91,11 @@ def decode(fields: object) -> RingRecord:
             format.
     """
     row = check_row("ring record", fields, 1, _FIELDS_MAX)
-    if type(row[0]) is not int or row[0] != FORMAT:
-        raise ValueError(f"this release reads ring records of format {FORMAT}, not {shown(row[0])}")
-    row = check_row("ring record", row, _FIELDS, _FIELDS)
+    if type(row[0]) is not int or row[0] not in (FORMAT, FORMAT_WITH_CLEARS):
+        raise ValueError(f"this release reads ring records of format 1 or 2, not {shown(row[0])}")
+    has_clears = row[0] == FORMAT_WITH_CLEARS
+    row = check_row("ring record", row, _FIELDS + has_clears, _FIELDS + has_clears)
+    clears = check_row("clears", row[14], 1, limits.CLEAR_MARKS_MAX) if has_clears else ()
     epoch = check_integer("epoch", row[3], 1, U64_MAX)
     partitions = check_integer("partitions", row[4], 1, limits.PARTITIONS_MAX)
     rows = check_row("members", row[9], 1, limits.MEMBERS_MAX)
@@ -109,13 +116,14 @@ def decode(fields: object) -> RingRecord:
         owners=_unpack("owners", row[11], members, partitions),
         versions=tuple([epoch - age for age in ages]),
         moves=_decode_moves(row[13], members, epoch, partitions),
+        clears=tuple(map(_decode_clear, clears)),
     )
 
 
 def is_known(fields: object, record: RingRecord) -> bool:
     """Whether these are of the same ring, and not newer than this record. Nothing else is checked:
     each member gets most records from several others."""
-    if not isinstance(fields, (list, tuple)) or len(fields) != _FIELDS:
+    if not isinstance(fields, (list, tuple)) or len(fields) not in (_FIELDS, _FIELDS + 1):
         return False
     epoch = fields[3]
     return fields[1] == record.cluster_id and type(epoch) is int and epoch <= record.epoch
@@ -125,6 +133,13 @@ def _decode_member(fields: object) -> RingMember:
     node_id, address, zone, weight, state, durable = check_row("member", fields, 6, 6)
     state = MemberState(check_integer("state", state, 0, max(MemberState)))
     return RingMember(node_id, address, zone, weight, state, durable)
+
+
+def _decode_clear(fields: object) -> ClearMark:
+    prefix, lengths, epoch, absent = check_row("clear mark", fields, 4, 4)
+    lengths = check_row("lengths", lengths, 0, limits.CLEAR_LENGTHS_MAX)
+    absent = check_row("absent", absent, 0, limits.MEMBERS_MAX)
+    return ClearMark(prefix, tuple(lengths), epoch, tuple(absent))
 
 
 def _decode_moves(

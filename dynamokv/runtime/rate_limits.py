@@ -37,6 +37,7 @@ from dynamokv.runtime.loop import Runtime
 from dynamokv.types import RateLimit
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import decode_call
+from dynamokv.wire.clears import ClearRequest
 from dynamokv.wire.keys import is_lease_name
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_of_lease_holder
@@ -233,7 +234,7 @@ def _limited_part(message: Any) -> Any:
 
 def _names_of(message: Any) -> Sequence[bytes]:
     """The names that a request counts for: at least one."""
-    if type(message) in (m.Scan, m.ReadPage):
+    if type(message) in (m.Scan, m.ReadPage, ClearRequest):
         return (message.prefix,)
     return message.names or (getattr(message, "name", b""),)
 

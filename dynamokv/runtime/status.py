@@ -254,6 +254,7 @@ def status_of(
         "durability": config.durability.value,
         "encrypted": config.has_keys,
         "epoch": state.epoch,
+        "clear_marks": len(state.clears),
         "recoveries": topology.recoveries if topology else 0,
         "partitions": topology.partitions if topology else state.settings.partitions,
         "n": topology.n if topology else state.settings.n,

@@ -21,7 +21,7 @@ class Feature(IntEnum):
     BUSY_ROUNDS = LARGE_ENTRIES = 4
     USE_TIMES = 5
     HAND_OVER = YIELDING = VITALS = INVALIDATION = 6
-    CACHE_ROOM = READ_COUNTS = 7
+    CACHE_ROOM = READ_COUNTS = CLEARS = 7
 
 
 FEATURE_LEVEL: Final = max(Feature).value

@@ -36,6 +36,7 @@ from dynamokv.wire.blocks import StreamMessage
 from dynamokv.wire.channels import ChannelMessage
 from dynamokv.wire.channels import Publish as Publish
 from dynamokv.wire.channels import Published as Published
+from dynamokv.wire.clears import ClearMessage, ClearRequest
 from dynamokv.wire.features import Features as Features
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.marks import MarkMessage
@@ -544,6 +545,7 @@ CallRequest: TypeAlias = (
     | GetRequest
     | Scan
     | ReadPage
+    | ClearRequest
     | Touch
     | StatusRequest
     | ManageRequest
@@ -629,6 +631,7 @@ Message: TypeAlias = (
     | ChannelMessage
     | MarkMessage
     | LeaseMessage
+    | ClearMessage
 )
 
 

@@ -28,7 +28,7 @@ from dynamokv.merkle import messages as trees
 from dynamokv.merkle.messages import CompareKeys, CompareLeaves, CompareRoot, CompareRoots
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT, LEAVES, SUM_BYTES
 from dynamokv.types import NODE_ID_BYTES, Consistency
-from dynamokv.wire import atomic, blocks, marks, pages, probes, read_leases, rounds, votes
+from dynamokv.wire import atomic, blocks, clears, marks, pages, probes, read_leases, rounds, votes
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import (
@@ -109,6 +109,11 @@ def _atomic_rows(value: list[Any]) -> bool:
     return _blobs(value) and all(map(row_keys.is_atomic_row, value)) and _distinct(value)
 
 
+def _is_cache_prefix(value: bytes) -> bool:
+    # It has the whole name of one atomic bucket, which is not that of the locks.
+    return row_keys.is_atomic_name(value + b"-") and not is_lease_name(value)
+
+
 def _texts(value: list[Any]) -> bool:
     return all(type(item) is str and len(item) <= limits.TEXT_BYTES_MAX for item in value)
 
@@ -186,6 +191,11 @@ ATOMIC_ROWS = FieldKind(list, _atomic_rows)
 CALLS = FieldKind(list, _all_are(atomic.is_call))
 OUTCOMES = FieldKind(list, _all_are(atomic.is_outcome))
 TERMS = FieldKind(list, _all_are(lambda value: len(value) == atomic.TERM_BYTES))
+
+CACHE_PREFIX = FieldKind(bytes, _is_cache_prefix)
+LENGTHS = FieldKind(
+    list, lambda it: len(it) <= limits.CLEAR_LENGTHS_MAX and _numbers(it, limits.KEY_BYTES_MAX)
+)
 
 YIELD_STEP = FieldKind(int, lambda value: min(YieldStep) <= value <= max(YieldStep))
 PAGE_CONTENT = FieldKind(int, lambda value: min(pages.Content) <= value <= max(pages.Content))
@@ -317,6 +327,12 @@ _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
     (103, read_leases.Invalidate, (NUMBER, NUMBER, DURATION, ROWS, BLOBS)),
     (104, Reads, (NUMBER, NUMBERS, NUMBERS, NUMBERS)),
     (108, CacheRoom, (NUMBER,)),
+    (112, clears.ClearRequest, (NUMBER, NUMBER, DURATION, CACHE_PREFIX, LENGTHS, NUMBER)),
+    (113, clears.ClearReply, (NUMBER, FLAG, NUMBER)),
+    (114, clears.WantClear, (NUMBER, CACHE_PREFIX, LENGTHS, NODE_IDS)),
+    (115, clears.AskVersion, (NUMBER, NUMBER)),
+    (116, clears.StoredVersion, (NUMBER, NUMBER)),
+    (117, clears.Swept, (NUMBER, FLAG)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}
@@ -507,6 +523,10 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     m.Poll: _DATA_CALL,
     # It is answered at once, and must stay with the first owner, so it takes no credit either.
     m.Publish: _DATA_CALL | Trait.WRITE | Trait.BY_NAMES | Trait.HANDED_OVER,
+    # It waits for a change of the ring, so it takes no credit either.
+    clears.ClearRequest: (
+        _DATA_CALL | Trait.WRITE | Trait.FOR_ANY_MEMBER | Trait.HANDED_OVER | Trait.HEDGED
+    ),
     # From a coordinator to the replicas.
     m.Fetch: _TO_REPLICA,
     m.Replicate: _TO_REPLICA | Trait.WRITE,
@@ -535,6 +555,7 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     m.RecoverRequest: Trait.NONE,
     Prepare: Trait.NEEDS_STORED_TOPOLOGY,
     Accept: Trait.NEEDS_STORED_TOPOLOGY,
+    clears.AskVersion: Trait.NEEDS_STORED_TOPOLOGY,
     Probe: Trait.NONE,
     ProbeFor: Trait.NONE,
     # Read leases. Without an answer, the lease runs out.
@@ -546,7 +567,7 @@ TRAITS: Final[dict[type[Any], Trait]] = {
 CALL_ANSWERS: Final = frozenset(
     {
         *(m.PutDone, m.GetDone, m.Scanned, m.Page, m.AtomicDone, m.AtomicBatchDone),
-        *(m.StatusReply, m.News, m.Published, m.Failed),
+        *(m.StatusReply, m.News, m.Published, clears.ClearReply, m.Failed),
     }
 )
 """What a coordinator returns to the sender of a call."""

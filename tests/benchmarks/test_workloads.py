@@ -121,6 +121,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("watch", ()),
         ("limited", (".wait",)),
         ("switching", ()),
+        ("clearing", (".left",)),
         ("bulk", (".wrong", "cpu")),
         ("many", (".failed",)),
         ("trees", (".cost",)),

@@ -18,7 +18,7 @@ from key_value.aio.wrappers.prefix_collections import PrefixCollectionsWrapper
 
 import dynamokv
 from benchmarks.harness import servers
-from dynamokv.contrib import key_value
+from dynamokv.api.large import clearing
 from dynamokv.contrib.key_value import DynamoKVStore
 from dynamokv.testing import Ring
 
@@ -103,7 +103,7 @@ async def test_it_answers_as_the_librarys_own_store(store, theirs):
 
 @pytest.mark.asyncio
 async def test_a_collection_is_destroyed_alone(store, monkeypatch):
-    monkeypatch.setattr(key_value, "DELETES_AT_ONCE", 4)
+    monkeypatch.setattr(clearing, "SMALL_KEYS", 4)
     for collection in ("a", "a/", "ab"):
         await store.put_many(KEYS, [{}] * len(KEYS), collection=collection)
     assert await store.destroy_collection("a")

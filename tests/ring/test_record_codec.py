@@ -64,6 +64,35 @@ def test_the_golden_bytes_are_read() -> None:
     assert decode(codec.decode(GOLDEN)) == EXAMPLE
 
 
+CLEARED = EXAMPLE.cleared([(b"\x81cpage:", (16, 32))], [C])
+
+
+def test_a_record_has_the_second_format_only_while_it_has_clear_marks() -> None:
+    golden = (ROOT / "tests" / "golden" / "record-ring-v2.bin").read_bytes()
+    assert codec.encode(encode(CLEARED)) == golden
+    assert decode(codec.decode(golden)) == CLEARED
+    assert is_known(encode(CLEARED), CLEARED)
+    assert encode(CLEARED.swept())[0] == 1
+
+
+def test_a_clear_mark_replaces_the_last_one_and_keeps_its_absent_members() -> None:
+    after = CLEARED.cleared([CLEARED.clears[0].selection], [A])
+    (mark,) = after.clears
+    assert (mark.epoch, mark.absent, after.versions) == (302, (A, C), (302,) * 4)
+    assert [mark.covers(mark.prefix + bytes(size)) for size in (16, 17)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("at", "value", "named"),
+    [(0, b"", "prefix"), (1, [-1], "length"), (2, 302, "epoch"), (3, [b"c"], "absent")],
+)
+def test_a_damaged_clear_mark_is_refused(at: int, value: Any, named: str) -> None:
+    fields = encode(CLEARED)
+    fields[14][0][at] = value
+    with pytest.raises(ValueError, match=named):
+        decode(fields)
+
+
 def test_the_format_page_shows_the_golden_bytes() -> None:
     page = (ROOT / "docs" / "formats" / "ring-record.md").read_text("utf-8")
     blocks = re.findall(r"```hex\n(.*?)```", page, re.DOTALL)
@@ -178,10 +207,10 @@ REFUSED: list[tuple[str, Damage, str]] = [
     ("no list", lambda fields: None, "ring record must be a list of 1 to 64 items, not None"),
     ("a map", lambda fields: {}, "ring record must be a list of 1 to 64 items, not dict"),
     ("endless", lambda fields: fields * 9, "ring record must be a list of 1 to 64 items"),
-    ("a newer format", put(0, 2), "reads ring records of format 1, not 2"),
-    ("format is true", put(0, True), "reads ring records of format 1, not True"),
+    ("a newer format", put(0, 3), "reads ring records of format 1 or 2, not 3"),
+    ("format is true", put(0, True), "reads ring records of format 1 or 2, not True"),
     ("a field more", lambda fields: [*fields, 0], "a list of 14 to 14 items, not list of length"),
-    ("a newer one with more", lambda fields: [2, *fields], "format 1, not 2"),
+    ("a newer one with more", lambda fields: [3, *fields], "format 1 or 2, not 3"),
     ("cluster id", put(1, b"short"), "cluster_id must have 16 bytes"),
     ("epoch", put(3, "1"), "epoch must be an integer from 1 to .* not str"),
     ("partitions", put(4, 2**32), "partitions must be an integer from 1 to 32768"),

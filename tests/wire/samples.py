@@ -14,6 +14,7 @@ from dynamokv.types import Actor
 from dynamokv.wire import (
     atomic,
     blocks,
+    clears,
     codec,
     frame,
     marks,
@@ -159,6 +160,12 @@ MESSAGES: tuple[Message, ...] = (
     read_leases.Invalidate(181, 182, 183, ROWS, [b"one", b"other"]),
     uses.Reads(185, [0, 186], [1, 8], [0, 187]),
     vitals.CacheRoom(184),
+    clears.ClearRequest(200, 201, 202, b"\x81cpage", [16, 32], 203),
+    clears.ClearReply(204, True, 205),
+    clears.WantClear(206, b"\x81c", [8], [b"d" * 16]),
+    clears.AskVersion(207, 208),
+    clears.StoredVersion(209, 210),
+    clears.Swept(211, True),
 )
 
 MODEST: tuple[Message, ...] = (

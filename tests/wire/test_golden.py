@@ -154,6 +154,12 @@ TAGS = [
     (103, "Invalidate", "id epoch budget_ms keys records"),
     (104, "Reads", "id ages_ms counts spans_ms"),
     (108, "CacheRoom", "partition_bytes"),
+    (112, "ClearRequest", "id epoch budget_ms prefix lengths after"),
+    (113, "ClearReply", "id is_done version"),
+    (114, "WantClear", "epoch prefix lengths absent"),
+    (115, "AskVersion", "id epoch"),
+    (116, "StoredVersion", "id version"),
+    (117, "Swept", "epoch is_clean"),
 ]
 
 

@@ -390,7 +390,16 @@ def test_tags_stand_in_order() -> None:
     """So that the next free one is found at the end."""
     tags = list(TAG_OF.values())
     assert tags == sorted(tags)
-    assert set(range(1, tags[-1] + 1)) - set(tags) == {18, 19, 20, 39, *range(105, 108)}
+    assert set(range(1, tags[-1] + 1)) - set(tags) == {
+        18,
+        19,
+        20,
+        39,
+        *range(105, 108),
+        109,
+        110,
+        111,
+    }
 
 
 # --- The schema refuses a put that no record can hold. - A delete with a value became a record that
@@ -430,12 +439,12 @@ OTHER_ANSWERS = {
     *("Promise", "Accepted", "Outvoted", "Superseded", "ProbeAck", "ProbeNack", "WrongCluster"),
     *("SameRoots", "Branches", "Differing", "Compared", "Features"),
     *("StreamsOffered", "BlockFetched", "ChangesFetched", "Marked"),
-    *("LeaseGranted", "LeaseRefused", "CopiesDropped", "Uses", "Reads"),
+    *("LeaseGranted", "LeaseRefused", "CopiesDropped", "StoredVersion", "Uses", "Reads"),
 }
 NOTICES = {
     *("Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons", "Mark"),
     *("LeaseRequest", "LeaseReturned", "WritesSettled", "StopNotice", "CopyProgress"),
-    *("Rival", "Yield", "Absence"),
+    *("Rival", "Yield", "Absence", "WantClear", "Swept"),
     *("Vitals", "ClockLead", "CacheRoom"),
 }
 
@@ -482,7 +491,14 @@ def test_every_call_begins_with_the_fields_that_forwarding_replaces():
 
 def test_every_call_that_writes_is_handed_over_and_rate_limited():
     writes = having(Trait.CALL | Trait.WRITE)
-    assert writes == {m.PutRequest, m.Touch, m.AtomicRequest, m.AtomicBatch, m.Publish}
+    assert writes == {
+        m.PutRequest,
+        m.Touch,
+        m.AtomicRequest,
+        m.AtomicBatch,
+        m.Publish,
+        m.ClearRequest,
+    }
     assert writes <= having(Trait.HANDED_OVER | Trait.RATE_LIMITED)
 
 

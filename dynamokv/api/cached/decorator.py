@@ -25,7 +25,7 @@ from dynamokv.api.cached.lookup import Lookup
 from dynamokv.api.calls import Call, milliseconds
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.large.calls import LargeEntries
-from dynamokv.api.listing import Pages
+from dynamokv.api.large.clearing import clear_cache
 from dynamokv.api.values import decode_value, encode_value
 from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
@@ -183,15 +183,10 @@ class CacheDecorator:
 
     def _delete_all(self, start: str) -> Call[None]:
         """Delete the keys in which one or two digests follow ``start``."""
-        # As bytes, because a prefix of text with a * in it is taken for a mistake.
+        # The name of another function may begin with this prefix.
+        lengths = 2 * DIGEST_BYTES, 4 * DIGEST_BYTES
         prefix = start.encode(errors="surrogatepass")
-        pages = Pages(self._scope, prefix)
-        while not pages.over:
-            listed = yield from pages.keys(self._store._session)
-            # The name of another function may begin with this prefix.
-            ours = [key for key in listed if (len(key) - len(prefix)) / DIGEST_BYTES in (2, 4)]
-            (yield from batches.batch_delete(self._scope, ours, None)).raise_for_errors()
-        yield from LargeEntries(self._store._session, self._scope).sweep()
+        return clear_cache(self._store._session, self._scope, prefix, lengths)
 
     def _view(self, api: str) -> BaseStore:
         """The store in this API. It has a view only for the one that is not its own."""

@@ -21,6 +21,7 @@ from dynamokv.api.batches import pairs_of
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.large import heads
 from dynamokv.api.large.calls import LargeEntries, log
+from dynamokv.api.large.clearing import clear_cache
 from dynamokv.api.large.heads import KINDS, NONE, head_in
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.replies import lacks_room
@@ -192,6 +193,10 @@ class LargeBucket(AtomicBucket[Any]):
         count = super().clear()
         self.sweep()
         return count
+
+    def clear_cache(self) -> None:
+        """``clear`` without a count, in a time that does not depend on the number of keys."""
+        self._run(clear_cache(self._session, self._scope))
 
     def sweep(self, key: Key | None = None) -> None:
         """Delete the parts that this key no longer uses. Default: those of all keys."""

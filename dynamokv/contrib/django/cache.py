@@ -331,7 +331,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def clear(self) -> None:
         """Delete all keys of this cache, whatever their version."""
         with self._ignoring():
-            self._bucket.clear()
+            self._bucket.clear_cache()
 
     # What django-redis adds.
 

@@ -18,6 +18,7 @@ from dynamokv.protocol.atomic import leases
 from dynamokv.protocol.atomic.decision import Outcome, Uncertain, decide, may_be_forgotten
 from dynamokv.protocol.atomic.replica import awaits_repair, promised_for, serve_claim
 from dynamokv.protocol.atomic.survey import Surveys
+from dynamokv.protocol.cleared import emptied
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
 from dynamokv.protocol.coordinator.retries import MAYBE_APPLIED
 from dynamokv.protocol.effects import (
@@ -182,6 +183,11 @@ def settle(
             own = _is_sole_writer(state, key, register, term)
             register = state.leases.localize(key, register, wall_ms, own=own)
     known = register is None or register.term == term
+    if state.clears and register is not None and not known:
+        applied = register.outcome_of(request.token)
+        register = emptied(state.clears, key, register, state.node_id, state.actor)
+        if applied and not register.applied:
+            raise Uncertain
     if request.action == Action.READ and known:
         outcome, change = decide(register, request, 0, wall_ms)
         if change is None:

@@ -9,7 +9,8 @@ Rules:
     - The rows are read after the comparison, and may be newer. The fingerprint that comes with them
       describes what was read, not what was compared.
     - While a write is under way, the store may show it before the tree does. The rows then get no
-      fingerprint, because a later backup would trust it.
+      fingerprint, because a later backup would trust it. Nor do they under a clear mark, which
+      deletes keys without changing a root.
 """
 
 from __future__ import annotations
@@ -93,4 +94,4 @@ def fingerprints_of(state: NodeState, scan: Scan, rows: Scanned) -> list[bytes]:
 
 def _fingerprint(state: NodeState, root: bytes) -> bytes:
     assert state.topology is not None
-    return fingerprint_of(root, state.topology.context_key)
+    return UNKNOWN if state.clears else fingerprint_of(root, state.topology.context_key)

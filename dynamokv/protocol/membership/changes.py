@@ -126,6 +126,7 @@ class Changes:
 
     Attributes:
         wanted: by the member that they are about.
+        when_idle: may return a next record, if no other change is due.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
@@ -136,6 +137,7 @@ class Changes:
         self.departures = Departures(state)
         self.removals = Removals(state)
         self.wanted: dict[bytes, Wanted] = {}
+        self.when_idle: Callable[[RingRecord], RingRecord | None] = lambda _: None
         self.due = math.inf
         self._reports: dict[int, dict[bytes, int]] = {}
         self._first_since = math.inf
@@ -271,7 +273,7 @@ class Changes:
             for step in find(after, topology, now):
                 after = step(after)
                 steps.append(step)
-        return effects, topology.batched(*steps) if steps else None
+        return effects, topology.batched(*steps) if steps else self.when_idle(topology)
 
     def _lost(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
         """Members in memory that have ended, or else those that have been silent for a while."""

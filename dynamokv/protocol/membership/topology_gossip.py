@@ -1,7 +1,7 @@
 """Topology gossip: members name the epochs that they know, and the one that is behind fetches the
 newer topology.
 
-Rule: only members get the ring's secrets.
+Rule: only members get the ring's secrets, and its clear marks, which earlier clients cannot read.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class TopologyGossip:
         assert topology is not None
         if self.state.is_member(peer):
             return encode(topology)
-        return encode(replace(topology, context_key=b""))
+        return encode(replace(topology, context_key=b"", clears=()))
 
     def on_known_epoch(self, peer: bytes, message: KnownEpoch) -> list[Effect]:
         """A member names the epoch that it knows."""

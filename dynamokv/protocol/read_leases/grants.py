@@ -83,7 +83,7 @@ class Grants:
 
     Attributes:
         leases: by holder. One that has run out stays until an answer misses its holder.
-        outdated: holders of a lease of an earlier topology, while partitions move.
+        outdated: holders of a lease of an earlier topology, during moves and under clear marks.
         former: holders that are no members any more. A forced recovery does not move their
             partitions, so they count as holders of every key.
         pauses: by holder, until when it is refused, and for how many seconds.
@@ -108,7 +108,7 @@ class Grants:
     def on_topology_changed(self) -> None:
         state = self._state
         moves = state.topology is not None and any(state.topology.moves)
-        self.outdated = set(self.leases) if moves else set()
+        self.outdated = set(self.leases) if moves or state.clears else set()
         self.former = set(self.leases).difference(state.member_ids)
         self.pauses = {peer: it for peer, it in self.pauses.items() if state.is_member(peer)}
 

@@ -36,6 +36,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--leases", action="store_true", help="short runs of read leases")
     parser.add_argument("--removals", action="store_true", help="runs of remove_after")
     parser.add_argument("--bounded", action="store_true", help="short runs of eviction")
+    parser.add_argument("--clears", action="store_true", help="short runs of cleared caches")
     parser.add_argument("--folder", type=Path, default=Path("sim-findings"), help="for traces")
     parser.add_argument("--fingerprints", action="store_true", help="print one for each seed")
     options = parser.parse_args(arguments)
@@ -51,6 +52,7 @@ def main(arguments: list[str]) -> int:
         leases=options.leases,
         removals=options.removals,
         bounded=options.bounded,
+        clears=options.clears,
     )
     if options.fingerprints:
         quietly()

@@ -31,6 +31,7 @@ from tests.simulation.campaign.plan import (
     Plan,
     draw,
     draw_bounded,
+    draw_for_clears,
     draw_for_leases,
     draw_for_removals,
 )
@@ -67,6 +68,7 @@ class Campaign:
         leases: short runs of read leases (``draw_for_leases``).
         removals: runs of ``remove_after`` (``draw_for_removals``).
         bounded: short runs of eviction (``draw_bounded``).
+        clears: short runs of a cache that is cleared (``draw_for_clears``).
     """
 
     first: int = 0
@@ -81,11 +83,14 @@ class Campaign:
     leases: bool = False
     removals: bool = False
     bounded: bool = False
+    clears: bool = False
 
     @property
     def short_kind(self) -> str:
         """The option that has chosen short runs, if any has."""
-        return next((it for it in ("atomic", "leases", "bounded") if getattr(self, it)), "")
+        return next(
+            (it for it in ("atomic", "leases", "bounded", "clears") if getattr(self, it)), ""
+        )
 
     def plan(self, seed: int) -> Plan:
         """Of one of its seeds."""
@@ -94,6 +99,8 @@ class Campaign:
             plan = draw_for_leases(seed)
         if self.removals:
             plan = draw_for_removals(seed)
+        if self.clears:
+            return draw_for_clears(seed)
         if self.bounded:
             return draw_bounded(seed)
         if self.atomic:

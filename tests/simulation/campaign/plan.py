@@ -109,6 +109,7 @@ class Plan:
         remove_after: the setting of all members, in seconds; with 0, operators remove them.
         bounds: on the stores, in bytes, which the machines take in turn; None is no bound.
         cache_users: writers of marked pages. With any, the other users mark most values too.
+        clear_users: users of a cache that is cleared again and again.
         early_evictions: members also evict values that are in use, whatever room they have.
         both_paths: the chaos is played a second time without the short path of usual requests, and
             has to be the same.
@@ -164,6 +165,7 @@ class Plan:
     remove_after: float = 0.0
     bounds: tuple[int | None, ...] = ()
     cache_users: int = 0
+    clear_users: int = 0
     early_evictions: bool = False
     values_bytes: int = 32
     budget_ms: int = 1_500
@@ -423,6 +425,18 @@ def draw_bounded(seed: int) -> Plan:
         families=tuple((name, random.choice((1.0, 3.0, 3.0))) for name in names),
         heals=random.random() < 0.4,
         aftermath=random.random() < 0.2,
+    )
+
+
+def draw_for_clears(seed: int) -> Plan:
+    """A short run in which a cache is cleared beside writes, with the faults of that seed."""
+    plan = draw(seed).for_atomic_keys
+    return replace(
+        plan,
+        clear_users=3,
+        atomic_users=1,
+        earlier_releases=0,
+        begins_with_leases=bool(plan.read_lease) and not plan.grows,
     )
 
 

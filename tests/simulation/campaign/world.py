@@ -14,6 +14,7 @@ from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import NodeId
 from tests.simulation.campaign.applications import Application, Host
 from tests.simulation.campaign.cache_users import CacheUsers
+from tests.simulation.campaign.clear_users import ClearUsers
 from tests.simulation.campaign.copy_readers import CopyReaders
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults import FAMILIES
@@ -37,6 +38,7 @@ APPLICATIONS: Final[tuple[type[Application], ...]] = (
     Subscribers,
     Watchers,
     CopyReaders,
+    ClearUsers,
     SetUsers,
     Workers,
     CacheUsers,

@@ -28,6 +28,7 @@ from tests.simulation.campaign.run import play
 from tests.simulation.mutants.atomic import ATOMIC
 from tests.simulation.mutants.batches import BATCHES
 from tests.simulation.mutants.channels import CHANNELS
+from tests.simulation.mutants.clearing import CLEARING
 from tests.simulation.mutants.collecting import COLLECTING
 from tests.simulation.mutants.copies import COPIES
 from tests.simulation.mutants.directories import DIRECTORIES
@@ -60,6 +61,7 @@ from tests.simulation.mutants.workers import WORKERS
 KINDS: Final = (
     *(PROTOCOL, PUTS, LIVENESS, HINTS, REPAIR, RING),
     CHANNELS,
+    CLEARING,
     DIRECTORIES,
     DOUBT,
     EVICTION,

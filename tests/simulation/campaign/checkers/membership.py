@@ -43,7 +43,7 @@ TELLING: Final = frozenset({m.Announce, m.TopologyReply, m.RecoverState})
 SERVING: Final = frozenset({m.Replicated, m.Siblings, m.Fetched, m.Same})
 COMPARING: Final = frozenset({*get_args(Answer), SameRoots})
 
-_EPOCH, _SECRET = 3, 7
+_EPOCH, _SECRET, _CLEARS = 3, 7, 14
 """Positions in an encoded record."""
 
 
@@ -74,6 +74,7 @@ class MembersAgree(Checker):
         self._members = members
         self._resumed_ns = resumed_ns
         self._encoded: dict[tuple[ClusterId, int], list[Any]] = {}
+        self._marks: dict[tuple[ClusterId, int], list[Any]] = {}
         self._records: dict[int, RingRecord] = {}
         self._latest: RingRecord | None = None
         self._seen: dict[Process, RingRecord] = {}
@@ -141,7 +142,9 @@ class MembersAgree(Checker):
 
     def _compare(self, process: Process, fields: list[Any]) -> None:
         identity = (fields[1], fields[_EPOCH])
-        public = [*fields[:_SECRET], *fields[_SECRET + 1 :]]
+        public, marks = [*fields[1:_SECRET], *fields[_SECRET + 1 : _CLEARS]], fields[_CLEARS:]
+        if fields[_SECRET] and self._marks.setdefault(identity, marks) != marks and self._votes:
+            self._report(f"{process.name} knows other clear marks of epoch {fields[_EPOCH]}")
         known = self._encoded.setdefault(identity, public)
         if known is not public:
             if known != public and self._votes:

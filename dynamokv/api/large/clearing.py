@@ -1,0 +1,106 @@
+"""Clearing a cache: a small one key by key, a large one by a clear mark (``protocol/clearing/``).
+
+Rules:
+    - If the ring can make no mark, as with members of earlier releases, all keys are deleted.
+    - A call that has asked for a mark ends with one, or fails. If it deleted the keys instead, the
+      mark might still come, and clear what was written after the call.
+    - The parts of the first large entries go within the call, and the others in the background.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from dynamokv.api.atomic.batches import batch_delete
+from dynamokv.api.calls import Call, Key, Scope
+from dynamokv.api.large.calls import LargeEntries, log
+from dynamokv.api.listing import Pages
+from dynamokv.api.replies import error_of, error_without_answer
+from dynamokv.api.sessions.access import Access
+from dynamokv.api.sessions.scheduler import Task
+from dynamokv.errors import DynamoKVError, QuorumError, UpgradeRequired
+from dynamokv.wire.clears import ClearReply, ClearRequest
+
+SMALL_KEYS: Final = 1000
+SMALL_ROWS: Final = 10_000
+"""A cache is small up to so many keys, and so many rows with those of deleted keys. Either takes
+about as long as a mark."""
+
+TIMEOUTS: Final = 3
+"""A call tries for so many request timeouts, because the ring may need another leader first."""
+
+PAUSE_SECONDS: Final = 0.05
+
+TIDYING_STEPS: Final = 64
+"""Round trips that a call spends on the parts of large entries."""
+
+
+def clear_cache(
+    session: Access, scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ()
+) -> Call[None]:
+    """Delete the keys with this prefix. ``lengths``: only those in which so many bytes follow."""
+    pages, keys, may_mark = Pages(scope, prefix), list[Key](), True
+    while not pages.over:
+        listed = yield from pages.keys(session)
+        keys += [key for key in listed if not lengths or len(key) - len(prefix) in lengths]
+        if may_mark and (len(keys) > SMALL_KEYS or (pages.rows > SMALL_ROWS and not pages.over)):
+            if (yield from mark_cleared(scope, prefix, lengths)):
+                break
+            may_mark = False
+        if pages.over or not may_mark:
+            (yield from batch_delete(scope, keys, None)).raise_for_errors()
+            keys = []
+    yield from _begin(session, LargeEntries(session, scope).sweep())
+
+
+def mark_cleared(scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ()) -> Call[bool]:
+    """Clear these keys by a mark. False if the ring can make none now; then nothing has changed."""
+    request = ClearRequest(0, 0, scope.budget_ms, scope.prefix + prefix, [*lengths], 0)
+    deadline = scope.clock.monotonic() + TIMEOUTS * scope.budget_ms / 1000
+    while scope.clock.monotonic() < deadline:
+        reply = yield request
+        if type(reply) is ClearReply:
+            if reply.is_done:
+                return True
+            request = request._replace(after=reply.version)
+            continue
+        error = error_of(reply)
+        if not isinstance(error, QuorumError | UpgradeRequired) and not request.after:
+            raise error
+        if not request.after:
+            log.info("a large cache is cleared key by key: %s", error)
+            return False
+        yield PAUSE_SECONDS
+    text = "the ring has not confirmed in time that the cache is cleared: clear it again"
+    raise error_without_answer([request], text)
+
+
+def _begin(session: Access, call: Call[None]) -> Call[None]:
+    """Take the first steps of a call, and leave the rest to the scheduler."""
+    reply = None
+    for _ in range(TIDYING_STEPS):
+        try:
+            step = call.send(reply)
+        except StopIteration:
+            return
+        reply = yield step
+    scheduler = session.scheduler()
+    scheduler.post_if_open(Task(scheduler, _rest_of(call, reply)).start)
+
+
+def _rest_of(call: Call[None], reply: Any) -> Call[None]:
+    """Resume a call as a task, which sends one request at a time."""
+    try:
+        with suppress(StopIteration):
+            while True:
+                step = call.send(reply)
+                if type(step) is list:
+                    reply = []
+                    for request in step:
+                        reply.append((yield request))
+                else:
+                    reply = yield step
+    except DynamoKVError as error:
+        log.info("the parts of large entries are left to a later call, or to expire: %s", error)

@@ -1,0 +1,32 @@
+"""Forwarding of a ``ClearRequest`` by a client, to a member that is known to understand it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.protocol.coordinator.forward import ForwardOp
+from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.feeds.page_forward import FEATURES_SECONDS
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.types import NodeId
+from dynamokv.wire.features import Feature
+from dynamokv.wire.messages import FailedCode
+
+EARLIER_RELEASE: Final = "a member may run an earlier release"
+
+
+class ClearForward(ForwardOp):
+    """One forwarded ``ClearRequest``."""
+
+    def start(self, state: ProcessState) -> list[Effect]:
+        now = state.clock.monotonic()
+        effects = state.features.ask(sorted(state.up), now)
+        if self._candidates(state):
+            return effects + super().start(state)
+        if now < self.deadline and state.features.expects_answers(now):
+            self.waits_for_link, self.turn, self.epoch = True, now + FEATURES_SECONDS, 0
+            return effects
+        return effects + self._end(FailedCode.UNSUPPORTED, EARLIER_RELEASE)
+
+    def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
+        return tuple([it for it in state.member_ids if state.features.supports(it, Feature.CLEARS)])

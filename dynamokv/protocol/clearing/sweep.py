@@ -1,0 +1,175 @@
+"""The background sweep, which turns cleared values into tombstones, and so frees their space.
+
+Rules:
+    - A value goes by a delete whose condition never holds. That only has the clearing decided, and
+      spares a value that was written meanwhile.
+    - The first owner that is up deletes for all. The others only report what they still hold, and
+      anti-entropy brings them level.
+    - Watched keys come first, and do not wait for the background rate: a watcher reads its key
+      again only after a write.
+    - A pass is clean only if it has read all of this member's copies under one stored topology.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.ports import Range
+from dynamokv.protocol import standing
+from dynamokv.protocol.atomic.operation import first_up
+from dynamokv.protocol.cleared import has_cleared_value
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
+from dynamokv.protocol.effects import LOCAL, Effect, Origin
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire import atomic
+from dynamokv.wire.atomic import Action, AtomicBatch, AtomicRequest
+from dynamokv.wire.clears import Swept
+from dynamokv.wire.keys import ROW_PREFIX_BYTES, partition_of, prefix_range
+from dynamokv.wire.messages import Message
+
+ROWS_AT_ONCE: Final = 64
+"""Rows of one step. Their deletes keep an owner busy for a few milliseconds."""
+
+STEP_SECONDS: Final = 0.004
+BUDGET_MS: Final = 1000
+
+START_SECONDS: Final = 0.5
+"""The first pass waits so long, because it would slow down the rest of the call that clears."""
+
+REST_SECONDS: Final = 3.0
+"""The pause between two passes."""
+
+AWAY_SECONDS: Final = 60.0
+"""The pause after a clean pass while a member is away, so that the marks have to stay."""
+
+WATCH_SECONDS: Final = 1.0
+"""Time between two checks of the watched keys, whose first delete may have failed."""
+
+
+class ClearSweep:
+    """The sweep of one member. ``coordinate`` begins a request of this process.
+
+    Attributes:
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        pending: PendingRequests[NodeState],
+        coordinate: Callable[[Origin, Any], list[Effect]],
+        tell_leader: Callable[[Message], list[Effect]],
+    ) -> None:
+        self.due = inf
+        self._state, self._pending = state, pending
+        self._coordinate, self._tell_leader = coordinate, tell_leader
+        # Two stacks: what the pass has yet to read, and rows to delete, in one batch or not.
+        self._ranges: list[Range] = []
+        self._deletes: list[tuple[list[bytes], bool]] = []
+        self._tickets: list[int] = []
+        self._epoch, self._is_clean = 0, False
+        self._pass_at = self._watch_at = 0.0
+
+    def on_topology_changed(self) -> None:
+        """A pass goes on, or frequent clears would keep it from the last partitions."""
+        self.due = self._watch_at = now = self._state.clock.monotonic()
+        if not now < self._pass_at < now + START_SECONDS:
+            self._pass_at = now + START_SECONDS
+        if not self._state.clears:
+            self.due, self._ranges, self._deletes = inf, [], []
+
+    def tick(self, now: float) -> list[Effect]:
+        """Take the next step. Call it when it is due."""
+        self.due = now + STEP_SECONDS
+        if any(ticket in self._pending.by_ticket for ticket in self._tickets):
+            return []
+        if now >= self._watch_at and not self._deletes:
+            self._watch_at = now + WATCH_SECONDS
+            keys = self._victims([*self._state.watched])
+            starts = range(0, len(keys), ROWS_AT_ONCE)
+            self._deletes = [(keys[at : at + ROWS_AT_ONCE], False) for at in starts]
+        while self._deletes:
+            keys, is_batch = self._deletes.pop()
+            if keys := self._victims(keys):
+                return self._delete(keys, is_batch=is_batch)
+        if self._ranges:
+            return self._scan(now)
+        if now >= self._pass_at:
+            self._begin_pass(now)
+        else:
+            self.due = min(self._pass_at, self._watch_at)
+        return []
+
+    def _begin_pass(self, now: float) -> None:
+        state = self._state
+        held = filter(state.holds, range(len(state.owners)))
+        self._ranges = [prefix_range(it, mark.prefix) for it in held for mark in state.clears]
+        self._epoch, self._is_clean, self._pass_at = state.stored_epoch, True, now + REST_SECONDS
+
+    def _scan(self, now: float) -> list[Effect]:
+        state, rate = self._state, self._state.load.background_rate
+        if not rate.turn(now, "clearing"):
+            self.due = now + rate.pause(now)
+            return []
+        start, end = self._ranges.pop()
+        try:
+            keys = self._read(start, end)
+        except StorageError:
+            state.damaged_read([partition_of(start)])
+            keys, self._is_clean = [], False
+        rate.spend(now, 0, 1 + len(keys))
+        if keys or standing.why_not(state, standing.LIST, [partition_of(start)]):
+            self._is_clean = False
+        # The first delete wins the term that a batch needs. A batch is refused as a whole.
+        self._deletes = [(keys, False), (keys, True), (keys[:1], False)] if keys else []
+        if self._ranges:
+            return []
+        is_in_vain = self._is_clean and not state.up.issuperset(state.member_ids)
+        if self._epoch == state.epoch:
+            self._pass_at = now + (AWAY_SECONDS if is_in_vain else REST_SECONDS)
+        return self._tell_leader(Swept(self._epoch, self._is_clean))
+
+    def _read(self, start: bytes, end: bytes) -> list[bytes]:
+        """The cleared ones among the first rows of a range. The rest of it is read next."""
+        keys, size_bytes = list[bytes](), 0
+        for count, (key, record) in enumerate(self._state.reader.scan_visible(start, end)):
+            if count == ROWS_AT_ONCE or size_bytes > limits.SCAN_PAGE_BYTES:
+                self._ranges.append((key, end))
+                break
+            size_bytes += len(record)
+            if has_cleared_value(self._state.clears, key, record):
+                keys.append(key)
+        return keys
+
+    def _victims(self, keys: list[bytes]) -> list[bytes]:
+        """Those of these rows that this member has yet to delete."""
+        state = self._state
+        return [
+            key
+            for key in keys
+            if any(mark.covers(key[ROW_PREFIX_BYTES:]) for mark in state.clears)
+            and first_up(state, key[ROW_PREFIX_BYTES:]) == state.node_id
+            and has_cleared_value(state.clears, key, state.readable(key) or b"")
+        ]
+
+    def _delete(self, keys: list[bytes], *, is_batch: bool) -> list[Effect]:
+        names = [key[ROW_PREFIX_BYTES:] for key in keys]
+        requests: list[Any] = [*map(self._request, names)]
+        if is_batch:
+            calls = [*map(atomic.encode_call, requests)]
+            requests = [AtomicBatch(0, 0, BUDGET_MS, names, calls, [])]
+        self._tickets = [BACKGROUND_TICKETS - self._pending.new_id() for _ in requests]
+        effects: list[Effect] = []
+        for ticket, request in zip(self._tickets, requests, strict=True):
+            effects += self._coordinate(Origin(LOCAL, ticket), request)
+        return effects
+
+    def _request(self, name: bytes) -> AtomicRequest:
+        state = self._state
+        token = atomic.dated_token(state.clock.wall_ms(), state.rng.randbytes(atomic.UNIQUE_BYTES))
+        return AtomicRequest(0, 0, BUDGET_MS, [name], Action.WRITE, b"", 0, 0, False, token, False)

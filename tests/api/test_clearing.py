@@ -1,0 +1,85 @@
+"""Caches are cleared key by key while they are small, and by a mark beyond that."""
+
+from __future__ import annotations
+
+import pytest
+
+from dynamokv import limits
+from dynamokv.api.calls import Scope
+from dynamokv.api.large import clearing
+from dynamokv.api.large.bucket import LargeBucket
+from dynamokv.api.large.heads import PARTS_BUCKET
+from dynamokv.errors import Indeterminate
+from dynamokv.testing import Ring
+from dynamokv.testing.simulation.clocks import NodeClock
+from dynamokv.testing.simulation.schedule import SECOND, Schedule
+from dynamokv.wire.clears import ClearReply
+from dynamokv.wire.messages import Failed, FailedCode
+
+
+@pytest.fixture
+def ring(monkeypatch):
+    monkeypatch.setattr(clearing, "SMALL_KEYS", 3)
+    with Ring(1, partitions=2) as made:
+        yield made
+
+
+def marks(ring):
+    return len(ring[0]._session.running().state.clears)
+
+
+def filled(ring, count, name="cache"):
+    bucket = LargeBucket(ring[0].atomic(name))
+    bucket.batch_put({f"key {number}": number for number in range(count)}).raise_for_errors()
+    return bucket
+
+
+@pytest.mark.parametrize(("count", "room", "made"), [(3, 1, 0), (4, 1, 1), (4, 0, 0)])
+def test_only_a_large_cache_gets_a_mark_if_it_can(ring, monkeypatch, count, room, made):
+    monkeypatch.setattr(limits, "CLEAR_MARKS_MAX", room)
+    cache, other = filled(ring, count), filled(ring, 5, "cache2")
+    cache.clear_cache()
+    assert (marks(ring), list(cache.keys()), cache.get("key 1")) == (made, [], None)
+    assert (cache.clear(), other.clear()) == (0, 5)
+
+
+def test_a_watcher_sees_its_key_go(ring):
+    cache = filled(ring, 4)
+    with cache.watch("key 1") as watch:
+        assert next(watch).exists
+        cache.clear_cache()
+        assert not next(watch).exists
+
+
+def test_a_function_spares_one_whose_name_begins_with_its_own(ring):
+    computed = []
+    short, longer = (
+        ring[0].cached(ttl=60, name=name)(lambda number, name=name: computed.append(name))
+        for name in ("price", "price:net")
+    )
+    for _ in range(2):
+        for number in range(4):
+            short(number), longer(number)
+        short.invalidate_all()
+    assert (computed.count("price"), computed.count("price:net"), marks(ring)) == (8, 4, 1)
+
+
+def test_the_parts_of_large_entries_go_in_the_background(ring, monkeypatch):
+    monkeypatch.setattr(clearing, "TIDYING_STEPS", 1)
+    cache, parts = filled(ring, 4), ring[0].atomic(PARTS_BUCKET)
+    cache.put("large", bytes(2 * limits.VALUE_BYTES_MAX))
+    assert list(parts.keys())
+    cache.clear_cache()
+    ring.advance(1)
+    assert (list(parts.keys()), cache.get("large")) == ([], None)
+
+
+def test_a_call_that_has_asked_for_a_mark_does_not_fall_back():
+    schedule = Schedule()
+    call = clearing.mark_cleared(Scope(budget_ms=100, clock=NodeClock(schedule), copies={}))
+    next(call)
+    assert call.send(ClearReply(0, False, 7)).after == 7
+    call.send(Failed.because(0, FailedCode.UNSUPPORTED, "an earlier release"))
+    schedule.run_until(SECOND)
+    with pytest.raises(Indeterminate):
+        next(call)

@@ -1,0 +1,104 @@
+"""How the space of a cleared cache returns, and when its mark goes."""
+
+from __future__ import annotations
+
+import pytest
+
+from dynamokv.errors import StorageError
+from dynamokv.protocol.clearing.proposals import CLEAN_ROUNDS, ClearProposals
+from dynamokv.protocol.clearing.sweep import ROWS_AT_ONCE
+from dynamokv.protocol.ownership import Ownership
+from dynamokv.wire.atomic import Claim
+from dynamokv.wire.clears import Swept
+from tests.protocol.atomic.requests import write
+from tests.protocol.clearing.cache_ring import PREFIX, SCAN, CacheRing, cleared_rows
+from tests.ring.records import ring_record
+
+
+def test_the_values_go_and_then_the_mark() -> None:
+    ring = CacheRing(1, sweeps=True)
+    member, names = ring.coordinator, [PREFIX + b"%d" % it for it in range(ROWS_AT_ONCE + 2)]
+    for name in [*names, PREFIX[:1] + b"other"]:
+        ring.ask(member, write(names=[name]))
+    ring.clear(member)
+    assert len(ring.ask(member, SCAN._replace(prefix=b"")).keys) == len(names) + 2
+    ring.cluster.run_until(lambda: not member.state.clears, 20)
+    assert ring.listed(member) == 0
+
+
+def test_a_delete_of_the_sweep_spares_a_later_value() -> None:
+    ring = CacheRing(1)
+    ring.ask(ring.coordinator, ring.coordinator.core.clearing._sweep._request(ring.name))
+    assert ring.value(ring.coordinator)
+
+
+@pytest.mark.slow
+def test_the_mark_stays_until_an_absent_owner_has_lost_its_values() -> None:
+    ring = CacheRing(sweeps=True)
+    leader, other, absent = ring.owners
+    machine = ring.cluster.kill(absent)
+    ring.cluster.run(1)
+    ring.clear(leader)
+    ring.cluster.run(15)
+    assert leader.state.clears
+    assert cleared_rows(leader) == cleared_rows(other) == 0
+    back = ring.cluster.start(machine)
+    ring.cluster.run_until(lambda: not leader.state.clears, 90)
+    assert b"value" not in (back.state.readable(back.state.locate(ring.name)[0]) or b"")
+
+
+def test_the_sweep_waits_for_its_deletes() -> None:
+    ring = CacheRing(sweeps=True)
+    held = [ring.hold(ring.coordinator, it, Claim) for it in ring.owners]
+    ring.clear(ring.coordinator)
+    ring.cluster.run(1)
+    assert max(len(it.messages) for it in held) == 1
+
+
+def test_a_watched_key_does_not_wait_for_the_background_rate() -> None:
+    ring = CacheRing(1, sweeps=True)
+    state = ring.coordinator.state
+    state.load.background_rate.turn = lambda *_: False
+    state.watched[state.locate(ring.name)[0]] = {}
+    ring.clear(ring.coordinator)
+    ring.cluster.run(0.05)
+    assert cleared_rows(ring.coordinator) == 0
+
+
+def test_the_mark_stays_while_values_cannot_be_deleted_or_read() -> None:
+    def damaged(*_: bytes) -> None:
+        raise StorageError("damaged")
+
+    for name, broken in (("_coordinate", lambda *_: []), ("_read", damaged)):
+        ring = CacheRing(1, sweeps=True)
+        setattr(ring.coordinator.core.clearing._sweep, name, broken)
+        ring.clear(ring.coordinator)
+        ring.cluster.run(15)
+        assert ring.coordinator.state.clears
+
+
+def test_no_report_goes_to_a_leader_of_an_unknown_release() -> None:
+    leader, other, _ = CacheRing().owners
+    other.state.features.forget(leader.state.node_id)
+    assert other.core.clearing._tell_leader(Swept(1, True)) == []
+
+
+def test_marks_go_after_unbroken_rounds_of_all_owners_under_one_epoch() -> None:
+    record = ring_record(3, partitions=1).cleared([(PREFIX, ())], ())
+    owners = record.owners[0]
+    ring = Ownership(owners[0])
+    ring.set_topology(record)
+    proposals = ClearProposals(ring, bool)
+
+    def after(rounds, peers=owners, epoch=record.epoch, is_clean=True):
+        for peer in peers * rounds:
+            proposals.on_swept(peer, Swept(epoch, is_clean))
+        return proposals.next_record(record)
+
+    assert not after(CLEAN_ROUNDS, owners[:2])
+    assert not after(CLEAN_ROUNDS, epoch=record.epoch - 1)
+    assert not after(CLEAN_ROUNDS - 1)
+    assert not after(1, is_clean=False)
+    assert not after(CLEAN_ROUNDS - 1)
+    assert after(1) == record.swept()
+    assert not proposals.next_record(record.begun({0: owners[:2]}))
