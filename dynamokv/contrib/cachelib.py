@@ -23,7 +23,7 @@ from typing import Any, Final
 
 import dynamokv
 from dynamokv.api.large.bucket import LargeBucket, set_all, warn_uncached
-from dynamokv.api.large.pickles import pickled
+from dynamokv.api.large.heads import BYTES_MAX
 from dynamokv.config.parsing import cache_timeout
 from dynamokv.contrib.boot import start, store_of
 from dynamokv.contrib.extras import extra
@@ -37,6 +37,20 @@ BUCKET: Final = "cachelib"
 _KEY_BYTES_MAX: Final = 1024
 _BUCKET_NAME_BYTES_MAX: Final = 64
 """The documented limits of the store."""
+
+
+class _SparingSerializer(BaseSerializer):
+    """Writes what ``RedisSerializer`` does, which copies even a huge value to prepend its mark."""
+
+    def dumps(self, value: Any, protocol: int = -1) -> Any:
+        data = super().dumps(value, protocol)  # A negative protocol is the highest.
+        return data if data is None or len(data) > BYTES_MAX else b"!" + data
+
+    def _warn(self, e: Exception) -> None:
+        raise e
+
+
+_SPARING: Final = _SparingSerializer()
 
 
 class DynamoKVCache(BaseCache):
@@ -110,9 +124,8 @@ class DynamoKVCache(BaseCache):
     def _dump(self, value: Any) -> Any:
         if type(value) is int:
             return value
-        # The default serializer would copy a value twice, whatever its size.
-        is_default = type(self.serializer) is RedisSerializer
-        data = b"!" + pickled(value) if is_default else self.serializer.dumps(value)
+        serializer = _SPARING if type(self.serializer) is RedisSerializer else self.serializer
+        data = serializer.dumps(value)
         if data is None:
             raise dynamokv.SerializationError(
                 f"{type(self.serializer).__name__} cannot encode this {type(value).__name__}: "
@@ -192,13 +205,8 @@ class DynamoKVCache(BaseCache):
             return self.delete_many(*mapping)
         sessions = [key for key, value in mapping.items() if self._is_session(key, value)]
         entries: dict[str | bytes, tuple[str, Any]] = {_key(it[0]): it for it in mapping.items()}
-        kept = {name: self._dump(entries.pop(name)[1]) for name in set(map(_key, sessions))}
-        items: dict[str | bytes, Any] = {}
-        for name, (_, value) in entries.items():
-            try:
-                items[name] = self._dump(value)
-            except dynamokv.ValueTooLarge as error:
-                self._bucket.skip(name, error)
+        items = {name: self._dump(value) for name, (_, value) in entries.items()}
+        kept = {name: items.pop(name) for name in set(map(_key, sessions))}
         result = set_all(items, lambda name: self._bucket_for(*entries[name]), seconds or None)
         self._bucket.batch_put(kept, ttl=seconds or None).raise_for_errors()
         result.raise_for_errors()

@@ -238,10 +238,12 @@ def test_a_value_over_the_limit_is_refused_without_a_copy(ring):
                 with pytest.raises(dynamokv.ValueTooLarge):
                     put("key", value)
             assert cached() is value
-        assert cache.set("key", "stale")
-        assert cache.set_many({"key": data, "other": 1}) == ["other"]
-        assert not any([cache.has("key"), cache.add("key", data), cache.set("key", data)])
         assert tracemalloc.get_traced_memory()[1] < len(data) / 4
+        assert cache.set("key", "stale")
+        assert not any([cache.set("key", data), cache.has("key"), cache.add("key", data)])
+        for _ in range(2):
+            assert cache.set_many({"key": data, "other": 1}) == ["other"]
+        assert tracemalloc.get_traced_memory()[1] < len(data) * 1.9, "one pickle, as it grows"
     finally:
         tracemalloc.stop()
 

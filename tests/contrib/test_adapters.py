@@ -26,7 +26,7 @@ SHARED = {
     "dynamokv.logs",
     "dynamokv.contrib.boot",
     "dynamokv.config.parsing",
-    "dynamokv.api.large.pickles",
+    "dynamokv.api.large.heads",
 }
 SHARED |= {f"dynamokv.contrib.{name}" for name in (*PARTS, "extras")}
 """What adapters may import besides. None of it reads or writes a store."""

@@ -213,7 +213,7 @@ class Lookup:
         try:
             data = encode_value(result, self._scope.serializer, heads.BYTES_MAX)
         except ValueTooLarge as error:
-            log.warning("the result for %s is not cached: %s", self._key, error)
+            log.warning("the result for %s is not cached: %s", self._key, str(error))
             self._value = result
             return None
         self._value = decode_value(data, self._scope.serializer)

@@ -269,23 +269,23 @@ def set_all(
     for bucket, batch in batches.items():
         written = bucket.batch_put(batch, ttl=ttl)
         result.update(written)
-        result.errors |= written.errors
         skipped = [key for key, error in written.errors.items() if bucket.may_skip(error)]
         for key in skipped:
-            warn_uncached(key, result.errors.pop(key))
+            warn_uncached(key, written.errors.pop(key))
+        result.errors |= written.errors
         if skipped:
             result.errors |= bucket.batch_delete(skipped).errors
     return result
 
 
 def warn_uncached(key: Key, error: Exception) -> None:
-    """Log an error of ``may_skip``."""
+    """Log an error of ``may_skip``. Only its text, because its traceback holds the value."""
     global _next_warning
     if isinstance(error, ValueTooLarge):
-        log.warning("the entry %.100r is not cached: %s", key, error)
+        log.warning("the entry %.100r is not cached: %s", key, str(error))
     elif (now := time.monotonic()) >= _next_warning:
         _next_warning = now + WARNING_SECONDS
-        log.warning("entries are not cached, because the ring has no room: %s", error)
+        log.warning("entries are not cached, because the ring has no room: %s", str(error))
 
 
 def _decode(scope: Scope, content: bytes) -> Any:
