@@ -31,6 +31,27 @@ OWN_SHARE: Final = 9 / 10
 YIELDED_SHARE_MAX: Final = 1 / 10
 """In between, it is crowded once the bound has fallen this far below the peak of the data."""
 
+DIP_SHARE_MAX: Final = 1 / 4
+DIP_SECONDS: Final = 1.5
+"""A capacity that has fallen by at most this share is believed after that time."""
+
+
+class Capacity:
+    """Smooths the readings of a capacity. A table that is deleted but still open counts neither as
+    free space nor as a file, and such a dip would make a cache full for a moment."""
+
+    def __init__(self) -> None:
+        self._recent: list[tuple[float, int]] = []
+
+    def smoothed(self, reading: int, now: float) -> int:
+        """The highest recent reading, unless this one is far below it."""
+        self._recent = [
+            (at, earlier)
+            for at, earlier in self._recent
+            if now - at < DIP_SECONDS and earlier * (1 - DIP_SHARE_MAX) <= reading < earlier
+        ] + [(now, reading)]
+        return self._recent[0][1]
+
 
 def default_bound(total_bytes: float, capacity_bytes: float, unevictable_bytes: float) -> float:
     """The bound on the data of a store that has no setting for it, apart from the store's limit."""

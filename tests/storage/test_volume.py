@@ -13,7 +13,7 @@ from dynamokv.storage.lsm import space
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.manifest.manifest import LENT_BYTES, RESERVE_BYTES
 from dynamokv.storage.lsm.options import LSMOptions
-from dynamokv.storage.volume import Crowding, default_bound
+from dynamokv.storage.volume import Capacity, Crowding, default_bound
 
 GiB = 1024 * MiB
 ROOM = space.Room(
@@ -44,6 +44,11 @@ def fill(engine, prefix, rows):
 @pytest.mark.parametrize(("capacity", "bound"), [(600, 500), (300, 200), (20, 10)])
 def test_a_sixth_of_the_volume_stays_free_or_half_of_what_others_leave(capacity, bound):
     assert default_bound(600, capacity, 0) == bound
+
+
+def test_a_small_dip_of_the_capacity_counts_only_if_it_lasts():
+    readings = map(Capacity().smoothed, (100, 90, 100, 90, 90, 10), count())
+    assert list(readings) == [100, 100, 100, 100, 90, 10]
 
 
 def test_a_store_that_outgrows_its_bound_blames_no_other_program():
@@ -93,6 +98,7 @@ def test_logs_and_tables_follow_what_is_left_of_a_large_volume(tmp_path, volume)
         for number in range(20):
             engine.apply([(b"%d" % number, bytes(100 * KiB))], sync=False)
         assert engine.log.size_bytes < MiB
+        assert engine.store.options.stop_tables == 4
         volume[1] = 50 * GiB
         engine._sync()
         assert engine.store.options == LSMOptions()

@@ -375,10 +375,8 @@ class LSMEngine:
         if self.space.full is not None:
             self.space.check_cache_entries(batch)
         if self._start_key is not None and self._start_key in dict(batch):
-            self._start_key = None
-            if self.space.free_bytes < LENT_BYTES:
-                self.manifest.lend_reserve()
-        if self.write_stall.is_on(self.store.view):
+            self._make_room_to_start()
+        elif self.write_stall.is_on(self.store.view):
             self.write_stall.make_room()
         if len(batch) == 1:
             [(key, value)] = batch
@@ -388,6 +386,14 @@ class LSMEngine:
         elif sync:
             log.sync()
         self.store.view.active.apply(batch)
+
+    def _make_room_to_start(self) -> None:
+        """A member's first write waits for no compaction, which a full disk could not finish."""
+        if self.space.free_bytes < LENT_BYTES:
+            self.manifest.lend_reserve()
+        self._start_key = None
+        if self.wal.torn:
+            self.write_stall.make_room()
 
     def flush(self) -> None:
         """Sync all earlier unsynced batches. Raises ``StorageError`` as ``apply`` does."""

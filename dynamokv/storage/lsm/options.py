@@ -122,6 +122,9 @@ def scaled(options: LSMOptions, space_bytes: int) -> LSMOptions:
         memtable_bytes=min(options.memtable_bytes, max(space_bytes // 128, 64 * KiB)),
         table_bytes=min(options.table_bytes, max(space_bytes // 64, 32 * KiB)),
         level_bytes=min(options.level_bytes, max(space_bytes // 16, 256 * KiB)),
+        merge_tables=2,
+        slow_tables=3,
+        stop_tables=4,
     )
 
 

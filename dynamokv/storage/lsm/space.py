@@ -44,7 +44,7 @@ from dynamokv.storage.lsm.memtable import ROW_OVERHEAD_BYTES
 from dynamokv.storage.lsm.record_writer import RecordWriter
 from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.view import View
-from dynamokv.storage.volume import UNEVICTABLE_SHARE_MAX, Crowding, default_bound
+from dynamokv.storage.volume import UNEVICTABLE_SHARE_MAX, Capacity, Crowding, default_bound
 
 VOLUME_HEADROOM_BYTES_MAX: Final = 1024 * MiB
 """Enough for any compaction."""
@@ -156,7 +156,7 @@ class Space:
         self.full: Bound | None = None
         self.cache_bound = CacheBound(self.limit_bytes)
         self.free_bytes = inf
-        self._crowding = Crowding()
+        self._capacity, self._crowding = Capacity(), Crowding()
         # The total and the capacity of the volume, unless a bound allows less.
         self._volume: tuple[float, float] | None = None
         self._unevictable: tuple[object, float] = (None, 0.0)
@@ -331,6 +331,7 @@ class Space:
             # The output of a running compaction takes free space for a moment only.
             ours = _bytes_in(directory) if free < 2 * headroom else 0
             capacity = min(max(free + max(ours, self._storage_bytes()), 1), total)
+            capacity = self._capacity.smoothed(capacity, self._clock())
             headroom = min(headroom, capacity / 2)
             limits.append((capacity - headroom, headroom, room.volume))
             volume = (total, capacity) if limits[1] < limits[0] else None

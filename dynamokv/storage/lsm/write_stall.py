@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from dynamokv.errors import DiskFull, StorageError
@@ -76,20 +77,21 @@ class WriteStall:
         self._writer = wal.writer
         self._background_jobs = background_jobs
         self._background = background
-        options = store.options
         self.follow_options()
         self._check_at_bytes = self._next_check_bytes(0)
         self._rotate_at = 0.0
         self._delayed_at: int | None = None
         self._overslept = 0.0
-        self._slow_tables = options.slow_tables
-        self._stop_tables = options.stop_tables
+        self._tables_max = store.options.stop_tables
         self.stalls = 0
         self.stall_seconds = 0.0
 
     def follow_options(self) -> None:
         """Take the sizes from the store's present options. Any thread may call this."""
-        self._memtable_bytes: int = self._store.options.memtable_bytes
+        options = self._store.options
+        self._slow_tables: int = options.slow_tables
+        self._stop_tables: int = options.stop_tables
+        self._memtable_bytes: int = options.memtable_bytes
         self._log_bytes: int = LOG_FACTOR * self._memtable_bytes
 
     def is_on(self, view: View) -> bool:
@@ -122,7 +124,9 @@ class WriteStall:
         if self._level0() < self._slow_tables:
             self._delayed_at = None
         elif self._level0() >= self._stop_tables:
-            self.wait("merge", lambda: self._level0() < self._stop_tables)
+            # A limit that was lowered for lack of space only delays writes.
+            with suppress(*(DiskFull,) if self._level0() < self._tables_max else ()):
+                self.wait("merge", lambda: self._level0() < self._stop_tables)
         elif self._background is not None:
             self._delay_write()
 
