@@ -25,10 +25,22 @@ def test_the_skewed_trace_prefers_the_first_pages_and_scans_reach_all():
     assert set(islice(traces.with_scans(100, Random(1)), 400)) == set(range(100))
 
 
+@pytest.mark.parametrize(
+    ("part", "sizes"),
+    [("mixed", traces.SIZES), ("crawler", (200, 50_000)), ("change", (2000, 100_000))],
+)
+def test_a_trace_of_sizes_reads_one_entry_in_each_request(part, sizes):
+    trace = list(eviction.SIZES[part](40_000_000, 3000, Random(part)))
+    assert [sum(it.is_read for it in request) for request in trace] == [1] * 3000
+    found = {it.size_bytes for request in trace for it in request}
+    assert (min(found), max(found)) == sizes
+
+
 def test_only_a_run_with_redis_writes_the_table():
     rows = {name: Row(name, figure, (3.0,)) for name, figure in eviction.FIGURES.items()}
     text = eviction.pages(rows, "its source")[page.PERFORMANCE]
     assert "| on disk, one killed | scans | 3.00 |" in text
+    assert "| on disk | crawler | 3.00 | 3.00 |" in text
     assert not eviction.pages({name: rows[name] for name in rows if "redis" not in name}, "")
 
 
@@ -41,6 +53,7 @@ def test_a_quick_run_evicts_pages_and_nothing_else(tmp_path):
     found = {row["name"]: row["median"] for row in json.loads(output.read_text("utf-8"))["rows"]}
     has_redis = not peers.how_to_install(peers.PEERS["redis"])
     names = [name for name in eviction.FIGURES if name.startswith("eviction.memory.")]
+    names = [name for name in names if ".sizes." not in name or ".crawler." in name]
     assert found.keys() == {name for name in names if has_redis or "redis" not in name}
     for name, value in found.items():
         figure = name.split(".", 4)[-1]

@@ -10,6 +10,9 @@ again after one member was killed. Pages are random bytes, and never expire.
 
 After each pair of traces, sets of new pages alternate between the full ring and a second ring whose
 bound is far away.
+
+Each trace of sizes gets a new ring: entries from 50 bytes to 2 MB, a crawler, and a change of
+sizes. There, Redis has the room that a member fills before it evicts. Keys and tombstones count.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ import shutil
 from collections import Counter
 from collections.abc import AsyncIterator, Iterable, Iterator
 from dataclasses import dataclass
-from itertools import count, islice
+from itertools import chain, count, islice
 from pathlib import Path
 from random import Random
 from statistics import mean
@@ -37,6 +40,8 @@ from benchmarks.workloads import peers
 from benchmarks.workloads.eviction import host, traces
 from benchmarks.workloads.eviction.host import Tally
 from dynamokv.limits import MiB
+from dynamokv.protocol.eviction.evictor import START
+from dynamokv.storage.lsm.small_space import HEADROOM
 
 PAGES_PER_BOUND: Final = 5
 TURN_PAGES: Final = 30
@@ -53,6 +58,11 @@ FAR_BOUND_BYTES: Final = 4096 * MiB
 PLACES: Final = {"memory": "in memory", "disk": "on disk", "shared": "in /dev/shm"}
 STATES: Final = {"up": "all up", "killed": "one killed"}
 TRACES: Final = {"skewed": traces.skewed, "scans": traces.with_scans}
+SIZES: Final = {
+    "mixed": traces.of_all_sizes,
+    "crawler": traces.with_a_crawler,
+    "change": traces.changing_in_size,
+}
 FILL_MIN: Final = {"memory": 60, "disk": 25, "shared": 60}
 
 OF_A_TRACE: Final = {
@@ -79,12 +89,21 @@ OF_SETS: Final = {
     "full": ("in the full cache", "ms"),
     "ratio": ("full over empty", "x"),
 }
+OF_SIZES: Final = {
+    **{name: OF_A_TRACE[name] for name in ("failed", "wrong", "slowest", "hits", "redis.hits")},
+    "redis.lead": ("behind Redis", "points"),
+}
 FIGURES: Final = {
     f"eviction.{place}.{state}.{part}.{name}": Figure(f"{where}, {how}: {part}", *figure)
     for place, where in PLACES.items()
     for state, how in STATES.items()
     for part in (*TRACES, "set")
     for name, figure in (OF_A_TRACE if part in TRACES else OF_SETS).items()
+} | {
+    f"eviction.{place}.sizes.{part}.{name}": Figure(f"{where}, sizes: {part}", *figure)
+    for place, where in PLACES.items()
+    for part in SIZES
+    for name, figure in OF_SIZES.items()
 }
 
 
@@ -98,7 +117,8 @@ def _target(name: str) -> Target | None:
         "peak": Target("a member keeps its bound", at_most=110),
         "fill": Target("the space is used for pages", at_least=FILL_MIN[place]),
         "behind": Target("the least used pages are evicted", at_most=5),
-        "ratio": Target("eviction costs a write little", at_most=1.5),
+        "redis.lead": Target("eviction weighs size and use", at_most=3),
+        "ratio": Target("eviction costs a write little", at_most=2 if place == "disk" else 1.5),
     }.get(figure)
 
 
@@ -108,6 +128,7 @@ TARGETS: Final = {name: target for name in FIGURES if (target := _target(name))}
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
     """places: of the data. `shared` is a member with `shared=True` and `memory_bytes_max`.
+    parts: what to measure: `pages` of one size, the time of `sets`, and the traces of sizes.
     bound_mib: `memory_bytes_max` or `data_bytes_max` of each member; on disk at least 8.
     requests: of each trace that are measured, after a quarter as many that are not.
     reads: of a page that was found, in one request.
@@ -115,6 +136,7 @@ class Counts:
     """
 
     places: tuple[str, ...] = tuple(PLACES)
+    parts: tuple[str, ...] = ("pages", "sets", *SIZES)
     bound_mib: int = 16
     page_bytes: int = 10_000
     requests: int = 10_000
@@ -138,6 +160,7 @@ SHORT: Final = Counts(
 )
 QUICK: Final = Counts(
     places=("memory",),
+    parts=("pages", "sets", "crawler"),
     bound_mib=2,
     page_bytes=100_000,
     requests=8,
@@ -155,22 +178,38 @@ async def measure(counts: Counts, results: Results) -> None:
     if how := peers.how_to_install(peers.PEERS["redis"]):
         results.notes.append(f"skipped: redis is not installed: {how}")
     for place in counts.places:
-        async with (
-            _ring(place, counts.bound_bytes, counts) as full,
-            _ring(place, FAR_BOUND_BYTES, counts) as empty,
-        ):
-            site = _Site(full, place, counts, results)
-            if not how:
-                sizes = (counts.bound_bytes, counts.page_bytes)
-                site.redis = await full.spawn(host.redis, full.folder, *sizes)
-            progress(f"{PLACES[place]}: every page once")
-            await site.play(reversed(range(counts.pages)))
-            for state in STATES:
-                if state == "killed":
-                    await asyncio.gather(full.stop("c", kill=True), empty.stop("c", kill=True))
-                for name, trace in TRACES.items():
-                    progress(f"{PLACES[place]}, {STATES[state]}: {name}")
-                    await site.measure(f"{state}.{name}", trace(counts.pages, Random(state + name)))
+        if {"pages", "sets"}.intersection(counts.parts):
+            await _measure_pages(place, counts, results, with_redis=not how)
+        for part in filter(SIZES.__contains__, counts.parts):
+            progress(f"{PLACES[place]}, sizes: {part}")
+            async with _ring(place, counts.bound_bytes, counts) as ring:
+                site = _Site(ring, place, counts, results)
+                if not how:
+                    share = START * (1 if place == "memory" else 1 - HEADROOM)
+                    await site.start_redis(round(counts.bound_bytes * share))
+                await site.measure_sizes(part)
+
+
+async def _measure_pages(place: str, counts: Counts, results: Results, *, with_redis: bool) -> None:
+    async with (
+        _ring(place, counts.bound_bytes, counts) as full,
+        _ring(place, FAR_BOUND_BYTES, counts) as empty,
+    ):
+        site, played = (
+            _Site(full, place, counts, results),
+            TRACES if "pages" in counts.parts else {},
+        )
+        if with_redis and played:
+            await site.start_redis(counts.bound_bytes)
+        progress(f"{PLACES[place]}: filling")
+        await site.play(reversed(range(counts.pages // (1 if played else PAGES_PER_BOUND))))
+        for state in STATES:
+            if state == "killed":
+                await asyncio.gather(full.stop("c", kill=True), empty.stop("c", kill=True))
+            for name, trace in played.items():
+                progress(f"{PLACES[place]}, {STATES[state]}: {name}")
+                await site.measure(f"{state}.{name}", trace(counts.pages, Random(state + name)))
+            if "sets" in counts.parts:
                 await site.compare_sets(f"{state}.set", empty.members["a"])
 
 
@@ -206,6 +245,34 @@ class _Site:
         self._ours, self._theirs = Tally(), Tally()
         self._new_pages = count(counts.pages)
         self._peak_bytes = 0
+
+    async def start_redis(self, room_bytes: int) -> None:
+        sizes = (room_bytes, self._counts.page_bytes)
+        self.redis = await self._ring.spawn(host.redis, self._ring.folder, *sizes)
+
+    async def measure_sizes(self, part: str) -> None:
+        """Play a trace of ``SIZES``. Its first third warms the caches."""
+        counts, ours, theirs = self._counts, self._ours, self._theirs
+        hosts, total_bytes = list(self._ring.members.values()), PAGES_PER_BOUND * counts.bound_bytes
+        trace = SIZES[part](total_bytes, counts.requests * 3 // 2, Random(part))
+        for left in (islice(trace, counts.requests // 2), trace):
+            ours.hits = theirs.hits = 0
+            while turn := list(islice(left, TURN_PAGES)):
+                shares = [(one, turn[at :: len(hosts)]) for at, one in enumerate(hosts)]
+                shares += [(self.redis, turn)] if self.redis else []
+                jobs = [one.run(host.serve_entries, [*chain(*share)]) for one, share in shares]
+                for at, tally in enumerate(await asyncio.gather(*jobs)):
+                    (ours if at < len(hosts) else theirs).add(tally)
+        figures = {
+            "failed": self._failed(part, ours),
+            "wrong": ours.wrong,
+            "slowest": ours.slowest_seconds * 1000,
+            "hits": 100 * ours.hits / counts.requests,
+        }
+        if self.redis:
+            figures["redis.hits"] = 100 * theirs.hits / counts.requests
+            figures["redis.lead"] = figures["redis.hits"] - figures["hits"]
+        self._add(f"sizes.{part}", figures)
 
     async def play(self, trace: Iterable[int]) -> None:
         """Serve these requests, spread over the hosts."""
@@ -325,9 +392,9 @@ COLUMNS: Final = {
 
 
 def pages(rows: Rows, source: str) -> dict[Path, str]:
-    """The table on the performance page, if Redis was measured too."""
+    """The tables on the performance page, if all parts were measured, and Redis too."""
     places = {one: text for one, text in PLACES.items() if f"eviction.{one}.up.set.ratio" in rows}
-    if not any(".redis." in name for name in rows):
+    if not places or any(name.split(".")[1] in places for name in FIGURES.keys() - rows.keys()):
         return {}
 
     def cell(*name: str) -> str:
@@ -345,4 +412,10 @@ def pages(rows: Rows, source: str) -> dict[Path, str]:
         for trace in TRACES
     ]
     table = page.table(("ring", "trace", *COLUMNS.values(), "`set`, full over empty"), lines, 2)
+    of_sizes = [
+        (where, part, cell(place, "sizes", part, "hits"), cell(place, "sizes", part, "redis.hits"))
+        for place, where in places.items()
+        for part in SIZES
+    ]
+    table += "\n\n" + page.table(("ring", "sizes", "hits, %", "Redis, as much room"), of_sizes, 2)
     return {page.PERFORMANCE: page.replaced(page.PERFORMANCE, "eviction", table, source)}

@@ -12,6 +12,7 @@ from random import Random
 from typing import Any, Final
 
 from benchmarks.harness import servers, stores
+from benchmarks.workloads.eviction.traces import Entry
 from dynamokv import DynamoKVError
 from dynamokv.runtime.shared import directory
 from dynamokv.runtime.user_folder import IN_MEMORY, folder_of_user
@@ -119,6 +120,25 @@ def serve(host: Host, pages: Sequence[int], reads: int, *, login: bool) -> Tally
             with contextlib.suppress(ValueError):  # evicted since ``add``: ``lost`` counts that
                 host.cache.incr(COUNTER)
             tally.sessions.append(session.session_key)
+    return tally
+
+
+def serve_entries(host: Host, entries: Sequence[Entry]) -> Tally:
+    """As ``serve``, for entries of any size. Those that are not read are set together."""
+    tally, unread = Tally(), {}
+    for number, size_bytes, is_read in entries:
+        key, value = f"entry-{size_bytes}-{number}", Random(number).randbytes(size_bytes)
+        if not is_read:
+            unread[key] = value
+            continue
+        with tally.request():
+            found = host.cache.get(key)
+            tally.hits += found is not None
+            tally.wrong += found not in (None, value)
+            if found is None:
+                host.cache.set(key, value)
+    with tally.request():
+        host.cache.set_many(unread)
     return tally
 
 
