@@ -157,7 +157,8 @@ class CopyTable(CopyReader, Protocol):
         ...
 
     def last_use(self, name: bytes) -> int:
-        """The stamp (``wire.uses``) of the last such read of a key; 0 for none."""
+        """The stamp (``wire.uses``) of the last such read of a key; 0 for none. Its count of
+        reads begins again."""
         ...
 
 

@@ -7,6 +7,8 @@ Rules:
     - A single use counts little, so a scan mostly displaces itself.
     - Busy values are protected. Neither new values nor their tombstones take that room.
     - The protected segment is bounded, so that other values can become busy.
+    - Protection ends early if a value's reads have stopped, and newer values are being reused. Then
+      the demand has changed. A scan or a pause does not show that.
 
 Source: Blankstein, Sen and Freedman, "Hyperbolic Caching", USENIX ATC 2017.
 """
@@ -31,6 +33,9 @@ BUSY_MS: Final = 30_000
 PROTECTED_SHARE: Final = 4 / 5
 """Of the room that unmarked values leave."""
 
+DEMAND_SHARE: Final = 1 / 32
+"""Reused values that take this share of the room show a demand."""
+
 LOWEST_SHARE: Final = 1 / 4
 """The part of a sample that may go, by count and by size. So an eviction costs the scan of four
 values."""
@@ -40,10 +45,16 @@ ROW_BYTES: Final = 128
 
 
 class Rated(NamedTuple):
-    """A marked value with its priority. ``size_bytes`` is that of its row."""
+    """A marked value with its priority.
+
+    Attributes:
+        due_ms: if it is busy, the wall time by which its usual pace brings further reads; else 0.
+        size_bytes: of its row.
+    """
 
     priority: float
-    is_busy: bool
+    due_ms: int
+    is_reused: bool
     size_bytes: int
     candidate: Candidate
 
@@ -58,19 +69,32 @@ def rate(candidate: Candidate, size_bytes: int, reads: History, wall_ms: int) ->
     idle_ms = max(1, wall_ms - max(last_ms, candidate.written_ms))
     per_ms = (uses - 1) / max(1, wall_ms - first_ms) + RECENCY / idle_ms
     is_busy = uses >= BUSY_USES and wall_ms - last_ms < BUSY_MS
-    return Rated(per_ms / sqrt(size_bytes), is_busy, size_bytes, candidate)
+    due_ms = last_ms + (last_ms - first_ms) // 2 if is_busy else 0
+    return Rated(per_ms / sqrt(size_bytes), due_ms, uses > 1, size_bytes, candidate)
 
 
 def lowest(values: Sequence[Rated], room_bytes: float) -> list[Rated]:
     """Those of these values that may go, in that order, if all of them share this much room."""
-    surplus_bytes = sum(it.size_bytes for it in values if it.is_busy) - room_bytes * PROTECTED_SHARE
+    demand_ms = _latest_demand_ms(values, room_bytes * DEMAND_SHARE)
+    busy_bytes = sum(it.size_bytes for it in values if it.due_ms > demand_ms)
+    surplus_bytes = busy_bytes - room_bytes * PROTECTED_SHARE
     left_bytes = sum(it.size_bytes for it in values) * LOWEST_SHARE
     found: list[Rated] = []
     for it in sorted(values):
         if left_bytes < 0 or len(found) > len(values) * LOWEST_SHARE:
             break
-        if not it.is_busy or surplus_bytes > 0:
+        is_busy = it.due_ms > demand_ms
+        if not is_busy or surplus_bytes > 0:
             found.append(it)
             left_bytes -= it.size_bytes
-            surplus_bytes -= it.size_bytes * it.is_busy
+            surplus_bytes -= it.size_bytes * is_busy
     return found
+
+
+def _latest_demand_ms(values: Sequence[Rated], least_bytes: float) -> int:
+    """The time since which this many bytes were written and reused; 0 if there is none."""
+    reused = [(it.candidate.written_ms, it.size_bytes) for it in values if it.is_reused]
+    for written_ms, size_bytes in sorted(reused, reverse=True):
+        if (least_bytes := least_bytes - size_bytes) < 0:
+            return written_ms
+    return 0

@@ -172,7 +172,7 @@ class Sample:
         """Whether reads that the sample did not know take a marked value out of the victims."""
         before = self.marked[candidate.key]
         rated = self._rate(candidate, before.size_bytes)
-        return rated.priority > self._cutoff or rated.is_busy > before.is_busy
+        return rated.priority > self._cutoff or rated.due_ms > before.due_ms
 
     def victims(self, *, spares: bool) -> Iterator[Candidate]:
         """Take the victims that are as they were: expired ones, then those of the lowest priority.

@@ -85,7 +85,7 @@ def test_busy_values_make_room_for_unmarked_ones():
 def test_a_value_is_busy_only_while_it_is_read():
     cache = busy_among_tombstones()
     cache.run(BUSY_MS / 1000 + 2)
-    cache.put("new")
+    assert cache.kept(BUSY) != BUSY
 
 
 def test_a_cache_of_busy_values_takes_new_ones():
@@ -95,6 +95,17 @@ def test_a_cache_of_busy_values_takes_new_ones():
     cache.fill(range(FITTING // 2))
     assert len(cache.kept(range(FITTING))) >= 3
     assert len(cache.kept(old)) > len(old) * 2 / 3
+
+
+def test_values_whose_reads_have_stopped_give_way_to_those_in_demand():
+    cache, new = alone(), list(range(FITTING // 2))
+    read(cache, cache.fill_to_start(), BUSY_USES)
+    cache.run(2.0)
+    for _ in range(BUSY_USES - 1):
+        for key in new:
+            cache.get(key) or cache.put(key)
+        cache.run(0.03)
+    assert cache.kept(new) == new
 
 
 def test_small_values_do_not_empty_the_cache_for_their_like():

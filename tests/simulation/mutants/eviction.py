@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.causality.vector_clock import Version
-from dynamokv.protocol.eviction import candidates, removal
+from dynamokv.protocol.eviction import candidates, policy, removal
 from dynamokv.protocol.eviction.backpressure import WaitingWrites
 from dynamokv.protocol.eviction.dispatch import Eviction
 from dynamokv.protocol.eviction.evictor import Evictor
@@ -21,7 +21,9 @@ from tests.protocol.eviction import (
     test_evictor,
     test_expiry_sweep,
     test_oversize,
+    test_policy,
     test_removal,
+    test_use_times,
 )
 from tests.simulation.campaign.plan import draw_bounded
 from tests.simulation.campaign.run import play
@@ -188,21 +190,88 @@ EVICTION: Final = (
         ),
     ),
     Mutant(
+        "size does not count",
+        "eviction weighs size",
+        (Edit(policy.rate, "sqrt(size_bytes)", "1"),),
+        trial=shown_by(test_policy.test_of_values_that_are_used_alike_the_larger_goes),
+    ),
+    Mutant(
+        "only the last use counts",
+        "eviction weighs how often a value is used",
+        (Edit(policy.rate, "(uses - 1)", "0"),),
+        trial=shown_by(test_policy.test_a_value_that_was_asked_for_repeatedly_outlasts_a_scan),
+    ),
+    Mutant(
+        "busy values have no protection",
+        "tombstones do not crowd out busy values",
+        (Edit(policy.lowest, "not is_busy or", "True or"),),
+        trial=shown_by(
+            test_policy.test_neither_a_crawler_nor_its_tombstones_push_out_busy_values,
+            True,
+            600,
+            "one down",
+        ),
+    ),
+    Mutant(
+        "the protected segment has no bound",
+        "other values can become busy",
+        (Edit(policy.lowest, "surplus_bytes > 0", "False"),),
+        trial=shown_by(test_policy.test_a_cache_of_busy_values_takes_new_ones),
+    ),
+    Mutant(
+        "a value stays busy for ever",
+        "only what is still read is protected",
+        (Edit(policy.rate, "wall_ms - last_ms < BUSY_MS", "True"),),
+        trial=shown_by(test_policy.test_a_value_is_busy_only_while_it_is_read),
+    ),
+    Mutant(
+        "busy values keep the room of sessions",
+        "unmarked data is refused only if nothing can be evicted",
+        (Edit(Evictor._scan, "sample.select(0.0, with_small=True)", "False"),),
+        trial=shown_by(test_policy.test_busy_values_make_room_for_unmarked_ones),
+    ),
+    Mutant(
+        "small values go without end",
+        "a cache is not emptied for no gain",
+        (Edit(Evictor._scan, "not sample.is_crowded", "True"),),
+        trial=shown_by(test_policy.test_small_values_do_not_empty_the_cache_for_their_like),
+    ),
+    Mutant(
+        "small values keep larger ones out",
+        "a cache follows when its entries change in size",
+        (Edit(Evictor.expect, "key_bytes >= LARGER_BYTES", "False"),),
+        trial=shown_by(test_policy.test_a_cache_of_small_values_follows_when_larger_ones_come),
+    ),
+    Mutant(
+        "a scan erases the histories",
+        "a new key replaces the least read one",
+        (Edit(UseTimes._least_read, "reads * reads", "1"),),
+        trial=shown_by(test_use_times.test_a_scan_does_not_erase_a_busy_key),
+    ),
+    Mutant(
+        "busy values outlast a change of demand",
+        "a cache follows its readers",
+        (Edit(policy._latest_demand_ms, "return written_ms", "return 0"),),
+        trial=shown_by(
+            test_policy.test_values_whose_reads_have_stopped_give_way_to_those_in_demand
+        ),
+    ),
+    Mutant(
         "a read is no use",
-        "the least recently used values go",
+        "the least used values go",
         (Edit(Eviction.see, "if kind in READS:", "return None\n    if kind in READS:"),),
         trial=shown_by(test_evictor.test_a_read_counts_as_use, False, "the evictor"),
     ),
     Mutant(
         "a read at another owner is no use",
-        "the least recently used values go",
+        "the least used values go",
         (Edit(Evictor.on_uses, "question.victims.remove(victim)", "pass"),),
         trial=shown_by(test_evictor.test_a_read_counts_as_use, False, "a table"),
     ),
     Mutant(
         "a read from a table is no use",
         "reads from local memory count as use",
-        (Edit(UseTimes.age_ms, "self._table is None", "True"),),
+        (Edit(UseTimes.history, "self._table is not None", "False"),),
         trial=shown_by(test_evictor.test_a_read_counts_as_use, False, "a table"),
     ),
     Mutant(
