@@ -99,6 +99,8 @@ class LSMEngine:
         ResourceExhausted: the operating system allows no more threads.
     """
 
+    _niceness: tuple[int, int, int] = NICENESS
+
     def __init__(
         self,
         directory: Path,
@@ -127,7 +129,7 @@ class LSMEngine:
         # A simulated disk exists in this process only, so a child process could not read it.
         use_workers = background and isinstance(self._files, RealFiles)
         self._workers = (
-            [CompactionWorker(directory, niceness=n) for n in NICENESS] if use_workers else []
+            [CompactionWorker(directory, niceness=n) for n in self._niceness] if use_workers else []
         )
         flush, merge, stream = map(self._job_runner, self._workers or (None, None, None))
         self.background_jobs = BackgroundJobs(

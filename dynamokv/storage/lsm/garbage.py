@@ -9,12 +9,14 @@ Rules:
   that it hid is then the valid one.
 - Samples are drawn by bytes, so a few large values weigh as much as they cost. They depend on the
   tables alone, so an estimate changes only if the store does.
+- A table is always sampled at the same places, so an estimate reads little but the new tables.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Sequence
 from itertools import accumulate
 from operator import attrgetter
 from typing import Final
@@ -75,27 +77,33 @@ def _share(
     tables: Sequence[TableMeta],
     samples: int,
     memtables: Sequence[Memtable],
-    also: Callable[[Row], bool] = lambda _: False,
+    also: Callable[[Row], bool] | None = None,
 ) -> float:
+    def opened(meta: TableMeta) -> Table:
+        return view.tables[meta.number]
+
     found = 0
-    for table, row in _sample(view, tables, samples):
+    for at, count in _spread(tables, samples).items():
+        table = tables[at]
         _, newer, older = _around(view.tree, table)
-        found += (
-            also(row)
-            or any(start <= row[0] < end for start, end in table.dropped)
-            or any(row[0] in memtable.rows for memtable in memtables)
-            or is_garbage(row, newer, older, lambda meta: view.tables[meta.number])
-        )
+        read = opened(table).key_at if also is None else opened(table).row_at
+        # Any number of such steps is spread evenly. Equal ones could fall on every second row only.
+        for step in range(table.number, table.number + count):
+            row = read(step * _GOLDEN_RATIO % 1)
+            found += (
+                (also is not None and also(row))
+                or any(start <= row[0] < end for start, end in table.dropped)
+                or any(row[0] in memtable.rows for memtable in memtables)
+                or is_garbage(row, newer, older, opened)
+            )
     return found / samples
 
 
-def _sample(view: View, tables: Sequence[TableMeta], count: int) -> Iterator[tuple[TableMeta, Row]]:
-    """One row of each of ``count`` equal parts. Equal steps could fall on every second row only."""
+def _spread(tables: Sequence[TableMeta], count: int) -> Counter[int]:
+    """How many of ``count`` samples each table gets for its size, by its position."""
     ends = list(accumulate(table.size_bytes for table in tables))
-    for part in range(count if tables else 0):
-        at = (part + part * _GOLDEN_RATIO % 1) / count * ends[-1]
-        table = tables[number := bisect_right(ends, at)]
-        yield table, view.tables[table.number].row_at(1 - (ends[number] - at) / table.size_bytes)
+    parts = range(count if tables else 0)
+    return Counter(bisect_right(ends, (part + 1 / 2) / count * ends[-1]) for part in parts)
 
 
 def _around(tree: LevelTree, table: TableMeta) -> tuple[int, Runs, Runs]:

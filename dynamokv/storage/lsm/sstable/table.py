@@ -66,6 +66,7 @@ class Table:
         "_blocks",
         "_file",
         "_index",
+        "_keys_at",
         "_masks",
         "filter_false",
         "filter_negatives",
@@ -92,6 +93,7 @@ class Table:
         self.filter_false = 0
         self.filter_rebuilt = False
         self._blocks = blocks
+        self._keys_at: dict[float, Row] = {}
         self._index: Index | None = None
         self.words: array[int] | None = None
         self._masks = bloom_filter.masks()
@@ -181,6 +183,13 @@ class Table:
         ends = list(accumulate(len(key) + len(value or b"") for key, value in rows))
         within = (at - offsets[block]) / (offsets[block + 1] - offsets[block])
         return rows[bisect_right(ends, within * ends[-1], 0, len(rows) - 1)]
+
+    def key_at(self, share: float) -> Row:
+        """``row_at`` with an empty value. It is remembered, so ask for few different shares."""
+        if (row := self._keys_at.get(share)) is None:
+            key, value = self.row_at(share)
+            row = self._keys_at[share] = key, value and b""
+        return row
 
     def verify(self) -> list[BadPiece]:
         """Check every byte, and the consistency of all pieces. Empty if the table is valid."""
