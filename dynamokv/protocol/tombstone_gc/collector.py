@@ -25,7 +25,7 @@ from dynamokv.protocol.effects import NO_ROWS, Effect, Send, Write, WriteBarrier
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.tombstone_gc.busy_round import BusyRoundDriver
 from dynamokv.protocol.tombstone_gc.horizon_gossip import HorizonGossip
-from dynamokv.protocol.tombstone_gc.interfaces import PendingHints, Reads, Trees
+from dynamokv.protocol.tombstone_gc.interfaces import PendingHints, PendingReads, Trees
 from dynamokv.protocol.tombstone_gc.notes import ChangeNotes
 from dynamokv.protocol.tombstone_gc.read_barrier import ReadBarrier
 from dynamokv.protocol.tombstone_gc.resync import Resync
@@ -52,7 +52,7 @@ class TombstoneCollector:
         state: NodeState,
         trees: Trees,
         hints: PendingHints,
-        reads: Reads,
+        reads: PendingReads,
         new_id: Callable[[], int],
     ) -> None:
         self.state = state

@@ -24,7 +24,7 @@ class PendingHints(Protocol):
         ...
 
 
-class Reads(Protocol):
+class PendingReads(Protocol):
     def partitions_read(self, partitions: Collection[int], before: int) -> set[int]:
         """The partitions, among these, that unanswered reads with ids below ``before`` need. No
         such read repairs a key in the other partitions afterwards."""

@@ -20,7 +20,7 @@ from collections.abc import Callable
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
-from dynamokv.protocol.tombstone_gc.interfaces import Reads
+from dynamokv.protocol.tombstone_gc.interfaces import PendingReads
 from dynamokv.wire.rounds import Agreed
 
 
@@ -40,7 +40,7 @@ class ReadBarrier:
         due: when ``release`` has something to do, in the clock's monotonic seconds.
     """
 
-    def __init__(self, reads: Reads, new_id: Callable[[], int]) -> None:
+    def __init__(self, reads: PendingReads, new_id: Callable[[], int]) -> None:
         self.due = math.inf
         self._reads = reads
         self._new_id = new_id
