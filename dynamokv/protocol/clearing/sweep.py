@@ -39,7 +39,8 @@ STEP_SECONDS: Final = 0.004
 BUDGET_MS: Final = 1000
 
 START_SECONDS: Final = 0.5
-"""The first pass waits so long, because it would slow down the rest of the call that clears."""
+"""The first pass waits so long, because it would slow down the rest of the call that clears. A full
+member does not wait, because it refuses writes meanwhile."""
 
 REST_SECONDS: Final = 3.0
 """The pause between two passes."""
@@ -78,7 +79,9 @@ class ClearSweep:
     def on_topology_changed(self) -> None:
         """A pass goes on, or frequent clears would keep it from the last partitions."""
         self.due = self._watch_at = now = self._state.clock.monotonic()
-        if not now < self._pass_at < now + START_SECONDS:
+        if self._state.memory_full:
+            self._pass_at = now
+        elif not now < self._pass_at < now + START_SECONDS:
             self._pass_at = now + START_SECONDS
         if not self._state.clears:
             self.due, self._ranges, self._deletes = inf, [], []

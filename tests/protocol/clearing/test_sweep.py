@@ -7,6 +7,7 @@ import pytest
 from dynamokv.errors import StorageError
 from dynamokv.protocol.clearing.proposals import CLEAN_ROUNDS, ClearProposals
 from dynamokv.protocol.clearing.sweep import ROWS_AT_ONCE
+from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.ownership import Ownership
 from dynamokv.wire.atomic import Claim
 from dynamokv.wire.clears import Swept
@@ -53,6 +54,15 @@ def test_the_sweep_waits_for_its_deletes() -> None:
     ring.clear(ring.coordinator)
     ring.cluster.run(1)
     assert max(len(it.messages) for it in held) == 1
+
+
+def test_a_full_member_sweeps_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It refused the writes that followed a clear for half a second."""
+    ring = CacheRing(1, sweeps=True)
+    monkeypatch.setattr(ring.coordinator.state, "memory_full", Refusal("full", "no room"))
+    ring.clear(ring.coordinator)
+    ring.cluster.run(0.05)
+    assert cleared_rows(ring.coordinator) == 0
 
 
 def test_a_watched_key_does_not_wait_for_the_background_rate() -> None:
