@@ -64,7 +64,8 @@ def test_the_bound_refuses_nothing_and_rises_above_other_data(tmp_path, volume, 
         assert (engine.cache_bound, engine.space.full) == ((bound, False), None)
 
 
-def test_garbage_is_purged_at_the_bound_and_is_no_reason_to_evict(tmp_path, volume):
+def test_garbage_is_purged_at_the_bound_and_is_no_reason_to_evict(tmp_path, volume, monkeypatch):
+    monkeypatch.setattr(space, "SMALL_DISK_BYTES", 0)  # or a compaction takes the garbage
     with opened(tmp_path) as engine:
         fill(engine, b"page", range(80))
         fill(engine, b"page", range(25))

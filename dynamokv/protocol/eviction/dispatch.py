@@ -9,7 +9,7 @@ from typing import Any, Final
 from dynamokv.limits import MiB
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send
-from dynamokv.protocol.eviction.backpressure import WRITES, WaitingWrites
+from dynamokv.protocol.eviction.backpressure import CHECK_SECONDS, WRITES, WaitingWrites
 from dynamokv.protocol.eviction.budget import EvictionBudget
 from dynamokv.protocol.eviction.evictor import Evictor
 from dynamokv.protocol.eviction.expiry_sweep import ExpirySweep
@@ -115,9 +115,17 @@ class Eviction:
 
     def tick(self, now: float) -> list[Effect]:
         effects = self._sweep.tick(now) + self._shedding.tick(now)
-        if self._near is not None:
+        if self._near is not None and self._budget is not None:
             evictor, waiting = self._near
-            effects += evictor.tick(now, waiting.size_bytes) + waiting.release(now)
+            was_due = evictor.due <= now
+            effects += evictor.tick(now, waiting.size_bytes)
+            is_done = was_due and evictor.due == inf
+            if waiting.writes and self._budget.abstains:
+                evictor.has_hope = False
+            effects += waiting.release(now)
+            if is_done:
+                # Writes that wait for a purge would wake it again at once, without end.
+                evictor.due = max(evictor.due, now + CHECK_SECONDS)
         return effects
 
     def close(self) -> list[Effect]:

@@ -189,9 +189,10 @@ class Space:
 
     @property
     def scarce_bytes(self) -> int:
-        """The capacity, rounded to a power of two, if the volume has only a small one; else 0."""
-        volume = self._volume
-        return 1 << round(log2(volume[1])) if volume and volume[1] <= SMALL_DISK_BYTES else 0
+        """The capacity, as a power of two, if the store is not sized for so little; else 0."""
+        total, capacity = self._volume or (inf, inf)
+        is_sized = self._room.is_enforced and capacity > total / 2
+        return 0 if is_sized or capacity > SMALL_DISK_BYTES else 1 << round(log2(capacity))
 
     @property
     def is_near(self) -> bool:

@@ -93,6 +93,17 @@ def test_a_member_whose_disk_refuses_writes_abstains_also_without_a_majority():
     assert seen.used_share == 0
 
 
+def test_a_write_stops_waiting_when_its_member_is_passed_over():
+    """It woke the evictor, which had nothing to do, in an endless loop."""
+    cache = filled()
+    eviction, now = cache.first.core.eviction, cache.first.clock.monotonic()
+    leave_room(cache.first, int(cache.first.bounded.data_bytes))
+    assert cache.first.core.request(1 << 40, cache.writing("waits")) == []
+    leave_room(cache.first, LITTLE)
+    assert eviction.tick(now)
+    assert eviction.due > now
+
+
 def test_a_bound_that_is_not_repeated_is_forgotten():
     cache = filled(pages=())
     leave_room(cache.first, LITTLE)
