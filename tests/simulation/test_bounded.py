@@ -36,6 +36,12 @@ def test_a_seed_evicts_and_has_no_finding(seed):
     assert outcome.happened["evicted"] > 10
 
 
+def test_disks_that_other_programs_fill_are_no_finding():
+    outcome = play(replace(CALM, seconds=3.0, families=(("crowded disk", 3.0),)))
+    assert outcome.findings == []
+    assert outcome.struck["crowded disk"] > 1
+
+
 def test_the_command_plays_bounded_seeds(capsys, tmp_path):
     assert main(["--bounded", "--seed", "4", "--folder", str(tmp_path)]) == 0
     assert "cache_users=" in capsys.readouterr().out

@@ -11,7 +11,13 @@ import pytest
 from dynamokv.storage.lsm.options import LSMOptions
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.many import Campaign, play_some
-from tests.simulation.campaign.plan import Plan, draw, draw_for_leases, draw_for_removals
+from tests.simulation.campaign.plan import (
+    Plan,
+    draw,
+    draw_bounded,
+    draw_for_leases,
+    draw_for_removals,
+)
 from tests.simulation.campaign.run import play, replay
 from tests.simulation.campaign.summary import Summary
 
@@ -63,7 +69,12 @@ def test_a_round_of_seeds(number: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "name", [name for name, it in FAMILIES.items() if not (it.for_leases or it.for_removals)]
+    "name",
+    [
+        name
+        for name, it in FAMILIES.items()
+        if not (it.for_leases or it.for_removals or it.for_bounds)
+    ],
 )
 def test_each_family_does_harm(name: str) -> None:
     # Alone, and strong: nothing else hides what it does, or that it does nothing.
@@ -102,6 +113,7 @@ def test_every_family_is_among_the_seeds() -> None:
     drawn = {name for seed in range(300) for name, _ in draw(seed).families}
     drawn |= {name for seed in range(50) for name, _ in draw_for_leases(seed).families}
     drawn |= {name for seed in range(50) for name, _ in draw_for_removals(seed).families}
+    drawn |= {name for seed in range(50) for name, _ in draw_bounded(seed).families}
     assert drawn == set(FAMILIES)
     assert len(FAMILIES) >= 24
 

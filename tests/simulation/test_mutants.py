@@ -16,6 +16,7 @@ from tests.simulation.mutants import run
 from tests.simulation.mutants.__main__ import main
 from tests.simulation.mutants.directories import DIRECTORIES
 from tests.simulation.mutants.eviction import EVICTION, bounded_run
+from tests.simulation.mutants.full_disks import FULL_DISKS
 from tests.simulation.mutants.growth import GROWTH
 from tests.simulation.mutants.hand_over import HAND_OVER
 from tests.simulation.mutants.health import HEALTH
@@ -165,7 +166,7 @@ def test_the_short_runs_of_leases_find_a_mutant(name: str) -> None:
 @pytest.mark.unmeasured
 @pytest.mark.parametrize(
     "mutant",
-    [*REMOVALS, *HAND_OVER, *HEALTH, *GROWTH, *DIRECTORIES, *RETRIES],
+    [*REMOVALS, *HAND_OVER, *HEALTH, *GROWTH, *DIRECTORIES, *FULL_DISKS, *RETRIES],
     ids=lambda mutant: mutant.name,
 )
 def test_a_rule_of_routine_operations_is_missed_by_its_scenario(mutant: Mutant) -> None:

@@ -34,6 +34,7 @@ class Family:
         changes_ring: members come or go for good.
         for_leases: only the short runs of read leases have it.
         for_removals: only the runs of ``remove_after`` have it.
+        for_bounds: only the runs of bounded members have it.
         period_seconds: between two strikes of the usual strength.
         strength: 1.0 is usual.
         struck: how often it did some harm.
@@ -51,6 +52,7 @@ class Family:
     changes_ring: ClassVar[bool] = False
     for_leases: ClassVar[bool] = False
     for_removals: ClassVar[bool] = False
+    for_bounds: ClassVar[bool] = False
     period_seconds: ClassVar[float] = 2.0
 
     def __init__(self, world: World, strength: float) -> None:

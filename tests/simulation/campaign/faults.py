@@ -82,6 +82,7 @@ _ALL: Final[tuple[type[Family], ...]] = (
     faults_removals.LongPause,
     faults_removals.DestroyedHost,
     faults_ring.OrderlyStop,
+    faults_disk.CrowdedDisk,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}

@@ -10,6 +10,7 @@ from dynamokv.testing.disk import SimulatedDisk, flip_any
 from dynamokv.testing.disk_faults import Fault, Operation
 from dynamokv.testing.disk_loss import USUAL_LOSSES, Kill, Loss, Scatter
 from dynamokv.testing.simulation.machine import Machine
+from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.inspection import disk_of
@@ -76,6 +77,33 @@ class FullDisk(Family):
 
 def _empty(machine: Machine) -> None:
     disk_of(machine).capacity_bytes = None
+
+
+class CrowdedDisk(Family):
+    """Another program takes much of a cache's volume for a while, or all of it."""
+
+    name = "crowded disk"
+    for_bounds = True
+
+    def strike(self) -> bool:
+        """Fill one."""
+        machine = self.random.choice(self.world.machines)
+        self._take(machine, self.random.choice((0.3, 0.6, 0.9, 1.0)))
+        self.world.during_chaos(1 + self._some_seconds(), lambda: self._take(machine, 0.0))
+        return True
+
+    def end(self) -> None:
+        """Room for all."""
+        for machine in self.world.machines:
+            self._take(machine, 0.0)
+
+    def _take(self, machine: Machine, share: float) -> None:
+        machine.other_bytes = round(share * 2 * (machine.bytes_max or 0))
+        assert isinstance(machine.disk, MemoryDisk)
+        machine.disk.failing = "no space left" if share == 1 else ""
+        for member in self.world.members():
+            if member.machine is machine and member.bounded is not None:
+                member.bounded.measure()
 
 
 class _Failing(Family):

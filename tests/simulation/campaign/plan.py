@@ -294,7 +294,7 @@ def _draw_families(
         drawn, strength = dice.random() < often, dice.choice((0.3, 1.0, 1.0, 3.0))
         # A row that cannot be read holds up every newcomer, until something refills it.
         fits = not family.damages if changes else not family.changes_ring
-        is_special = family.for_leases or family.for_removals
+        is_special = family.for_leases or family.for_removals or family.for_bounds
         if drawn and fits and (lossy or not family.lossy) and not is_special:
             families.append((name, strength))
     if any(FAMILIES[name].lossy for name, _ in families):
@@ -389,6 +389,7 @@ def draw_bounded(seed: int) -> Plan:
     for alone in [name for name in names if FAMILIES[name].alone][:1]:
         names = [name for name in names if name == alone or not FAMILIES[name].spares_quorums]
     read_lease = random.choice((0.0, 0.5, 0.5))
+    crowded = [("crowded disk", 3.0)] * (Random(f"{seed} plan crowded disk").random() < scale / 2)
 
     def sometimes(users: int) -> int:
         return users * (random.random() < 0.2)
@@ -422,7 +423,7 @@ def draw_bounded(seed: int) -> Plan:
         values_bytes=600,
         operations_per_second=12.0,
         seconds=2.0,
-        families=tuple((name, random.choice((1.0, 3.0, 3.0))) for name in names),
+        families=(*((name, random.choice((1.0, 3.0, 3.0))) for name in names), *crowded),
         heals=random.random() < 0.4,
         aftermath=random.random() < 0.2,
     )

@@ -80,6 +80,7 @@ class RingChanges(ProcessManager):
         if plan.bounds:
             machine.disk = MemoryDisk()
             machine.bytes_max = plan.bounds[len(self.machines) % len(plan.bounds)]
+            machine.other_bytes = 0 if "crowded disk" in dict(plan.families) else None
         machine.commit_latency.set(plan.disk_us * 1_000, plan.disk_us * 1_000)
         machine.settings = {**self._settings(), "replace": replace}
         self.machines.append(machine)

@@ -78,9 +78,11 @@ class Writes:
             # Atomic keys are looked at by themselves (``atomic_keys``).
             rows = [row for row in effect.rows if not is_atomic_row(row[0])]
             if type(after) is e.Written:
+                # A put that starts again may write nothing but hints.
+                has_data = any(is_data_row(key) for key, _ in rows)
                 if removal := self._removal(process, after.id):
                     self._removed(process, rows, replaced, removal)
-                elif rows and not self._is_touch(process, rows, after.id):
+                elif has_data and not self._is_touch(process, rows, after.id):
                     self._made(process, event, rows, replaced, after.id)
             elif type(after) is e.Send and type(after.message) is m.Siblings:
                 assert isinstance(event, e.Received)
