@@ -21,7 +21,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 import dynamokv
-from dynamokv.api.large.clearing import clear_cache
+from dynamokv.api.large.bucket import clear_prefix
 from dynamokv.contrib.boot import start, store_of
 from dynamokv.contrib.extras import extra
 
@@ -162,16 +162,12 @@ class DynamoKVStore(
 
     async def _delete_collection(self, *, collection: str) -> bool:
         had_keys = bool(await self._get_collection_keys(collection=collection, limit=1))
-        await self._clear(_prefix(collection))
+        await clear_prefix(self._bucket, _prefix(collection))
         return had_keys
 
     async def _delete_store(self) -> bool:
-        await self._clear("")
+        await clear_prefix(self._bucket, "")
         return True
-
-    async def _clear(self, prefix: str) -> None:
-        bucket = self._bucket
-        await bucket._run(clear_cache(bucket._session, bucket._scope, prefix.encode()))
 
     async def _delete(self, names: Sequence[str | bytes]) -> int:
         deleted = await self._bucket.batch_delete(names)

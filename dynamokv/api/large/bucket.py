@@ -15,6 +15,7 @@ from functools import cached_property, partial
 from typing import Any, Final
 
 from dynamokv.api.atomic import calls
+from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
 from dynamokv.api.atomic.batches import batch_get
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.batches import pairs_of
@@ -255,6 +256,11 @@ class LargeBucket(AtomicBucket[Any]):
     def _sweep_seen(self, keys: Iterable[Key]) -> None:
         if self._large.seen:
             self._run(self._large.sweep_seen(keys))
+
+
+async def clear_prefix(bucket: AsyncAtomicBucket[Any], prefix: str) -> None:
+    """``LargeBucket.clear_cache`` for an asyncio adapter, of the keys with this prefix."""
+    await bucket._run(clear_cache(bucket._session, bucket._scope, prefix.encode()))
 
 
 def set_all(

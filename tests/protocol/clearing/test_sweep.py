@@ -65,6 +65,14 @@ def test_a_full_member_sweeps_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     assert cleared_rows(ring.coordinator) == 0
 
 
+def test_the_sweep_waits_for_the_background_rate() -> None:
+    ring = CacheRing(1, sweeps=True)
+    ring.coordinator.state.load.background_rate.turn = lambda *_: False
+    ring.clear(ring.coordinator)
+    ring.cluster.run(1)
+    assert cleared_rows(ring.coordinator) == 1
+
+
 def test_a_watched_key_does_not_wait_for_the_background_rate() -> None:
     ring = CacheRing(1, sweeps=True)
     state = ring.coordinator.state
