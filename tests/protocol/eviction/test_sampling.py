@@ -59,3 +59,17 @@ def test_a_large_store_is_sampled_in_parts(cache, monkeypatch, name, limit):
     assert sample.select(1.0, with_small=True)
     sampled = sorted(sorted(KEYS, key=cache.row)[:16])
     assert [it.key for it in sample.victims(spares=True)] == [*map(cache.row, sampled[:5])]
+
+
+def test_a_sample_that_begins_anywhere_counts_each_row_once(cache, monkeypatch):
+    state, sizes = cache.first.state, set()
+    scanner = RowScanner(state)
+    for rows in (1, 2, 3):
+        sample = Sample(state, scanner, UseTimes(state.clock, None, 64))
+        while not sample.is_complete:
+            sample.step(0.0)
+        sizes.add(sample._read_bytes)
+        with monkeypatch.context() as patch:
+            patch.setattr(sampling, "STEP_ROWS", rows)
+            scanner.page()
+    assert sizes == {sum(it.size_bytes for it in sample.marked.values())}
