@@ -23,6 +23,7 @@ from dynamokv.api.sessions.access import Access
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
+from dynamokv.wire.clears import CLEARED_MS
 
 COUNTED: Final = 4096
 """Keys from which the number of all keys is estimated. Its standard error is then 1.6 %."""
@@ -43,6 +44,7 @@ class Pages:
         prefix: of the keys. If it is bytes, all keys are shown as bytes. Text with a ``*`` that
             no key begins with gives a ``UserWarning``, because it was probably meant as a pattern.
         after: a key; those up to it are left out.
+        with_cleared: also list the keys whose values only a clear mark hides.
 
     Attributes:
         over: there are no more pages.
@@ -54,11 +56,19 @@ class Pages:
         InvalidKey, KeyTooLarge: one of the arguments is no valid key.
     """
 
-    def __init__(self, scope: Scope, prefix: Key = "", after: Key | None = None) -> None:
+    def __init__(
+        self,
+        scope: Scope,
+        prefix: Key = "",
+        after: Key | None = None,
+        *,
+        with_cleared: bool = False,
+    ) -> None:
         self.over = False
         self.start = b""
         self.partitions = self.rows = 0
         self._scope = scope
+        self._is_listed = partial(_is_shown_or_cleared if with_cleared else is_shown, scope)
         self._text = isinstance(prefix, str)
         everything = isinstance(prefix, (str, bytes)) and not prefix
         self._prefix = scope.prefix if everything else scope.name(prefix)
@@ -70,7 +80,7 @@ class Pages:
 
     def names(self, session: Access, skipped: int = 0) -> Call[list[bytes]]:
         """The storage names of the next page, without their first ``skipped`` bytes."""
-        state, scope = session.running().state, self._scope
+        state = session.running().state
         self.partitions = len(state.owners)
         if self._ahead is None:
             self.start = row_keys.partition_range(0)[0]
@@ -82,7 +92,7 @@ class Pages:
         self.rows += len(page.keys)
         keys, first = page.keys, row_keys.ROW_PREFIX_BYTES + skipped
         if not records.are_lasting(page.records):
-            keys = list(compress(keys, map(partial(is_shown, scope), page.records)))
+            keys = list(compress(keys, map(self._is_listed, page.records)))
         return [key[first:] for key in keys]
 
     def skip_to(self, position: bytes) -> None:
@@ -111,6 +121,13 @@ class Pages:
 
     def _request(self, start: bytes, until: int) -> m.Scan:
         return m.Scan(0, 0, self._scope.budget_ms, False, start, until, self._prefix)
+
+
+def _is_shown_or_cleared(scope: Scope, record: bytes) -> bool:
+    if is_shown(scope, record):
+        return True
+    versions = records.versions_without_values(record) if record else ()
+    return any(it.expires_ms == CLEARED_MS for it in versions)
 
 
 def not_a_pattern(prefix: str) -> str:

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final
 
 from dynamokv.causality.vector_clock import KeyState, Version
 from dynamokv.ring.record import ClearMark
@@ -20,10 +19,9 @@ from dynamokv.types import Actor, NodeId
 from dynamokv.wire import atomic
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Register
+from dynamokv.wire.clears import CLEARED_MS
 from dynamokv.wire.keys import ROW_PREFIX_BYTES
 from dynamokv.wire.registers import latest
-
-_LONG_AGO_MS: Final = 1
 
 
 def _over(marks: Sequence[ClearMark], key: bytes, term: bytes) -> list[ClearMark]:
@@ -63,5 +61,5 @@ def as_listed(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
 def _listed(marks: Sequence[ClearMark], key: bytes, version: Version) -> Version:
     with suppress(ValueError):
         if _over(marks, key, atomic.decode(version.value).term):
-            return version._replace(value=b"", expires_ms=_LONG_AGO_MS)
+            return version._replace(value=b"", expires_ms=CLEARED_MS)
     return version

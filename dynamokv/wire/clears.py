@@ -6,9 +6,12 @@ is the latest version of any partition in a member's topology.
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
+
+CLEARED_MS: Final = 1
+"""The expiry that a cleared value is shown with until it is swept: long ago by any clock."""
 
 
 class ClearRequest(NamedTuple):

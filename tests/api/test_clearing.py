@@ -15,6 +15,7 @@ from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import SECOND, Schedule
 from dynamokv.wire.clears import ClearReply
 from dynamokv.wire.messages import Failed, FailedCode
+from dynamokv.wire.registers import latest
 
 
 @pytest.fixture
@@ -64,14 +65,39 @@ def test_a_function_spares_one_whose_name_begins_with_its_own(ring):
     assert (computed.count("price"), computed.count("price:net"), marks(ring)) == (8, 4, 1)
 
 
-def test_the_parts_of_large_entries_go_in_the_background(ring, monkeypatch):
+@pytest.mark.parametrize("count", [1, 4])
+def test_the_parts_of_large_entries_go_in_the_background(ring, monkeypatch, count):
     monkeypatch.setattr(clearing, "TIDYING_STEPS", 1)
-    cache, parts = filled(ring, 4), ring[0].atomic(PARTS_BUCKET)
+    cache, parts = filled(ring, count), ring[0].atomic(PARTS_BUCKET)
     cache.put("large", bytes(2 * limits.VALUE_BYTES_MAX))
     assert list(parts.keys())
     cache.clear_cache()
     ring.advance(1)
     assert (list(parts.keys()), cache.get("large")) == ([], None)
+
+
+def test_the_members_delete_the_parts_if_the_caller_has_exited(ring, monkeypatch):
+    monkeypatch.setattr(clearing, "FEW_LARGE", 1)
+    monkeypatch.setattr(clearing.Task, "start", bool)
+    cache, value = filled(ring, 0), bytes(2 * limits.VALUE_BYTES_MAX)
+    for key in ("gone", "written again"):
+        cache.put(key, value)
+    cache.clear_cache()
+    assert marks(ring) == 1
+    cache.put("written again", value)
+    ring.advance(2)
+    assert len(list(ring[0].atomic(PARTS_BUCKET).keys("part:"))) == 1
+    assert cache.get("written again") == value
+
+
+def test_a_call_does_not_rely_on_the_mark_of_another(ring):
+    """That one may still wait for a coordinator, which would then increment the old value."""
+    cache, state = filled(ring, 3), ring[0]._session.running().state
+    cache._run(clearing.mark_cleared(cache._scope))
+    rows = [state.locate(cache._scope.name(f"key {number}"))[0] for number in range(3)]
+    assert all(latest(state.readable(row)).content for row in rows)
+    cache.clear_cache()
+    assert not any(latest(state.readable(row)).content for row in rows)
 
 
 def test_a_call_that_has_asked_for_a_mark_does_not_fall_back():

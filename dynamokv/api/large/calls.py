@@ -178,6 +178,13 @@ class LargeEntries:
                         yield from self._delete(part_names(token, parts))
                         yield from self._delete([label])
 
+    def are_more_than(self, count: int) -> Call[bool]:
+        """Whether a sweep of all keys has more entries to check."""
+        pages = Pages(self._parts, self._label_prefix(None))
+        while count >= 0 and not pages.over:
+            count -= len((yield from pages.names(self._session)))
+        return count < 0
+
     def _put_parts(self, parts: Sequence[tuple[str, memoryview]], seconds: float) -> Call[None]:
         scope = self._parts.evicting(self._scope.evict)
         items = [(name, bytes(part)) for name, part in parts]

@@ -4,7 +4,10 @@ Rules:
     - If the ring can make no mark, as with members of earlier releases, all keys are deleted.
     - A call that has asked for a mark ends with one, or fails. If it deleted the keys instead, the
       mark might still come, and clear what was written after the call.
-    - The parts of the first large entries go within the call, and the others in the background.
+    - A call does not rely on the mark of another one, which may not be in force yet. It clears the
+      keys again that such a mark hides.
+    - Without a mark, the parts of large entries go within the call. With one, the members delete
+      those whose heads they sweep, and this process looks for the rest in the background.
 """
 
 from __future__ import annotations
@@ -33,26 +36,40 @@ TIMEOUTS: Final = 3
 
 PAUSE_SECONDS: Final = 0.05
 
-TIDYING_STEPS: Final = 64
-"""Round trips that a call spends on the parts of large entries."""
+FEW_LARGE: Final = 16
+"""A small cache has at most so many large entries, each of which takes several round trips."""
+
+TIDYING_STEPS: Final = 8 * FEW_LARGE
+"""Round trips that its call spends on them. The bucket may have many more, of other functions or
+from before an earlier clear."""
 
 
 def clear_cache(
     session: Access, scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ()
 ) -> Call[None]:
     """Delete the keys with this prefix. ``lengths``: only those in which so many bytes follow."""
-    pages, keys, may_mark = Pages(scope, prefix), list[Key](), True
+    pages, keys, may_mark = Pages(scope, prefix, with_cleared=True), list[Key](), True
+    large = LargeEntries(session, scope)
     while not pages.over:
         listed = yield from pages.keys(session)
         keys += [key for key in listed if not lengths or len(key) - len(prefix) in lengths]
-        if may_mark and (len(keys) > SMALL_KEYS or (pages.rows > SMALL_ROWS and not pages.over)):
+        if may_mark and (yield from _needs_mark(pages, len(keys), large)):
             if (yield from mark_cleared(scope, prefix, lengths)):
-                break
+                yield from _begin(session, large.sweep(), 0)
+                return
             may_mark = False
         if pages.over or not may_mark:
             (yield from batch_delete(scope, keys, None)).raise_for_errors()
             keys = []
-    yield from _begin(session, LargeEntries(session, scope).sweep())
+    yield from _begin(session, large.sweep(), TIDYING_STEPS) if may_mark else large.sweep()
+
+
+def _needs_mark(pages: Pages, keys: int, large: LargeEntries) -> Call[bool]:
+    if keys > SMALL_KEYS:
+        return True
+    if not pages.over:
+        return pages.rows > SMALL_ROWS
+    return keys > FEW_LARGE and (yield from large.are_more_than(FEW_LARGE))
 
 
 def mark_cleared(scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ()) -> Call[bool]:
@@ -77,10 +94,10 @@ def mark_cleared(scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ())
     raise error_without_answer([request], text)
 
 
-def _begin(session: Access, call: Call[None]) -> Call[None]:
+def _begin(session: Access, call: Call[None], steps: int) -> Call[None]:
     """Take the first steps of a call, and leave the rest to the scheduler."""
     reply = None
-    for _ in range(TIDYING_STEPS):
+    for _ in range(steps):
         try:
             step = call.send(reply)
         except StopIteration:

@@ -11,7 +11,6 @@ Rules:
 from __future__ import annotations
 
 import zlib
-from struct import Struct
 from typing import Final
 
 from xxhash import xxh3_128_digest
@@ -19,16 +18,17 @@ from xxhash import xxh3_128_digest
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.wire import evictable
+from dynamokv.wire.part_names import HEAD_FIELDS, HEAD_FORMAT, HEAD_KINDS, HEAD_TRAILER
 from dynamokv.wire.part_names import PART_BYTES as PART_BYTES
 from dynamokv.wire.part_names import PARTS_BUCKET as PARTS_BUCKET
 
 BYTES_MAX: Final = 32 * limits.MiB + 4096
 """An encoded value: 32 MiB, and room for what a serializer adds. A reader holds it in memory."""
 
-KIND: Final = b"\2"
+KIND: Final = HEAD_KINDS[0]
 """Begins the content of an atomic key with a head, as ``VALUE`` begins that with a value."""
 
-KINDS: Final = (KIND, evictable.HEAD)
+KINDS: Final = HEAD_KINDS
 """The first bytes of all heads, also of those that may be evicted."""
 
 TOKEN_BYTES: Final = 16
@@ -38,11 +38,6 @@ NONE: Final = b"\xf6"
 
 UNDECODABLE: Final = b"\xff"
 """The stand-in of cached functions, where None is a result. Earlier ones compute theirs again."""
-
-_FORMAT: Final = 1
-_FIELDS: Final = Struct(">B16sH??I16s")
-_TRAILER: Final = bytes.fromhex("ff8e1d6ac35b97f0")
-"""The mark of the default serializer. Its readers ignore what is between an item and this mark."""
 
 _SAMPLES: Final = 16
 _SAMPLE_BYTES: Final = 8192
@@ -72,7 +67,7 @@ class Head(NamedTuple):
     def content(self, stand_in: bytes) -> bytes:
         """The content of the key. ``stand_in`` is a CBOR item, or a byte that begins none."""
         kind = evictable.HEAD if self.is_evictable else KIND
-        return kind + stand_in + _FIELDS.pack(_FORMAT, *self[:-1]) + _TRAILER
+        return kind + stand_in + HEAD_FIELDS.pack(HEAD_FORMAT, *self[:-1]) + HEAD_TRAILER
 
     def joined(self, parts: list[bytes]) -> bytes | None:
         """The encoded value, or None if these are not its parts."""
@@ -87,12 +82,12 @@ class Head(NamedTuple):
 
 def head_in(content: bytes) -> Head | None:
     """The head that a key holds. None for other content, and for a head that is not valid."""
-    start = len(content) - len(_TRAILER) - _FIELDS.size
+    start = len(content) - len(HEAD_TRAILER) - HEAD_FIELDS.size
     if content[:1] not in KINDS or start < len(KIND):
         return None
-    version, *fields = _FIELDS.unpack_from(content, start)
+    version, *fields = HEAD_FIELDS.unpack_from(content, start)
     head = Head(*fields)._replace(is_evictable=content[:1] == evictable.HEAD)
-    is_valid = version == _FORMAT and (head.parts - 1) * PART_BYTES < head.size <= BYTES_MAX
+    is_valid = version == HEAD_FORMAT and (head.parts - 1) * PART_BYTES < head.size <= BYTES_MAX
     return head if is_valid else None
 
 

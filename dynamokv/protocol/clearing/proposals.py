@@ -5,6 +5,9 @@ Rules:
       what was written after its call had returned.
     - The marks go when every owner has found no cleared value, for several rounds, and no partition
       moves. One round is not enough, because repair may copy a value behind an owner's sweep.
+    - A copy that comes later still cannot bring back a value that was acknowledged or read. A
+      majority held that value, and each of them is clean only with a register that outranks it. So
+      every quorum sees such a register, until the horizon keeps the copy out (``tombstone_gc/``).
 """
 
 from __future__ import annotations

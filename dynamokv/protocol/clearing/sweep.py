@@ -7,6 +7,8 @@ Rules:
       anti-entropy brings them level.
     - Watched keys come first, and do not wait for the background rate: a watcher reads its key
       again only after a write.
+    - The parts of a large entry go after its head, because the caller of the clear may have exited.
+      They stay if the key still holds that head, which a repeated write may have stored anew.
     - A pass is clean only if it has read all of this member's copies under one stored topology.
 """
 
@@ -31,9 +33,12 @@ from dynamokv.wire.atomic import Action, AtomicBatch, AtomicRequest
 from dynamokv.wire.clears import Swept
 from dynamokv.wire.keys import ROW_PREFIX_BYTES, partition_of, prefix_range
 from dynamokv.wire.messages import Message
+from dynamokv.wire.part_names import parts_of
 
 ROWS_AT_ONCE: Final = 64
 """Rows of one step. Their deletes keep an owner busy for a few milliseconds."""
+
+PARTS_AT_ONCE: Final = 4
 
 STEP_SECONDS: Final = 0.004
 BUDGET_MS: Final = 1000
@@ -72,6 +77,9 @@ class ClearSweep:
         # Two stacks: what the pass has yet to read, and rows to delete, in one batch or not.
         self._ranges: list[Range] = []
         self._deletes: list[tuple[list[bytes], bool]] = []
+        # The names of parts: by the row of a head that is being deleted, and those without a head.
+        self._heads: dict[bytes, list[bytes]] = {}
+        self._orphans: list[bytes] = []
         self._tickets: list[int] = []
         self._epoch, self._is_clean = 0, False
         self._pass_at = self._watch_at = 0.0
@@ -100,6 +108,8 @@ class ClearSweep:
             keys, is_batch = self._deletes.pop()
             if keys := self._victims(keys):
                 return self._delete(keys, is_batch=is_batch)
+        if parts := self._next_orphans():
+            return self._send([self._request(it, atomic.ANY_VERSION) for it in parts])
         if self._ranges:
             return self._scan(now)
         if now >= self._pass_at:
@@ -160,19 +170,36 @@ class ClearSweep:
             and has_cleared_value(state.clears, key, state.readable(key) or b"")
         ]
 
+    def _parts_of(self, key: bytes) -> list[bytes]:
+        return parts_of(self._state.readable(key) or b"")
+
+    def _next_orphans(self) -> list[bytes]:
+        """Take some parts whose heads have gone."""
+        while self._heads:
+            key, parts = self._heads.popitem()
+            if self._parts_of(key) != parts:
+                self._orphans += parts
+        taken, self._orphans = self._orphans[:PARTS_AT_ONCE], self._orphans[PARTS_AT_ONCE:]
+        return taken
+
     def _delete(self, keys: list[bytes], *, is_batch: bool) -> list[Effect]:
+        self._heads.update({key: parts for key in keys if (parts := self._parts_of(key))})
         names = [key[ROW_PREFIX_BYTES:] for key in keys]
         requests: list[Any] = [*map(self._request, names)]
         if is_batch:
             calls = [*map(atomic.encode_call, requests)]
             requests = [AtomicBatch(0, 0, BUDGET_MS, names, calls, [])]
+        return self._send(requests)
+
+    def _send(self, requests: list[Any]) -> list[Effect]:
         self._tickets = [BACKGROUND_TICKETS - self._pending.new_id() for _ in requests]
         effects: list[Effect] = []
         for ticket, request in zip(self._tickets, requests, strict=True):
             effects += self._coordinate(Origin(LOCAL, ticket), request)
         return effects
 
-    def _request(self, name: bytes) -> AtomicRequest:
+    def _request(self, name: bytes, expected: int = 0) -> AtomicRequest:
         state = self._state
         token = atomic.dated_token(state.clock.wall_ms(), state.rng.randbytes(atomic.UNIQUE_BYTES))
-        return AtomicRequest(0, 0, BUDGET_MS, [name], Action.WRITE, b"", 0, 0, False, token, False)
+        call = (Action.WRITE, b"", expected, 0, False, token, False)
+        return AtomicRequest(0, 0, BUDGET_MS, [name], *call)

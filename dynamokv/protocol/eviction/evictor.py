@@ -142,7 +142,7 @@ class Evictor:
             self.due, self.start_share, self.has_hope = inf, self._draw_start(), True
             self._expects_larger = False
             return []
-        if sample is not None and now <= sample.fresh_until:
+        if sample is not None and sample.is_fresh(now):
             if victims := self._choose(sample, excess * store.limit_bytes):
                 return self._ask(victims, sample, now)
             self._samples_in_vain += 1

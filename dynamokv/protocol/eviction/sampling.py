@@ -7,6 +7,8 @@ Rules:
     - A sample is read in steps of a few milliseconds, between which requests are served.
     - A candidate is judged again when its turn comes. One that was written or read since is spared.
     - A sample is not used for long, because values expire that it does not know.
+    - Cleared values count as expired. A sample that has some offers no live value, because the next
+      one has more of them. A clear outdates the samples before it.
 """
 
 from __future__ import annotations
@@ -16,12 +18,15 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.limits import MiB
+from dynamokv.protocol.cleared import has_cleared_value
 from dynamokv.protocol.eviction import policy
 from dynamokv.protocol.eviction.candidates import SMALL_BYTES, Candidate, candidate_of
 from dynamokv.protocol.eviction.use_times import UseTimes
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import record as records
+from dynamokv.wire.clears import CLEARED_MS
 from dynamokv.wire.keys import partition_of, partition_range
+from dynamokv.wire.part_names import parts_of
 
 STEP_ROWS: Final = 512
 STEP_BYTES: Final = 2 * MiB
@@ -97,19 +102,19 @@ class Sample:
 
     Attributes:
         is_complete: ``step`` has read enough.
-        fresh_until: in the clock's monotonic seconds.
         marked: the values that may be evicted, by their rows.
     """
 
     def __init__(self, state: NodeState, scanner: RowScanner, uses: UseTimes) -> None:
         self.is_complete = False
-        self.began = self.fresh_until = state.clock.monotonic()
+        self.began = self._fresh_until = state.clock.monotonic()
         self.marked: dict[bytes, policy.Rated] = {}
         self._state, self._scanner, self._uses = state, scanner, uses
-        self._began_ms = state.clock.wall_ms()
+        self._began_ms, self._clears = state.clock.wall_ms(), state.clears
         self._end = scanner.turns + 1, scanner.position[1]
         self._read_bytes = self._dead_bytes = self._unmarked_bytes = 0
         self._found: dict[bytes, Candidate] = {}
+        self._cleared_parts: set[bytes] = set()
         self._cutoff = 0.0
         # The next to go is last in each.
         self._expiring: list[Candidate] = []
@@ -124,7 +129,10 @@ class Sample:
         enough = FEW_CANDIDATES if self._read_bytes >= SAMPLE_BYTES else SAMPLE_CANDIDATES
         if len(self._found) >= enough or self._scanner.position >= self._end:
             self.is_complete = True
-            self.fresh_until = now + max(FRESH_SECONDS, FRESH_SCANS * (now - self.began))
+            self._fresh_until = now + max(FRESH_SECONDS, FRESH_SCANS * (now - self.began))
+
+    def is_fresh(self, now: float) -> bool:
+        return now <= self._fresh_until and self._clears == self._state.clears
 
     def _add(self, key: bytes, record: bytes) -> None:
         size_bytes = len(key) + len(record) + policy.ROW_BYTES
@@ -132,7 +140,9 @@ class Sample:
         is_dead = records.latest_value(record, self._began_ms) is None
         # A cache may have more tombstones than values, so they are not decoded.
         it = None if is_dead and len(record) < SMALL_BYTES else candidate_of(key, record)
-        if it is not None and it.is_marked:
+        if it is not None and self._clears and has_cleared_value(self._clears, key, record):
+            self._add_cleared(it, record)
+        elif it is not None and it.is_marked:
             self._found[key], self.marked[key] = it, self._rate(it, size_bytes)
         elif it is not None and it.has_expired(self._began_ms - SKEW_MS):
             self._found[key] = it
@@ -140,6 +150,14 @@ class Sample:
             self._dead_bytes += size_bytes
         else:
             self._unmarked_bytes += size_bytes
+
+    def _add_cleared(self, it: Candidate, record: bytes) -> None:
+        """The head of a large entry is left to the sweep, which finds all of its parts by it."""
+        if parts := parts_of(record):
+            self._cleared_parts.update(parts)
+        else:
+            # As unmarked, its delete spares whatever the key's coordinator finds alive.
+            self._found[it.key] = it._replace(expires_ms=CLEARED_MS, is_marked=False)
 
     def _rate(self, it: Candidate, size_bytes: int) -> policy.Rated:
         return policy.rate(it, size_bytes, self._uses.history(it.name), self._began_ms)
@@ -159,10 +177,15 @@ class Sample:
         lowest = policy.lowest([*self.marked.values()], room_bytes)
         self._cutoff = lowest[-1].priority if lowest else 0.0
         ranked = [it.candidate for it in reversed(lowest)]
+        for key, it in self._found.items() if self._cleared_parts else ():
+            if it.is_marked and it.name in self._cleared_parts:
+                self._found[key] = it._replace(expires_ms=CLEARED_MS)
         expiring = [it for it in self._found.values() if it.expires_ms]
         expiring.sort(key=lambda it: -it.expires_ms)
         self._lowest = [it for it in ranked if with_small or not it.is_small]
         self._expiring = [it for it in expiring if with_small or not it.is_small]
+        if self._expiring and self._expiring[-1].expires_ms == CLEARED_MS:
+            self._lowest = []
         return bool(self._lowest) or self._has_expired()
 
     def _has_expired(self) -> bool:

@@ -4,16 +4,27 @@ from __future__ import annotations
 
 import pytest
 
+from dynamokv.api.large import heads
 from dynamokv.errors import StorageError
 from dynamokv.protocol.clearing.proposals import CLEAN_ROUNDS, ClearProposals
 from dynamokv.protocol.clearing.sweep import ROWS_AT_ONCE
+from dynamokv.protocol.effects import Received
+from dynamokv.protocol.eviction.sampling import RowScanner, Sample
+from dynamokv.protocol.eviction.use_times import UseTimes
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.ownership import Ownership
+from dynamokv.wire import evictable
 from dynamokv.wire.atomic import Claim
 from dynamokv.wire.clears import Swept
+from dynamokv.wire.keys import atomic_name
+from dynamokv.wire.messages import REPAIR, Replicate
+from dynamokv.wire.part_names import PARTS_BUCKET, part_names
 from tests.protocol.atomic.requests import write
 from tests.protocol.clearing.cache_ring import PREFIX, SCAN, CacheRing, cleared_rows
 from tests.ring.records import ring_record
+
+HEAD = heads.Head(bytes(16), 1, False, False, 1, bytes(16), True).content(heads.NONE)
+PARTS = [atomic_name(PARTS_BUCKET.encode(), it.encode()) for it in part_names(bytes(16), 1)]
 
 
 def test_the_values_go_and_then_the_mark() -> None:
@@ -46,6 +57,57 @@ def test_the_mark_stays_until_an_absent_owner_has_lost_its_values() -> None:
     back = ring.cluster.start(machine)
     ring.cluster.run_until(lambda: not leader.state.clears, 90)
     assert b"value" not in (back.state.readable(back.state.locate(ring.name)[0]) or b"")
+
+
+def test_the_parts_of_a_large_entry_go_only_after_its_head() -> None:
+    ring = CacheRing(1, sweeps=True)
+    member, sweep = ring.coordinator, ring.coordinator.core.clearing._sweep
+    coordinate = sweep._coordinate
+    ring.ask(member, write(names=PARTS))
+    ring.ask(member, write(HEAD))
+    sweep._coordinate = lambda origin, it: coordinate(origin, it) if it.names == PARTS else []
+    ring.clear(member)
+    ring.cluster.run(1)
+    assert ring.value(member, names=PARTS)
+    sweep._coordinate = coordinate
+    ring.cluster.run(4)
+    assert not ring.value(member, names=PARTS)
+
+
+def test_eviction_takes_cleared_values_and_no_live_one_beside_them() -> None:
+    ring = CacheRing(1)
+    member, state = ring.coordinator, ring.coordinator.state
+
+    def sampled() -> Sample:
+        sample = Sample(state, RowScanner(state), UseTimes(state.clock, None, 64))
+        while not sample.is_complete:
+            sample.step(sample.began)
+        assert sample.select(1.0, with_small=True)
+        return sample
+
+    ring.ask(member, write(evictable.VALUE + bytes(1000), names=[PREFIX[:1] + b"other"]))
+    ring.ask(member, write(evictable.VALUE))
+    ring.ask(member, write(evictable.VALUE, names=PARTS))
+    ring.ask(member, write(HEAD, names=[PREFIX + b"large"]))
+    before = sampled()
+    assert before.is_fresh(before.began)
+    ring.clear(member)
+    assert not before.is_fresh(before.began)
+    assert {it.name for it in sampled().victims(spares=True)} == {ring.name, *PARTS}
+
+
+@pytest.mark.slow
+def test_a_copy_that_arrives_after_the_mark_has_gone_brings_nothing_back() -> None:
+    ring = CacheRing(sweeps=True)
+    state = ring.coordinator.state
+    row = state.locate(ring.name)[0]
+    record = state.readable(row)
+    ring.clear(ring.coordinator)
+    ring.cluster.run_until(lambda: not any(it.state.clears for it in ring.owners), 30)
+    late = Replicate(0, state.version, 0, [row], [record], REPAIR)
+    for at, owner in enumerate(ring.owners):
+        owner.feed(Received(ring.owners[at - 1].state.node_id, late))
+    assert [ring.value(it) for it in ring.owners] == [b""] * 3
 
 
 def test_the_sweep_waits_for_its_deletes() -> None:

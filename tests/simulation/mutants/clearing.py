@@ -11,6 +11,7 @@ from dynamokv.protocol.clearing.proposals import ClearProposals
 from dynamokv.protocol.clearing.sweep import ClearSweep
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.scan import Scans
+from dynamokv.protocol.eviction.sampling import Sample
 from dynamokv.protocol.read_leases.grants import Grants
 from dynamokv.protocol.replica import read_partitions
 from tests.protocol.clearing import test_calls, test_sweep
@@ -122,8 +123,20 @@ CLEARING: Final = (
     Mutant(
         "the sweep deletes any version",
         _STAYS,
-        (Edit(ClearSweep._request, 'b"", 0,', 'b"", atomic.ANY_VERSION,'),),
+        (Edit(ClearSweep._request, 'b"", expected,', 'b"", atomic.ANY_VERSION,'),),
         trial=shown_by(test_sweep.test_a_delete_of_the_sweep_spares_a_later_value),
+    ),
+    Mutant(
+        "the sweep deletes the parts of a head that stays",
+        _STAYS,
+        (Edit(ClearSweep._next_orphans, "self._parts_of(key) != parts", "True"),),
+        trial=shown_by(test_sweep.test_the_parts_of_a_large_entry_go_only_after_its_head),
+    ),
+    Mutant(
+        "live values are evicted beside cleared ones",
+        _STAYS,
+        (Edit(Sample.select, "== CLEARED_MS", "< 0"),),
+        trial=shown_by(test_sweep.test_eviction_takes_cleared_values_and_no_live_one_beside_them),
     ),
     Mutant(
         "the sweep lets watchers wait",
