@@ -69,17 +69,15 @@ class Decoder:
         Raises:
             ValueError: not CBOR, not in the closed subset, or not exactly one item.
         """
-        stream = BytesIO(data)
-        decoder = self._decoder
-        decoder.fp = stream
+        stream = self._decoder.fp = BytesIO(data)
         try:
-            item = decoder.decode()
+            item = self._decoder.decode()
         except Exception as error:  # cbor2 and its hooks raise many types for malformed input
             raise ValueError(
                 "the data is not valid CBOR, or uses CBOR features that dynamokv does not allow: "
                 f"{error}"
             ) from error
-        if stream.tell() != len(data):
+        if stream.read(1):
             raise ValueError("the data has extra bytes after the end of its CBOR item")
         return item
 

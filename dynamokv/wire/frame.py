@@ -16,11 +16,9 @@ from struct import Struct
 
 from dynamokv import limits
 from dynamokv.types import NODE_ID_BYTES, ClusterId
-from dynamokv.wire import codec, fast_codec
-from dynamokv.wire.fast_codec import WRITERS
-from dynamokv.wire.implied_fields import PACK
+from dynamokv.wire import codec
+from dynamokv.wire.fast_codec import ACKNOWLEDGEMENTS, WRITERS, list_of, read
 from dynamokv.wire.messages import Message
-from dynamokv.wire.schema import TAG_OF, check_message
 
 FRAME_VERSION = 1
 TAG_BYTES = 8
@@ -29,8 +27,14 @@ NO_SENDER = bytes(NODE_ID_BYTES)
 
 _HEAD = Struct(">BB8s16s")
 HEAD_BYTES = _HEAD.size
-_ACKNOWLEDGEMENT_BYTES = HEAD_BYTES + 1 + fast_codec.ACKNOWLEDGEMENT_BYTES
-"""Bytes of a frame with a single acknowledgement, by far the most frequent one of an idle ring."""
+HEAD = slice(HEAD_BYTES)
+_BODY = slice(HEAD_BYTES, None)
+
+_ACKNOWLEDGEMENT = Struct(f">{HEAD_BYTES}x4sQ")
+_ACKNOWLEDGEMENT_BYTES = _ACKNOWLEDGEMENT.size
+"""A frame with a single acknowledgement, by far the most frequent one of an idle ring."""
+
+_new = tuple.__new__
 
 _VERSION = bytes((FRAME_VERSION, 0))
 _TAG_END = len(_VERSION) + TAG_BYTES
@@ -46,14 +50,9 @@ def head(tag: bytes, sender: bytes) -> bytes:
 
 
 def encode_frame(frame_head: bytes, messages: Sequence[Message]) -> bytes:
-    parts = [frame_head, fast_codec.list_of(len(messages))]
+    parts = [frame_head, list_of(len(messages))]
     for message in messages:
-        kind = type(message)
-        if kind in WRITERS and (written := WRITERS[kind](message)):
-            parts += written
-        else:
-            fields = PACK[kind](message) if kind in PACK else message
-            parts.append(codec.encode((TAG_OF[kind], *fields)))
+        parts += WRITERS[type(message)](message)
     return b"".join(parts)
 
 
@@ -88,14 +87,13 @@ class FrameReader:
             ValueError: at least one message is malformed; then the whole frame is refused.
         """
         if len(frame) == _ACKNOWLEDGEMENT_BYTES:
-            message = fast_codec.read_acknowledgement(frame[HEAD_BYTES:])
-            if message is not None:
-                return [message]
-        body = self._decode(frame[HEAD_BYTES:])
+            start, id = _ACKNOWLEDGEMENT.unpack(frame)
+            if start in ACKNOWLEDGEMENTS:
+                return [_new(ACKNOWLEDGEMENTS[start], (id,))]
+        body = self._decode(frame[_BODY])
         if type(body) is not list or len(body) > limits.MESSAGES_PER_FRAME_MAX:
             raise ValueError(
                 f"the body of a frame must be a list of at most {limits.MESSAGES_PER_FRAME_MAX} "
                 "messages"
             )
-        read = fast_codec.read
-        return [read(fields) or check_message(fields) for fields in body]
+        return [*map(read, body)]

@@ -66,9 +66,6 @@ END_OF_DATA: Final = b"\x80\x00\x00"
 # Module constants, because they are used for every key of every message.
 _BUCKET_MAX: Final = limits.BUCKET_NAME_BYTES_MAX
 _KEY_MAX: Final = limits.KEY_BYTES_MAX
-_END_OF_DATA_BYTE: Final = END_OF_DATA[0]
-_KEYSPACE: Final = KEYSPACE_DATA
-_BUCKET_AT: Final = ROW_PREFIX_BYTES
 _ATOMIC: Final = 128
 
 LEASE_BUCKET: Final = "dynamokv.locks"
@@ -80,8 +77,22 @@ BARRIER_BUCKET: Final = b"dynamokv.barriers"
 """The bucket of the keys that barriers delete (``protocol/lost_write.py``). It holds no value."""
 
 _BARRIERS: Final = bytes((len(BARRIER_BUCKET),)) + BARRIER_BUCKET
-_ROW_BYTES_MIN: Final = _BUCKET_AT + 2
-_ROW_BYTES_MAX: Final = _BUCKET_AT + 1 + _KEY_MAX
+
+
+def _lengths(before: int, *kinds: int) -> list[range]:
+    """For each first byte of a name, the valid lengths of the name with ``before`` more bytes."""
+    lengths = [range(0)] * 256
+    for kind in kinds:
+        for bucket in range(_BUCKET_MAX + 1):
+            shortest = before + 1 + bucket + 1
+            lengths[kind + bucket] = range(shortest, shortest + _KEY_MAX)
+    return lengths
+
+
+_NAME_LENGTHS: Final = _lengths(0, 0)
+_ATOMIC_NAME_LENGTHS: Final = _lengths(0, _ATOMIC)
+_ROW_LENGTHS: Final = _lengths(ROW_PREFIX_BYTES, 0, _ATOMIC)
+_ATOMIC_ROW_LENGTHS: Final = _lengths(ROW_PREFIX_BYTES, _ATOMIC)
 
 
 def name_of(bucket: bytes, key: bytes) -> bytes:
@@ -151,9 +162,7 @@ def copy_row(partition: int) -> bytes:
 
 def is_name(name: bytes) -> bool:
     """Whether these bytes are a valid name, with bucket and key within their limits."""
-    if not name or name[0] > _BUCKET_MAX:
-        return False
-    return 1 <= len(name) - 1 - name[0] <= _KEY_MAX
+    return len(name) in _NAME_LENGTHS[name[0]] if name else False
 
 
 def is_any_name(name: bytes) -> bool:
@@ -163,8 +172,7 @@ def is_any_name(name: bytes) -> bool:
 
 def is_atomic_name(name: bytes) -> bool:
     """Whether these bytes are a valid name of an atomic key."""
-    bucket = name[0] - _ATOMIC if name else -1
-    return 0 <= bucket <= _BUCKET_MAX and 1 <= len(name) - 1 - bucket <= _KEY_MAX
+    return len(name) in _ATOMIC_NAME_LENGTHS[name[0]] if name else False
 
 
 def is_lease_name(name: bytes) -> bool:
@@ -183,27 +191,22 @@ def is_barrier_row(key: bytes) -> bool:
 
 def is_atomic_row(key: bytes) -> bool:
     """Whether these bytes are a valid key of an atomic key's row."""
-    return (
-        len(key) > ROW_PREFIX_BYTES
-        and key[0] < _END_OF_DATA_BYTE
-        and key[2] == _KEYSPACE
-        and is_atomic_name(key[ROW_PREFIX_BYTES:])
-    )
+    try:
+        fits = len(key) in _ATOMIC_ROW_LENGTHS[key[ROW_PREFIX_BYTES]]
+    except IndexError:
+        return False
+    return fits and key[2] == KEYSPACE_DATA and key < END_OF_DATA
 
 
 def is_data_row(key: bytes) -> bool:
     """Whether these bytes are a valid key of a data row."""
-    return are_data_rows((key,))
+    try:
+        fits = len(key) in _ROW_LENGTHS[key[ROW_PREFIX_BYTES]]
+    except IndexError:
+        return False
+    return fits and key[2] == KEYSPACE_DATA and key < END_OF_DATA
 
 
 def are_data_rows(keys: Iterable[bytes]) -> bool:
     """Whether all of these are valid keys of data rows."""
-    for key in keys:
-        # The shortest row key has a keyspace, a bucket length, and one byte of key.
-        if len(key) < _ROW_BYTES_MIN or key[0] >= _END_OF_DATA_BYTE or key[2] != _KEYSPACE:
-            return False
-        bucket = key[_BUCKET_AT]
-        fits = bucket <= _BUCKET_MAX and _BUCKET_AT + 1 < len(key) - bucket <= _ROW_BYTES_MAX
-        if not (fits or is_atomic_row(key)):
-            return False
-    return True
+    return all(map(is_data_row, keys))

@@ -17,7 +17,7 @@ from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import TAG_OF, check_message
 
 KINDS: Final = (m.Replicate, m.Replicated, m.Fetch, m.Same, m.Stamp, m.GetDone)
-ATOMIC_KINDS: Final = (atomic.Propose, m.AtomicRequest, m.AtomicDone)
+ATOMIC_KINDS: Final = (atomic.Propose, atomic.ClaimAll, m.AtomicRequest, m.AtomicDone)
 NUMBERS: Final = (0, 23, 24, 255, 256, 65_535, 65_536, (1 << 32) - 1, 1 << 32, (1 << 64) - 1)
 LENGTHS: Final = (1, 19, 20, 250, 1_000, 65_535, 65_536, 70_000)
 
@@ -37,6 +37,8 @@ def atomic_message(random: Random) -> Message:
     head = (*numbers[:2], budget_ms)
     if kind is atomic.Propose:
         return atomic.Propose(*head, random.randbytes(24), [row_keys.row_key(5, name)], [content])
+    if kind is atomic.ClaimAll:
+        return kind(*head, [random.randbytes(24)], [row_keys.row_key(5, name)], numbers[2:])
     options = (content, numbers[2], ttl_ms, flags[0], random.randbytes(16), flags[1])
     return m.AtomicRequest(*head, [name], random.choice(range(len(atomic.Action))), *options)
 
@@ -77,15 +79,20 @@ def test_frames_are_those_of_the_codec(seed: int) -> None:
 
 def test_an_atomic_message_without_its_key_is_left_to_the_codec():
     request = m.AtomicRequest(1, 1, 1, [], atomic.Action.READ, b"", 0, 0, False, b"", False)
-    for one in (request, atomic.Propose(1, 1, 1, b"", [], [])):
+    for one in (
+        request,
+        atomic.Propose(1, 1, 1, b"", [], []),
+        atomic.ClaimAll(1, 1, 1, [], [], []),
+    ):
         assert frames.encode_frame(b"", [one]) == codec.encode([packed(one)])
 
 
-def outcome(fields: Any) -> object:
+def outcome(fields, read=check_message):
     try:
-        return check_message(fields)
-    except ValueError:
-        return None
+        found = read(fields)
+    except ValueError as error:
+        return str(error)
+    return type(found), found
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -111,12 +118,12 @@ def test_what_is_read_is_what_the_schema_lets_pass(seed: int) -> None:
         if random.random() < 0.5:
             fields[random.randrange(len(fields))] = random.choice(strange)
         if random.random() < 0.1:
-            fields = random.choice((fields[:-1], [*fields, 0], tuple(fields), 7))
-        found = fast_codec.read(fields)
-        if found is not None:
-            read += 1
-            assert found == outcome(fields)
-            assert type(found) in KINDS + ATOMIC_KINDS
+            fields = random.choice(
+                (fields[:-1], [*fields, 0], tuple(fields), 7, b"\2\5", {0: 2}, [])
+            )
+        found = outcome(fields, fast_codec.read)
+        assert found == outcome(fields)
+        read += type(found) is tuple
     assert read > 100
 
 
@@ -130,4 +137,4 @@ def test_each_field_of_an_atomic_message_is_checked(seed):
     for at, field in enumerate(fields):
         for other in (*numbers, *blobs, None, [], [b""], [0], [b"\0\5\1\0key"], field * 2):
             changed = [*fields[:at], other, *fields[at + 1 :]]
-            assert fast_codec.read(changed) == outcome(changed)
+            assert outcome(changed, fast_codec.read) == outcome(changed)
