@@ -13,8 +13,9 @@ Rules:
 from __future__ import annotations
 
 import logging
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
+from itertools import filterfalse
 from operator import is_
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -22,12 +23,13 @@ from dynamokv import limits
 from dynamokv.logs import get_logger
 from dynamokv.ports import ROUTE_BYTES, Range, Transport
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import After, Effect, Event
+from dynamokv.protocol.effects import After, Effect, Event, Reply, Send, Write
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
+from dynamokv.wire.frame import HEAD, NO_TAG, encode_frame
 from dynamokv.wire.message_size import chunks
-from dynamokv.wire.messages import Message
+from dynamokv.wire.messages import Message, Stamp
 from dynamokv.wire.schema import Trait, having, is_write
 
 if TYPE_CHECKING:
@@ -71,12 +73,7 @@ class Writes(Protocol):
         """Carries out the effects of streams, if the store has them."""
         ...
 
-    @property
-    def waits(self) -> bool:
-        """Whether ``commit`` would start a write."""
-        ...
-
-    def write(self, effect: e.Write) -> None:
+    def write(self, effect: Write) -> None:
         """Queue a write."""
         ...
 
@@ -137,7 +134,16 @@ _OF_CLIENTS: Final = having(Trait.OPEN_TO_CLIENTS) | {m.Stamp}
 
 _NEEDS_MEMBER_KEY: Final = "a client key may not change the members of the ring: use a member key"
 
-_NO_FRAME: Final[tuple[list[Message], bytes]] = ([], b"")
+_SENDERS_MAX: Final = 4096
+
+_SMALL_BYTES: Final = 2 * limits.MESSAGES_PER_FRAME_MAX
+"""A frame of this size is within all limits, because each message takes two bytes or more."""
+
+
+def _is_too_large(messages: list[Message], frame: bytes) -> bool:
+    # The frame may have one message more: the send time.
+    is_full = len(messages) >= limits.MESSAGES_PER_FRAME_MAX
+    return is_full or (len(frame) > limits.FRAME_BYTES_TARGET and len(messages) > 1)
 
 
 def carry_on(error: Exception) -> None:
@@ -162,16 +168,18 @@ class Executor:
         self.committer = committer
         self.listener = listener
         self._on_bug = on_bug
-        self.counters: Counter[str] = Counter()
+        self.frames_sent = self.frames_received = 0
+        self._rare: Counter[str] = Counter()
         self._sender = core.state.node_id or frames.NO_SENDER
-        self._tag = frames.NO_TAG
-        self._head = frames.head(frames.NO_TAG, self._sender)
-        self._last_frame = _NO_FRAME
-        # By the heads of frames of this ring: their senders.
-        self._senders: dict[bytes, bytes] = {}
+        self._tag = NO_TAG
+        self._head = frames.head(NO_TAG, self._sender)
+        # By link or route, and head: who has sent frames of this ring that need no further check.
+        self._senders: dict[tuple[bytes, bytes], bytes] = {}
+        self._queue_delay, self._clock = core.state.load.queue_delay, core.state.clock
         self._read = frames.FrameReader().messages
-        self._outbox: dict[bytes, list[Message]] = {}
+        self._outbox: defaultdict[bytes, list[Message]] = defaultdict(list)
         self._handlers: dict[type[Any], Callable[[Any], None]] = {
+            Send: lambda effect: self._send(*effect),
             e.Connect: lambda effect: transport.connect(effect.peer, effect.address),
             e.Disconnect: lambda effect: transport.disconnect(effect.peer),
             e.Describe: lambda effect: self._send(
@@ -186,7 +194,7 @@ class Executor:
         }
         if committer is not None:
             self._handlers |= {
-                e.Write: committer.write,
+                Write: committer.write,
                 e.LiftQuarantine: lambda effect: committer.lift_quarantine(effect.lost),
                 e.LossAcknowledged: lambda _: committer.acknowledge_loss(),
                 e.DropRange: lambda effect: committer.drop_range(*effect),
@@ -194,14 +202,15 @@ class Executor:
             if committer.stream_jobs is not None:
                 self._handlers |= committer.stream_jobs.handlers
 
+    @property
+    def counters(self) -> Counter[str]:
+        """What it has counted so far, for the metrics."""
+        both = Counter(frames_sent=self.frames_sent, frames_received=self.frames_received)
+        return self._rare + both
+
     def handle(self, kind: type[Any], handler: Callable[[Any], None]) -> None:
         """Carry out a further kind of effect."""
         self._handlers[kind] = handler
-
-    @property
-    def pending(self) -> bool:
-        """Whether ``flush`` has something to do."""
-        return bool(self._outbox) or (self.committer is not None and self.committer.waits)
 
     def step(self, event: Event) -> None:
         """Pass one event to the core, and carry out its effects. An internal error costs this
@@ -230,46 +239,38 @@ class Executor:
         if effects:
             self.perform(effects)
 
-    def _receive(self, peer: bytes, message: Message) -> None:
-        try:
-            effects = self.core.receive(peer, message)
-        except Exception as error:  # as above
-            self._failed(error, type(message).__name__)
-            return
-        if effects:
-            self.perform(effects)
-
     def _failed(self, error: Exception, what: str) -> None:
         self._on_bug(error)
-        self.counters["internal_errors"] += 1
+        self._rare["internal_errors"] += 1
         log.error(
             "internal error while handling %s; please report it as a bug", what, exc_info=error
         )
 
     def perform(self, effects: list[Effect]) -> None:
-        """Carry out effects, in order. Writes are queued first: a reply may start another step, or
-        a commit, and the rows of this step are in the next batch already."""
-        if self._tag is frames.NO_TAG:
+        """Carry out effects. Writes are queued first: any other effect but a message may start
+        another step, or a commit, and the rows of this step are in the next batch already."""
+        if self._tag is NO_TAG:
             self._learn_tag()
+        rest: list[Effect] = []
         for effect in effects:
-            if type(effect) is e.Write:
-                self._handlers[e.Write](effect)
-        for effect in effects:
-            if type(effect) is e.Send:
-                peer, message = effect
-                self._outbox.setdefault(peer, []).append(message)
-            elif type(effect) is e.Reply:
+            if type(effect) is Send and not rest:
+                self._outbox[effect.peer].append(effect.message)
+            elif type(effect) is Write:
+                self._handlers[Write](effect)
+            else:
+                rest.append(effect)
+        for effect in rest:
+            if type(effect) is Reply:
                 self.listener.on_reply(*effect)
-            elif type(effect) is not e.Write:
+            else:
                 self._handlers[type(effect)](effect)
 
     def release(self, released: list[After]) -> None:
         """Carry out the effects that finished writes release: send messages, pass events to the
         core."""
         for after in released:
-            if type(after) is e.Send:
-                peer, message = after
-                self._outbox.setdefault(peer, []).append(message)
+            if type(after) is Send:
+                self._outbox[after.peer].append(after.message)
             else:
                 self.step(after)  # type: ignore[arg-type]
 
@@ -278,67 +279,83 @@ class Executor:
         are empty. In this order, the other replicas of a write work while this node's disk does."""
         while True:
             if self._outbox:
-                outbox, self._outbox = self._outbox, {}
-                for peer, messages in outbox.items():
-                    self._send_frames(peer, messages)
+                self._send_outbox()
             if self.committer is not None:
                 self.committer.commit()
             if not self._outbox:
-                break
-        self._last_frame = _NO_FRAME
+                return
 
     def on_frame(self, source: bytes, frame: bytes, *, is_client: bool = False) -> None:
         """Handle a frame that arrived by this link or route. ``is_client``: its sender has the key
         of a client, and may only ask what clients ask."""
-        sender, untagged = self._senders.get(frame[: frames.HEAD_BYTES]), False
+        peer = self._senders.get((source, frame[HEAD]))
         try:
-            if sender is None:
-                tag, sender = frames.read_head(frame)
-                untagged = tag != self._tag or tag == frames.NO_TAG
-                # A client reads the topology of another ring, which may have replaced its own.
-                if untagged and frames.NO_TAG not in (tag, self._tag) and self.core.state.node_id:
-                    self._refuse_other_cluster(source)
-                    return
-                if not untagged and len(self._senders) < limits.MEMBERS_MAX:
-                    self._senders[frame[: frames.HEAD_BYTES]] = sender
-            messages = self._read(frame)
+            if peer is None or is_client:
+                peer, messages = self._check_and_read(source, frame, is_client=is_client)
+            else:
+                messages = self._read(frame)
+                self.frames_received += 1
         except ValueError as error:
-            self.counters["frames_rejected"] += 1
+            self._rare["frames_rejected"] += 1
             log.warning("dropped a malformed frame of %d bytes: %s", len(frame), error)
             return
-        peer = source
-        if len(source) == ROUTE_BYTES and not source[0]:
-            if is_client:
-                messages = self._allowed(source, sender, messages)
-            elif sender != frames.NO_SENDER:
-                # It came in by the ROUTER: use this route for answers until the link to the peer is
-                # up.
-                self.transport.remember(sender, source)
-                peer = sender
-        elif peer != sender and self._is_elsewhere(peer):
+        if peer != source:
+            # It came in by the ROUTER: use this route for answers until the link to the peer is up.
+            self.transport.remember(peer, source)
+        for message in messages:
+            kind = type(message)
+            if kind is Stamp:
+                life, sent_ms = message
+                self._queue_delay.stamped(peer, life, sent_ms, self._clock.monotonic())
+                continue
+            try:
+                effects = self.core.receive(source if kind in _ON_ITS_CONNECTION else peer, message)
+            except Exception as error:  # as in ``step``
+                self._failed(error, kind.__name__)
+                continue
+            if effects:
+                self.perform(effects)
+
+    def _check_and_read(
+        self, source: bytes, frame: bytes, *, is_client: bool
+    ) -> tuple[bytes, list[Any]]:
+        """The sender of a frame, and those of its messages that the core may get."""
+        tag, sender = frames.read_head(frame)
+        untagged = tag != self._tag or tag == NO_TAG
+        # A client reads the topology of another ring, which may have replaced its own.
+        if untagged and NO_TAG not in (tag, self._tag) and self.core.state.node_id:
+            self._refuse_other_cluster(source)
+            return source, []
+        peer, messages = source, self._read(frame)
+        self.frames_received += 1
+        is_route = len(source) == ROUTE_BYTES and not source[0]
+        if is_route and is_client:
+            messages = self._allowed(source, sender, messages)
+        elif is_route or source == sender:
+            peer = source if sender == frames.NO_SENDER else sender
+            if not untagged:
+                if len(self._senders) >= _SENDERS_MAX:
+                    self._senders.clear()
+                self._senders[source, frame[HEAD]] = peer
+        elif self._is_elsewhere(source):
             # The answers of another process must not count as those of the member at its address.
             untagged = True
-        self.counters["frames_received"] += 1
-        for message in messages:
-            if untagged and not m.needs_no_ring(message):
-                # A greeting may be behind others: its answer tells who is at this address.
-                self.counters["frames_before_join"] += 1
-                self._refuse_call(source, sender, message)
-                continue
-            if type(message) is m.Stamp:
-                state = self.core.state
-                state.load.queue_delay.stamped(peer, *message, state.clock.monotonic())
-                continue
-            self._receive(source if type(message) in _ON_ITS_CONNECTION else peer, message)
+        if not untagged:
+            return peer, messages
+        # A greeting may be behind others: its answer tells who is at this address.
+        for message in filterfalse(m.needs_no_ring, messages):
+            self._rare["frames_before_join"] += 1
+            self._refuse_call(source, sender, message)
+        return peer, [*filter(m.needs_no_ring, messages)]
 
     def _allowed(self, source: bytes, sender: bytes, messages: list[Message]) -> list[Message]:
         """Those messages that the key of a client may send. None, if it claims to be a member."""
         if sender != frames.NO_SENDER:
-            self.counters["refused_to_clients"] += len(messages)
+            self._rare["refused_to_clients"] += len(messages)
             return []
         for message in messages:
             if type(message) not in _OF_CLIENTS:
-                self.counters["refused_to_clients"] += 1
+                self._rare["refused_to_clients"] += 1
             if type(message) is m.ManageRequest:
                 failed = m.Failed.because(message.id, m.FailedCode.USAGE, _NEEDS_MEMBER_KEY)
                 self._send(source, failed)
@@ -347,7 +364,7 @@ class Executor:
     def _refuse_call(self, source: bytes, sender: bytes, message: Any) -> None:
         """A client takes a process that waits to join for the lost member at its address. Without
         an answer, it would not ask another member."""
-        if sender == frames.NO_SENDER and self._tag == frames.NO_TAG and type(message) in _CALLS:
+        if sender == frames.NO_SENDER and self._tag == NO_TAG and type(message) in _CALLS:
             text = "the process at its address has not joined the ring"
             self._send_untagged(source, m.JoinAnswer(message.id, m.JoinReason.NO_RING, text))
 
@@ -359,13 +376,13 @@ class Executor:
         if not state.node_id or not (state.is_member(link) or link in state.seen_up):
             return False
         if link in state.linked:
-            self.counters["addresses_reused"] += 1
+            self._rare["addresses_reused"] += 1
             self.step(e.PeerDown(link))
         self.transport.disconnect(link)
         return True
 
     def _refuse_other_cluster(self, source: bytes) -> None:
-        self.counters["wrong_cluster"] += 1
+        self._rare["wrong_cluster"] += 1
         state = self.core.state
         cluster = state.topology.cluster if state.topology is not None else state.settings.cluster
         log.error(
@@ -375,47 +392,46 @@ class Executor:
         self._send_untagged(source, m.WrongCluster(cluster))
 
     def _send_untagged(self, peer: bytes, message: Message) -> None:
-        head = frames.head(frames.NO_TAG, self._sender)
-        self.transport.send(peer, frames.encode_frame(head, [message]))
+        head = frames.head(NO_TAG, self._sender)
+        self.transport.send(peer, encode_frame(head, [message]))
 
     def _send(self, peer: bytes, message: Message) -> None:
-        self._outbox.setdefault(peer, []).append(message)
+        self._outbox[peer].append(message)
 
     def _report(self, effect: e.Report) -> None:
         get_logger(f"dynamokv.{effect.area}").log(
             logging.getLevelNamesMapping()[effect.level], effect.text
         )
 
-    def _send_frames(self, peer: bytes, messages: list[Message]) -> None:
-        # Leave room for one message more: the send time.
-        if len(messages) < limits.MESSAGES_PER_FRAME_MAX:
-            frame = self._frame_of(messages)
-            if len(frame) <= limits.FRAME_BYTES_TARGET or len(messages) == 1:
-                self._send_frame(peer, messages, frame)
-                return
-        for chunk in chunks(messages):
-            self._send_frame(peer, chunk, self._frame_of(chunk))
+    def _send_outbox(self) -> None:
+        outbox, self._outbox = self._outbox, defaultdict(list)
+        last, frame = None, b""
+        for peer, messages in outbox.items():
+            # All replicas of a write get the same message object, so its frame is encoded once.
+            if messages != last or not all(map(is_, last, messages)):
+                last, frame = messages, self._frame_of(messages)
+            if len(frame) > _SMALL_BYTES and _is_too_large(messages, frame):
+                self._send_in_chunks(peer, messages)
+            elif self.transport.send(peer, frame):
+                self.frames_sent += 1
+            else:
+                self._report_undelivered(peer, messages)
 
     def _frame_of(self, messages: list[Message]) -> bytes:
-        # All replicas of a write get the same message object, so its frame is encoded only once.
-        last, frame = self._last_frame
-        if len(last) != len(messages) or not all(map(is_, last, messages)):
-            stamped = messages
-            for message in messages:
-                if type(message) in _TIMED:
-                    # The message has a time budget, so its frame says when it was sent.
-                    state = self.core.state
-                    stamp = (state.load.queue_delay.life, int(state.clock.monotonic() * 1000))
-                    stamped = [_new(m.Stamp, stamp), *messages]
-                    break
-            frame = frames.encode_frame(self._head, stamped)
-            self._last_frame = (messages, frame)
-        return frame
+        if _TIMED.isdisjoint(map(type, messages)):
+            return encode_frame(self._head, messages)
+        # A message has a time budget, so its frame says when it was sent.
+        stamp = self._queue_delay.life, int(self._clock.monotonic() * 1000)
+        return encode_frame(self._head, [_new(Stamp, stamp), *messages])
 
-    def _send_frame(self, peer: bytes, messages: list[Message], frame: bytes) -> None:
-        if self.transport.send(peer, frame):
-            self.counters["frames_sent"] += 1
-            return
+    def _send_in_chunks(self, peer: bytes, messages: list[Message]) -> None:
+        for chunk in chunks(messages):
+            if self.transport.send(peer, self._frame_of(chunk)):
+                self.frames_sent += 1
+            else:
+                self._report_undelivered(peer, chunk)
+
+    def _report_undelivered(self, peer: bytes, messages: list[Message]) -> None:
         for message in messages:
             self.step(e.Undelivered(peer, message))
 
@@ -426,16 +442,14 @@ class Executor:
 
     def forget_ring(self) -> None:
         """The peer may belong to another ring now, whose tag is learned from its topology."""
-        self._tag = frames.NO_TAG
-        self._head = frames.head(frames.NO_TAG, self._sender)
-        self._last_frame = _NO_FRAME
+        self._tag = NO_TAG
+        self._head = frames.head(NO_TAG, self._sender)
         self._senders.clear()
 
     def _learn_tag(self) -> None:
         """Once the core knows its topology, frames carry the tag of its cluster."""
         topology = self.core.state.topology
-        if topology is not None and self._tag == frames.NO_TAG:
+        if topology is not None and self._tag == NO_TAG:
             self._tag = frames.tag_of(topology.cluster_id)
             self._head = frames.head(self._tag, self._sender)
-            self._last_frame = _NO_FRAME
             self._senders.clear()

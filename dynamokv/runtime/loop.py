@@ -91,7 +91,7 @@ class Runtime:
         self.startup = Startup(loop, core, member=committer is not None, refusal=self._why_refused)
         self.timer = DeadlineTimer(loop, self._tick)
         self._tick_due = math.inf
-        self._flushing = False
+        self._round_ends = False
         self.transport = transport
         self.executor = Executor(core, transport, committer, self)
         self.calls = Calls(loop, self.state, self.executor, self.flush, self._flush_soon)
@@ -99,6 +99,7 @@ class Runtime:
         # This continues while the process closes, until its sockets are closed: the core then
         # refuses requests, so that their senders do not wait for an answer.
         self.on_frame = self.executor.on_frame
+        self.on_drained: Callable[[], None] = self.flush
         transport.listener = self
         self.state.load.queue_delay.more_waits = transport.has_frames
         if committer is not None:
@@ -147,6 +148,7 @@ class Runtime:
 
     def begin(self) -> None:
         """``start``, without the wait."""
+        self.on_drained = self._on_drained_at_start
         self.background.watch_lag()
         self.executor.perform(self.core.start())
         self.flush()
@@ -223,14 +225,8 @@ class Runtime:
     # --- rounds of the loop -----------------------------------------------------------------------
 
     def flush(self) -> None:
-        """End a round of the loop: send the queued messages and start the queued writes."""
-        # Effects that come up during the flush are part of this round.
-        self._flushing = True
-        try:
-            self.calls.end_round()
-            self.executor.flush()
-        finally:
-            self._flushing = False
+        """Send the queued messages, start the queued writes, and set the timer."""
+        self.executor.flush()
         due = self.core.next_deadline()
         if due < self._tick_due:
             self._tick_at(due)
@@ -258,12 +254,11 @@ class Runtime:
         """This node's status and metrics, encoded for a client."""
         return self._describe(self)
 
-    def on_drained(self) -> None:
-        """A socket has no more frames for now."""
-        if not self.startup.over:
-            self.startup.recheck()
-        if self.executor.pending:
-            self.flush()
+    def _on_drained_at_start(self) -> None:
+        self.startup.recheck()
+        if self.startup.over:
+            self.on_drained = self.flush
+        self.flush()
 
     def on_link(self, peer: bytes, up: bool) -> None:
         """A link works, or broke."""
@@ -285,9 +280,14 @@ class Runtime:
             self.flush()
 
     def _flush_soon(self) -> None:
-        if not self._flushing:
-            self._flushing = True
-            self.loop.call_soon(self.flush)
+        if not self._round_ends:
+            self._round_ends = True
+            self.loop.call_soon(self._end_round)
+
+    def _end_round(self) -> None:
+        self._round_ends = False
+        self.calls.end_round()
+        self.flush()
 
     def _tick(self) -> None:
         self._tick_due = math.inf

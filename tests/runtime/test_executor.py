@@ -35,7 +35,6 @@ def test_what_goes_to_one_peer_in_one_round_is_one_frame() -> None:
     assert fake.wire.messages(PEER) == [[m.Replicated(number) for number in range(500)]]
     assert fake.wire.messages(b"other") == [[m.Replicated(1)]]
     assert fake.executor.counters["frames_sent"] == 2
-    assert not fake.executor.pending
 
 
 def test_a_frame_says_who_sent_it_and_in_which_ring() -> None:
@@ -104,7 +103,6 @@ def test_what_comes_of_the_undelivered_leaves_in_the_same_round() -> None:
     fake.core.answer = elsewhere
     fake.send(PEER, m.Replicated(1))
     assert fake.wire.messages(b"other") == [[m.Replicated(1)]]
-    assert not fake.executor.pending
 
 
 def test_effects_reach_whom_they_are_for() -> None:
@@ -350,7 +348,6 @@ async def test_a_write_releases_its_messages_and_events_in_order() -> None:
         for number in range(5):
             after = e.Send(PEER, m.Replicated(number)) if number % 2 else e.Written(number)
             fake.executor.perform([e.Write([(KEY, b"v%d" % number)], after)])
-        assert fake.executor.pending
         fake.executor.flush()
         assert not fake.wire.sent
         assert not fake.core.events

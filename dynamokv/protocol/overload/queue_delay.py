@@ -25,6 +25,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 from typing import Final
 
 from dynamokv import limits
@@ -39,42 +40,46 @@ STEADY_MS: Final = 10
 """If all frames are late by the same amount, within this many milliseconds and for
 ``STEADY_SECONDS``, a clock stood still."""
 
+_LATE_MS: Final = limits.QUEUE_SECONDS * 1000
+
 
 class _Sender:
-    """The clock offset and queue delay of one sender."""
+    """The clock offset and queue delay of one sender.
 
-    __slots__ = (
-        *("age_ms", "before_ms", "began", "least_ms", "life"),
-        *("steady_least_ms", "steady_most_ms", "steady_since"),
-    )
+    Attributes:
+        least_ms, ends: the smallest difference in the present window, and the end of the window.
+        steady: the range of the differences of the latest late frames, and since when it holds.
+    """
+
+    __slots__ = ("age_ms", "ends", "least_ms", "life", "offset_ms", "steady")
 
     def __init__(self, life: int, difference_ms: float, now: float) -> None:
         self.life = life
-        self.before_ms = self.least_ms = difference_ms
-        self.began = now
-        self.age_ms = 0.0
-        # The range of the latest differences, since they have been steady.
-        self.steady_least_ms = self.steady_most_ms = difference_ms
-        self.steady_since = now
+        self.offset_ms = self.least_ms = difference_ms
+        self.ends, self.age_ms = now + WINDOW_SECONDS, 0.0
+        self.steady: tuple[float, float, float] | None = None
 
     def saw(self, difference_ms: float, now: float) -> None:
-        if now - self.began >= WINDOW_SECONDS:
-            self.before_ms, self.least_ms = self.least_ms, difference_ms
-            self.began = now
-        self.least_ms = min(self.least_ms, difference_ms)
-        self.age_ms = difference_ms - min(self.before_ms, self.least_ms)
-        least_ms = min(self.steady_least_ms, difference_ms)
-        most_ms = max(self.steady_most_ms, difference_ms)
+        if now >= self.ends:
+            self.offset_ms, self.least_ms = self.least_ms, inf
+            self.ends = now + WINDOW_SECONDS
+        if difference_ms < self.least_ms:
+            self.least_ms = difference_ms
+            self.offset_ms = min(self.offset_ms, difference_ms)
+        self.age_ms = difference_ms - self.offset_ms
+
+    def is_queued(self, difference_ms: float, now: float) -> bool:
+        """Whether a late frame has waited. Otherwise the clock offset has changed."""
+        least_ms, most_ms, since = self.steady or (difference_ms, difference_ms, now)
+        least_ms, most_ms = min(least_ms, difference_ms), max(most_ms, difference_ms)
         if most_ms - least_ms > STEADY_MS:
-            self.steady_least_ms = self.steady_most_ms = difference_ms
-            self.steady_since = now
-            return
-        self.steady_least_ms, self.steady_most_ms = least_ms, most_ms
-        late = self.age_ms >= limits.QUEUE_SECONDS * 1000
-        if late and now - self.steady_since >= STEADY_SECONDS:
-            self.before_ms = self.least_ms = least_ms
-            self.began = now
-            self.age_ms = difference_ms - least_ms
+            least_ms, most_ms, since = difference_ms, difference_ms, now
+        self.steady = least_ms, most_ms, since
+        if now - since < STEADY_SECONDS:
+            return True
+        self.offset_ms = self.least_ms = least_ms
+        self.ends, self.age_ms = now + WINDOW_SECONDS, difference_ms - least_ms
+        return False
 
 
 class QueueDelay:
@@ -107,8 +112,8 @@ class QueueDelay:
             self._late_since = None
             return
         sender.saw(difference_ms, now)
-        if sender.age_ms < limits.QUEUE_SECONDS * 1000:
-            self._late_since = None
+        if sender.age_ms < _LATE_MS or not sender.is_queued(difference_ms, now):
+            self._late_since = sender.steady = None
         elif self._late_since is None or not self.more_waits():
             self._late_since = now
 

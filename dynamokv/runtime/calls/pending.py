@@ -54,8 +54,8 @@ class Calls:
     """The calls of one process. All methods run on its event loop's thread.
 
     Args:
-        flush: ends the present round of the loop: sends messages, commits writes.
-        flush_soon: schedules ``flush``.
+        flush: sends messages, and commits writes.
+        flush_soon: schedules ``end_round``, and then ``flush``.
 
     Attributes:
         queue: the calls that wait for their turn.
@@ -173,6 +173,9 @@ class Calls:
         """Deliver the core's reply to a request of this process."""
         if ticket > 0 or not self._batcher.reply(ticket, message):
             self._answer(ticket, message)
+        else:
+            # Other calls may have waited for this batch.
+            self._flush_soon()
 
     def hold(self, retries: Retries) -> HeldCalls:
         """Keep new calls for the next member of this handle, and those that wait for a retry."""

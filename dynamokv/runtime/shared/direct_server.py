@@ -122,7 +122,7 @@ class DirectServer:
                 return
             if type(request) not in REQUESTS:
                 raise ValueError(f"a {type(request).__name__} is not a direct call")
-            if is_write(request) and stream.receive() is not None:
+            if stream.has_input() and is_write(request) and stream.receive() is not None:
                 raise ValueError("a second request came before the reply to the first")
         except OSError:
             self._drop(stream)

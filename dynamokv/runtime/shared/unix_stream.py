@@ -36,12 +36,18 @@ DESCRIPTOR_SHARE: Final = 1 / 8
 """Share of a process's descriptor limit that its connections may take."""
 
 _LENGTH: Final = Struct(">I")
+_FRAME: Final = slice(_LENGTH.size, None)
 _HEAD: Final = frames.head(frames.NO_TAG, frames.NO_SENDER)
 
 _NO_SIGPIPE: Final[int] = getattr(socket, "MSG_NOSIGNAL", 0)
 """An application may have restored the default action of ``SIGPIPE``, which ends the process."""
 
 _send: Final = gil.c_function("send", "ssize_t", "int", "char_p", "size_t", "int")
+_recv: Final = gil.c_function("recv", "ssize_t", "int", "void_p", "size_t", "int")
+_PEEK: Final = int(socket.MSG_PEEK)
+_BYTE: Final = array("b", [0])
+_UNUSED: Final = _BYTE.buffer_info()[0]
+"""The address of a buffer for ``_recv`` that nobody reads."""
 
 
 def can_spare(connection: socket.socket, count: int) -> bool:
@@ -78,10 +84,10 @@ class UnixStream:
         """Send a message. Returns False if a part of it is left for ``send_rest``."""
         frame = frames.encode_frame(_HEAD, [message])
         data = _LENGTH.pack(len(frame)) + frame
-        count = self._write(data)
-        if count < len(data):
-            self._unsent = memoryview(data)[count:]
-        return count == len(data)
+        if (count := self._write(data)) == len(data):
+            return True
+        self._unsent = memoryview(data)[count:]
+        return False
 
     def send_with_files(self, message: Any, descriptors: list[int]) -> None:
         """Send a first, short message, and attach these files."""
@@ -114,6 +120,21 @@ class UnixStream:
             data = gil.read(self.descriptor, BUFFER_BYTES if received else FIRST_READ_BYTES)
         except BlockingIOError:
             return None
+        frame = data[_FRAME]
+        if received or not data.startswith(_LENGTH.pack(len(frame)) + _HEAD):
+            return self._receive_part(data)
+        [message] = self._read(frame)
+        return message
+
+    def has_input(self) -> bool:
+        """Whether more has arrived, or the connection has ended."""
+        if _recv is None:
+            return self.wait(0)
+        count: int = _recv(self.descriptor, _UNUSED, 1, _PEEK)
+        return count >= 0
+
+    def _receive_part(self, data: bytes) -> Any:
+        received = self._received
         if not data:
             raise ConnectionResetError(errno.ECONNRESET, "the other end has closed the connection")
         received += data
@@ -125,7 +146,7 @@ class UnixStream:
             raise ValueError(f"a frame of {arrived} bytes claims a length of {length}")
         if arrived < length:
             return None
-        frame = bytes(memoryview(received)[_LENGTH.size :])
+        frame = bytes(memoryview(received)[_FRAME])
         received.clear()
         frames.read_head(frame)
         [message] = self._read(frame)

@@ -50,9 +50,9 @@ STOPPING: Final = (
         "a deadline is measured from when the frame left, also after a clock stood still",
         (
             Edit(
-                _Sender.saw,
-                "if late and now - self.steady_since >= STEADY_SECONDS:",
-                "if False:",
+                _Sender.is_queued,
+                "if now - since < STEADY_SECONDS:",
+                "if True:",
             ),
         ),
         trial=shown_by(
