@@ -28,7 +28,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.channels.publisher import ChannelPublisher
 from dynamokv.protocol.clearing.forward import ClearForward
 from dynamokv.protocol.coordinator.forward import ForwardOp, route
-from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
+from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.feeds.page_forward import PAGE_REQUESTS, PageForward
@@ -63,15 +63,13 @@ _ATTEMPT_IDS: Final = 1 << 60
 """Distance of the ids of attempts from those that the core gives out."""
 
 
-class Attempt(FastOperation):
+class Attempt:
     """The first attempt of a request, which its caller sends to the first of ``owners``.
 
     Attributes:
         message: the request as it is sent.
         patience: seconds after which the answer is late, and the core has to know of the attempt.
     """
-
-    __slots__ = ("epoch", "message", "owners", "patience", "request")
 
     def __init__(self, id: int, request: Any, state: ProcessState) -> None:
         self.id = id
@@ -95,9 +93,9 @@ class Attempt(FastOperation):
         """Record how long the owner took, for the choice of later coordinators."""
         state.load.answer_times.answered(self.owners[0], type(reply), now - self.began, now)
 
-    def full(self, state: ProcessState, new_id: Callable[[], int]) -> ForwardOp:
+    def full(self, state: ProcessState, origin: Origin) -> ForwardOp:
         """Convert it into the full operation, which has asked the first owner."""
-        operation = ForwardOp(self.id, self.origin, self.request, self.deadline)
+        operation = ForwardOp(self.id, origin, self.request, self.deadline)
         operation.epoch, operation.version = self.epoch, self.message.epoch
         operation.starts, operation.turn = 1, self.turn
         operation.asked, operation.untried = self.owners[:1], self.owners[1:]
@@ -169,10 +167,7 @@ class ClientNode:
         """``step`` for a ``Request``, without the event object."""
         if type(message) in _SPECIAL:
             return self._special_request(ticket, message)
-        now = self.state.clock.monotonic()
-        deadline = now + message.budget_ms / 1000
-        origin = _new(Origin, (e.LOCAL, ticket))
-        return self.pending.start(ForwardOp(self.pending.new_id(), origin, message, deadline), now)
+        return self.pending.forward(_new(Origin, (e.LOCAL, ticket)), message)
 
     def _special_request(self, ticket: int, message: Any) -> list[Effect]:
         if type(message) in FEED_REQUESTS:
@@ -203,8 +198,7 @@ class ClientNode:
     def take_over(self, ticket: int, attempt: Attempt) -> None:
         """Continue a request whose first attempt was sent. Admission control cannot refuse it."""
         owner, size = attempt.owners[0], message_bytes(attempt.request)
-        attempt.origin = Origin(e.LOCAL, ticket)
-        self.pending.enter(attempt, size, reads=type(attempt.request) is m.GetRequest)
+        self.pending.track(attempt.full(self.state, Origin(e.LOCAL, ticket)), attempt.began, size)
         self.state.load.credit.take(owner, attempt.id, (size, attempt.began, attempt.deadline))
 
     def lose(self, attempt: Attempt) -> list[Effect]:

@@ -19,21 +19,20 @@ from typing import Any, Final, get_args
 from dynamokv import limits
 from dynamokv.merkle.messages import Answer, CompareRoots, Question, SameRoots
 from dynamokv.protocol import effects as e
-from dynamokv.protocol import standing
 from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.anti_entropy.tree_builder import TreeBuilder
 from dynamokv.protocol.atomic.dispatch import QUESTIONS, REQUESTS, AtomicCoordinator
 from dynamokv.protocol.atomic.replica import on_claim_stored
 from dynamokv.protocol.clearing.dispatch import Clearing
-from dynamokv.protocol.coordinator.fast_path import FastPath
-from dynamokv.protocol.coordinator.forward import ForwardOp
+from dynamokv.protocol.coordinator.fast_path import FastHandler, FastPath, FastPut
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.handover import Handover
-from dynamokv.protocol.coordinator.pending import FastOperation, PendingOperation, PendingRequests
+from dynamokv.protocol.coordinator.pending import PendingOperation, PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.retries import FailedCall
 from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.touch import TouchOp
+from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.doubt.catching_up import CatchingUp
 from dynamokv.protocol.doubt.partitions import Cause
 from dynamokv.protocol.doubt.witnesses import Witnesses
@@ -49,9 +48,8 @@ from dynamokv.protocol.membership.joining import on_seed_resolved
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.paxos import AcceptorState
 from dynamokv.protocol.membership.replies import identify
-from dynamokv.protocol.membership.request_gate import RequestGate, partitions_of, take_due
+from dynamokv.protocol.membership.request_gate import RequestGate, take_due
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.overload.memory import put_grows
 from dynamokv.protocol.range_transfer.backpressure import adapt_rate, on_slow_down
 from dynamokv.protocol.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.range_transfer.streams import StreamReceiver
@@ -62,6 +60,7 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import blocks, marks, rivals, rounds, stops
 from dynamokv.wire import messages as m
+from dynamokv.wire.atomic import READ
 from dynamokv.wire.clears import ClearRequest
 from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.probes import PROBES
@@ -108,7 +107,13 @@ class MemberNode:
         self.state = state
         self.pending = pending = PendingRequests(state)
         self.fast_path = FastPath(state, pending)
-        self.atomic = AtomicCoordinator(state, pending)
+        self.atomic = AtomicCoordinator(self.fast_path)
+        self._fast: dict[type[Any], Callable[[Origin, Any], list[Effect] | None]] = {
+            m.GetRequest: self.fast_path.get,
+            m.PutRequest: self.fast_path.put,
+            m.AtomicRequest: self.atomic.fast_path.begin,
+        }
+        self._served: dict[type[Any], FastHandler] = {}
         self.fast_path.messages |= self.atomic.fast_handlers(self.fast_path.answer)
         new_id = pending.new_id
         self.reach = reach = Reachability(state)
@@ -305,60 +310,52 @@ class MemberNode:
         return effects + self.catching_up.tick(state.clock.monotonic())
 
     def step(self, event: Event) -> list[Effect]:
-        if type(event) is e.Received:
-            return self.receive(*event)
-        if type(event) is e.Request:
-            return self.request(*event)
         if type(event) is e.Written:
-            if self._steady:
-                effects = self.fast_path.written(event.id)
-                if effects is not None:
-                    return effects
+            if self._steady and (effects := self.fast_path.written(event)) is not None:
+                return effects
+        elif type(event) is e.Received:
+            return self.receive(*event)
+        elif type(event) is e.Request:
+            return self.request(*event)
         elif type(event) is e.Changed:
             return self._after_feed_event(self._on_changed(event))
         return self._after_event(self._handlers[type(event)](event))
 
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """``step`` for a ``Request``, without the event object."""
-        origin = _new(Origin, (e.LOCAL, ticket))
-        if self.state.uses is not None:
-            effects = self.eviction.see(self.state.uses, e.LOCAL, ticket, message)
+        state, kind, origin = self.state, type(message), _new(Origin, (e.LOCAL, ticket))
+        if state.uses is not None:
+            effects = self.eviction.see(state.uses, e.LOCAL, ticket, message)
             if effects is not None:
                 return effects
-        if type(message) in self._reads and (effects := self.read_leases.read(origin, message)):
-            return effects
-        effects = self.fast_path.begin(origin, message) if self._steady else None
-        if effects is None:
-            effects = self._coordinate(origin, message)
-            if self._steady and type(message) in REQUESTS and not self.state.amnesia:
+        if kind in self._reads and (kind is not m.AtomicRequest or message.action == READ):
+            effects = self.read_leases.read(origin, message)
+            if effects:
                 return effects
-            if type(message) in _OF_FEEDS:
-                return self._after_feed_event(effects)
-        elif not self.state.amnesia:
+        if self._steady and kind in self._fast and (effects := self._fast[kind](origin, message)):
+            return self._after_event(effects) if state.amnesia else effects
+        effects = self._coordinate(origin, message)
+        if self._steady and kind in REQUESTS and not state.amnesia:
             return effects
-        return self._after_event(effects)
+        return self._after_feed_event(effects) if kind in _OF_FEEDS else self._after_event(effects)
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
-        if self.state.uses is not None:
-            effects = self.eviction.see(self.state.uses, peer, None, message)
+        state, kind = self.state, type(message)
+        if state.uses is not None:
+            effects = self.eviction.see(state.uses, peer, None, message)
             if effects is not None:
                 return effects
-        if type(message) in self._reads:
+        if kind in self._reads and (kind is not m.AtomicRequest or message.action == READ):
             effects = self.read_leases.read(_new(Origin, (peer, message.id)), message)
             if effects:
                 return effects
-        if self._steady:
-            serve = self.fast_path.messages.get(type(message))
-            effects = serve(peer, message) if serve is not None else None
-            if effects is not None:
-                state = self.state
-                if state.amnesia or state.horizons.doubtful:
-                    return self._after_event(effects)
-                return effects
-        if type(message) in _OF_FEEDS:
-            return self._after_feed_event(self._on_received(peer, message))
-        return self._after_event(self._on_received(peer, message))
+        if kind in self._served and (effects := self._served[kind](peer, message)) is not None:
+            if state.amnesia or state.horizons.doubtful:
+                return self._after_event(effects)
+            return effects
+        effects = self._on_received(peer, message)
+        return self._after_feed_event(effects) if kind in _OF_FEEDS else self._after_event(effects)
 
     def _after_feed_event(self, effects: list[Effect]) -> list[Effect]:
         """``_after_event`` for an event that concerns only watches and channels. Unless it has met
@@ -390,20 +387,22 @@ class MemberNode:
             effects = self.feeds.flush(effects)
         if state.closing or not life.identified:
             effects += state.trees.while_clean(effects, stopping=state.closing)
-        self.fast_path.clear_cache()
+        self.fast_path.healthy_others.clear()
         # Requests on the fast path leave the background deadlines as they are.
         self._background_due = None
         doubts = state.amnesia or state.unprepared or state.horizons.doubtful or self.gate.parked
         abstains = state.doubt.partitions or self.witnesses.is_waiting or life.yielding.seal
         settled = life.ready and life.identified and not (doubts or state.closing or life.replaced)
         self._steady = settled and not abstains and state.settings.fast_path
+        self._served = self.fast_path.messages if self._steady else {}
         return effects
 
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
-        if self.state.closing:
-            return inf
-        if self._background_due is None or self.state.trees.is_incomplete:
+        state, pending = self.state, self.pending
+        if self._background_due is None or state.trees.unknown:
+            if state.closing:
+                return inf
             self._background_due = min(
                 self._next_upkeep,
                 self.reach.next_deadline(),
@@ -423,7 +422,9 @@ class MemberNode:
                 self.eviction.due,
                 self.clearing.due,
             )
-        return min(self._background_due, self.pending.next_deadline(), self.state.answers.due)
+        return min(
+            self._background_due, pending.timers[0][0], pending.retries.due, state.answers.due
+        )
 
     def _is_streamed(self, partition: int) -> bool:
         return self.streams.holds_back(partition)
@@ -493,27 +494,18 @@ class MemberNode:
             return [e.answer(origin, m.Failed.because(origin.id, m.FailedCode.USAGE, text))]
         now, new_id = state.clock.monotonic(), self.pending.new_id
         kind: Any = _OPERATIONS[type(request)]
-        if kind is PutOp and origin.peer == e.LOCAL:
-            owns = state.node_id in state.locate(request.names[0])[1]
-            partitions = partitions_of(state, request)
-            if not owns or standing.why_not(state, standing.COORDINATE, partitions):
-                deadline = now + request.budget_ms / 1000
-                return self.pending.start(ForwardOp(new_id(), origin, request, deadline), now)
         if kind is TouchOp and not state.owns(request.name):
             # Only an owner knows who holds read leases.
-            deadline = now + request.budget_ms / 1000
-            return self.pending.start(ForwardOp(new_id(), origin, request, deadline), now)
+            return self.pending.forward(origin, request)
         if kind is PutOp:
+            if (effects := admit(self.pending, origin, request)) is not None:
+                return effects
             self.witnesses.distrust_actor()
-        if kind is PutOp and (full := state.memory_full):
-            keys = [state.locate(name)[0] for name in request.names]
-            if put_grows(request, keys, state.readable, state.topology.context_key):
-                return self.pending.pass_on(origin, request, full)
         return self.pending.start(kind(new_id(), origin, request, now, new_id), now)
 
     def _is_writing(self) -> bool:
-        """Whether a write may be under way without a row yet. One on the fast path has its row."""
-        slow = (it for it in self.pending.operations.values() if not isinstance(it, FastOperation))
+        """Whether a write may be under way without a row yet. A fast put has its row."""
+        slow = (it for it in self.pending.operations.values() if type(it) is not FastPut)
         return any(is_write(operation.request) for operation in slow)
 
     def _may_write(self) -> bool:

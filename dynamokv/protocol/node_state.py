@@ -166,7 +166,7 @@ class NodeState(ProcessState):
     def leave_ring(self) -> None:
         """Forget the topology: this node has lost its place before it owned anything."""
         self.topology, self.epoch, self.version, self.member_ids = None, 0, 0, ()
-        self.clears = ()
+        self.clears = self.owners = ()
         for on_change in self.topology_listeners:
             on_change(frozenset())
 

@@ -20,6 +20,7 @@ class Ownership:
         version: the latest version of a partition. Requests carry it
             (``membership/request_gate.py``).
         clears: the marks of cleared caches (``cleared.py``).
+        owners: those of each partition, the primary first; none before there is a ring.
         member_ids: the members, without lost ones.
         members_epoch: since this epoch, they are the same.
         copying: partitions that this node copies as a next owner, each with the epoch at which the
@@ -35,6 +36,7 @@ class Ownership:
         self.node_id = node_id
         self.topology: RingRecord | None = None
         self.epoch = self.version = self.members_epoch = 0
+        self.owners: tuple[tuple[NodeId, ...], ...] = ()
         self.member_ids: tuple[NodeId, ...] = ()
         self.clears: tuple[ClearMark, ...] = ()
         self.copying: dict[int, int] = {}
@@ -53,7 +55,7 @@ class Ownership:
         is_same_ring = self.topology is not None and self.topology.cluster_id == topology.cluster_id
         before = self._stages if is_same_ring else []
         self.topology = topology
-        self.epoch = topology.epoch
+        self.epoch, self.owners = topology.epoch, topology.owners
         self.version = max(topology.versions)
         self.clears = topology.clears
         member_ids = tuple([m.node_id for m in topology.members if m.state is not MemberState.LOST])
@@ -107,11 +109,6 @@ class Ownership:
 
     def owner_sets(self, keys: Iterable[bytes]) -> tuple[tuple[NodeId, ...], ...]:
         return tuple(dict.fromkeys([self._owners[row_keys.partition_of(key)] for key in keys]))
-
-    @property
-    def owners(self) -> tuple[tuple[NodeId, ...], ...]:
-        """The owners of each partition, the primary first; none before there is a ring."""
-        return self.topology.owners if self.topology is not None else ()
 
     def owners_of(self, partition: int) -> tuple[NodeId, ...]:
         """The owners of a partition, the first owner first; empty if there is no such partition."""

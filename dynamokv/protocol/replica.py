@@ -20,7 +20,8 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final
+from itertools import repeat
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
@@ -29,18 +30,19 @@ from dynamokv.protocol import standing
 from dynamokv.protocol.cleared import as_listed
 from dynamokv.protocol.effects import Effect, Send, Write, refuse
 from dynamokv.protocol.node_state import ClockDrift, NodeState
-from dynamokv.protocol.overload.admission import Refusal
-from dynamokv.protocol.overload.memory import any_grows
+from dynamokv.protocol.overload.memory import any_grows, atomic_grows, put_grows
 from dynamokv.protocol.process_state import NotAsked
 from dynamokv.protocol.tombstone_gc.horizons import KeptOut
-from dynamokv.types import ACTOR_BYTES
 from dynamokv.wire import record as records
+from dynamokv.wire.atomic import Propose, ProposeAll
 from dynamokv.wire.keys import partition_of, partition_range, prefix_range
 from dynamokv.wire.messages import (
     CALL,
     REPAIR,
     Fetch,
     Fetched,
+    Purpose,
+    PutRequest,
     Refused,
     RefusedReason,
     Replicate,
@@ -50,54 +52,55 @@ from dynamokv.wire.messages import (
     Scanned,
     Siblings,
 )
+from dynamokv.wire.record import time_over
 
 _new: Final = tuple.__new__
+_STORAGE: Final = RefusedReason.STORAGE
 
 DISK_REFUSED = "the disk refused the write"
 
 
 def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     """Merge the records into the store, and acknowledge them once they are durable."""
-    if state.memory_full and (full := _lack_of_room(state, message)):
+    if (full := state.memory_full) and grows(state, message):
         state.counters[full.counter] += 1
         return refuse(peer, message.id, RefusedReason.STORAGE, full.text, no_room=True)
-    if message.id and _supersedes(state, message):
-        id, _, _, keys, found, _ = message
-        done = _new(Send, (peer, _new(Replicated, (id,))))
-        refused = _new(Refused, (id, RefusedReason.STORAGE, DISK_REFUSED, True))
-        rows = state.reader.stage(zip(keys, found, strict=True))
-        return [_new(Write, (rows, done, _new(Send, (peer, refused)), False))]
-    return _join(state, peer, message)
+    id, _, _, keys, found, purpose = message
+    return (id and supersede(state, peer, id, keys, found, purpose)) or _join(state, peer, message)
 
 
-def _lack_of_room(state: NodeState, message: Replicate) -> Refusal | None:
-    """The refusal of a new write that adds data. Repair may use the reserve of a full memory."""
-    full, is_new = state.memory_full, message.purpose is CALL
-    return full if is_new and any_grows(message.keys, message.records, state.readable) else None
+def grows(state: NodeState, message: Any) -> bool:
+    """Whether this is a new write that adds data to this member's store, as its coordinator or as
+    a replica. Repair may use the reserve of a full store."""
+    if isinstance(message, (Replicate, Propose, ProposeAll)):
+        is_new = not isinstance(message, Replicate) or message.purpose is CALL
+        return is_new and any_grows(message.keys, message.records, state.readable)
+    if state.topology is None or not state.owns(message.names[0]):
+        return False
+    keys = state.locate_all(message.names)[0]
+    if type(message) is PutRequest:
+        return put_grows(message, keys, state.readable, state.topology.context_key)
+    return atomic_grows(message, keys, state.readable)
 
 
-def _supersedes(state: NodeState, message: Replicate) -> bool:
-    """Whether each record is one write of another actor, over exactly what this node holds.
-
-    That is the usual write, and it needs no merge.
-    """
-    newest, own, dots = state.reader.newest, state.actor, []
+def supersede(
+    state: NodeState, peer: bytes, id: int, keys: list[bytes], found: list[bytes], purpose: Purpose
+) -> list[Effect] | None:
+    """The usual write, which needs no merge: each record is one write of another actor, over
+    exactly what this node holds. ``None`` for other records."""
+    reader, wall_ms = state.reader, state.clock.wall_ms()
     try:
-        for key, incoming in zip(message.keys, message.records, strict=True):
-            dot = records.dot_over(incoming, newest(key))
-            if not dot or dot.startswith(own):
-                return False
-            dots.append(dot[ACTOR_BYTES:])
-    except (StorageError, ValueError):
-        return False
-    if not dots or not state.horizons.let_in(int.from_bytes(min(dots))):
-        return False
-    wall_ms, latest = state.clock.wall_ms(), int.from_bytes(max(dots))
-    if not state.hybrid.observe(latest, wall_ms):
-        return False
-    if message.purpose is CALL:
+        times = sorted(map(time_over, found, map(reader.newest, keys), repeat(state.actor)))
+        earliest, latest = times[0], times[-1]
+    except (StorageError, IndexError):
+        return None
+    if not (earliest and state.horizons.let_in(earliest) and state.hybrid.observe(latest, wall_ms)):
+        return None
+    if purpose is CALL:
         state.lags_ms.append(max(0, wall_ms - wall_ms_of(latest)))
-    return True
+    done = _new(Send, (peer, _new(Replicated, (id,))))
+    refused = _new(Send, (peer, _new(Refused, (id, _STORAGE, DISK_REFUSED, True))))
+    return [_new(Write, (reader.stage(zip(keys, found, strict=True)), done, refused, False))]
 
 
 def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:

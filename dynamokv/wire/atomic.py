@@ -28,6 +28,7 @@ ones.
 
 from __future__ import annotations
 
+import struct
 from enum import IntEnum
 from struct import Struct
 from typing import Final, TypeAlias
@@ -62,8 +63,9 @@ _TERM: Final = Struct(">QQ8s")
 _INTEGER: Final = Struct(">q")
 _INTEGERS: Final = Struct(">qq")
 
+_APPLIED_BYTES: Final = _APPLIED.size
+
 TERM_BYTES: Final = _TERM.size
-NO_LEVEL: Final = 1 << 16
 ANY_VERSION: Final = (1 << 64) - 1
 """``AtomicRequest.expected`` of a write that does not depend on the version."""
 
@@ -78,6 +80,10 @@ class Action(IntEnum):
     WRITE = 1
     INCREMENT = 2
     TOUCH = 3
+
+
+READ, WRITE, INCREMENT, TOUCH = map(int, Action)
+"""The same as plain numbers, which are several times as quick to find and to compare."""
 
 
 class AtomicRequest(NamedTuple):
@@ -101,11 +107,6 @@ class AtomicRequest(NamedTuple):
     keeps_expiry: bool
     token: bytes
     again: bool
-
-    @property
-    def level(self) -> int:
-        """No consistency level, because a majority decides. The fast path looks here first."""
-        return NO_LEVEL
 
 
 class AtomicDone(NamedTuple):
@@ -184,15 +185,16 @@ class Register(NamedTuple):
 
     def encode(self) -> bytes:
         term, version, expires_ms, crowded_ms, applied, content = self
-        count = len(applied) // _APPLIED.size
-        head = _HEAD.pack(FORMAT, term, version, expires_ms, crowded_ms, count)
-        return head + applied + content
+        count = len(applied) // _APPLIED_BYTES
+        return _HEAD.pack(FORMAT, term, version, expires_ms, crowded_ms, count) + applied + content
 
     def outcome_of(self, token: bytes) -> tuple[int, int] | None:
         """The version that the request with this token made, and the number that was its result;
         None if it is not among the last ones."""
+        if token not in self.applied:
+            return None
         at = self.applied.find(token)
-        while at > 0 and at % _APPLIED.size:
+        while at > 0 and at % _APPLIED_BYTES:
             at = self.applied.find(token, at + 1)
         if at < 0:
             return None
@@ -204,21 +206,18 @@ class Register(NamedTuple):
         remembered = _APPLIED.iter_unpack(self.applied)
         return max([self.crowded_ms, *(_began_ms(token, made) for token, made, _ in remembered)])
 
-    def with_request(
-        self, token: bytes, version: int, number: int, *, oldest: int, most: int
-    ) -> Register:
-        """The register with one more request, and without those of versions before ``oldest``. It
-        has ``most`` requests at most."""
+    def requests_with(
+        self, token: bytes, version: int, number: int, oldest: int, most: int
+    ) -> tuple[int, bytes]:
+        """``crowded_ms`` and ``applied`` with one more request, and without those of versions
+        before ``oldest``. These are ``most`` at most."""
         applied, crowded_ms = self.applied, self.crowded_ms
-        while applied:
-            first, made, _ = _APPLIED.unpack_from(applied)
-            if made >= oldest and len(applied) < most * _APPLIED.size:
+        for first, made, _ in _APPLIED.iter_unpack(applied):
+            if made >= oldest and len(applied) < most * _APPLIED_BYTES:
                 break
-            applied = applied[_APPLIED.size :]
+            applied = applied[_APPLIED_BYTES:]
             crowded_ms = max(crowded_ms, _began_ms(first, made))
-        applied += _APPLIED.pack(token, version, number)
-        fields = (self.term, self.version, self.expires_ms, crowded_ms, applied, self.content)
-        return _new(Register, fields)
+        return crowded_ms, applied + _APPLIED.pack(token, version, number)
 
 
 def _began_ms(token: bytes, version: int) -> int:
@@ -232,12 +231,13 @@ def decode(value: bytes) -> Register:
     Raises:
         ValueError: ``Register.encode`` did not make this.
     """
-    if len(value) < _HEAD.size:
+    try:
+        form, term, version, expires_ms, crowded_ms, count = _HEAD.unpack_from(value)
+    except struct.error:
         raise ValueError(
             f"the stored value of an atomic key is truncated: it has only {len(value)} bytes"
-        )
-    form, term, version, expires_ms, crowded_ms, count = _HEAD.unpack_from(value)
-    end = _HEAD.size + count * _APPLIED.size
+        ) from None
+    end = _HEAD.size + count * _APPLIED_BYTES
     if form != FORMAT or len(value) < end:
         raise ValueError(
             "the stored value of an atomic key is truncated or has an unknown format: its format "
@@ -339,11 +339,6 @@ class AtomicBatch(NamedTuple):
     names: list[bytes]
     calls: list[bytes]
     confirmed: list[int]
-
-    @property
-    def level(self) -> int:
-        """As for ``AtomicRequest``."""
-        return NO_LEVEL
 
 
 class AtomicBatchDone(NamedTuple):

@@ -15,7 +15,6 @@ import struct
 from typing import Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
-from dynamokv.wire.atomic import NO_LEVEL
 
 SUBSCRIBED: Final = b"\x00"
 GAP: Final = b"\x01"
@@ -40,11 +39,6 @@ class Publish(NamedTuple):
     publisher: int
     number: int
     previous: int
-
-    @property
-    def level(self) -> int:
-        """No consistency level, because nothing is stored. The fast path looks here first."""
-        return NO_LEVEL
 
 
 class Published(NamedTuple):

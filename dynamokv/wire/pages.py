@@ -14,7 +14,6 @@ from enum import IntEnum
 from typing import Final
 
 from dynamokv.classes import NamedTuple
-from dynamokv.wire.atomic import NO_LEVEL
 from dynamokv.wire.keys import partition_of
 
 FINGERPRINT_BYTES: Final = 16
@@ -52,11 +51,6 @@ class ReadPage(NamedTuple):
     def names(self) -> tuple[bytes, ...]:
         """It names no keys, unlike the other requests of applications."""
         return ()
-
-    @property
-    def level(self) -> int:
-        """No consistency level, because it always asks a quorum."""
-        return NO_LEVEL
 
     @property
     def partitions(self) -> tuple[int]:

@@ -13,7 +13,6 @@ from enum import IntEnum
 from typing import TypeAlias
 
 from dynamokv.classes import NamedTuple
-from dynamokv.wire.atomic import NO_LEVEL
 
 
 class Feed(IntEnum):
@@ -51,11 +50,6 @@ class Poll(NamedTuple):
     handles: list[int]
     names: list[bytes]
     dropped: list[int]
-
-    @property
-    def level(self) -> int:
-        """No consistency level, because a majority decides. The fast path looks here first."""
-        return NO_LEVEL
 
 
 class News(NamedTuple):

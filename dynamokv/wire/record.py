@@ -22,6 +22,7 @@ Rules:
 
 from __future__ import annotations
 
+import struct
 from itertools import repeat
 from struct import Struct
 
@@ -65,10 +66,9 @@ _LASTING = bytes(9)
 _CONTEXT = slice(_HEAD.size, _HEAD.size + _ENTRY.size)
 """The only context entry of a plain record."""
 
-_DOTTED = Struct(">16sB8xI")
-"""A version: its dot, flags and length."""
-
-_NO_TIME = bytes(8)
+_FEW_START = bytes((RECORD_VERSION, 0)) + _SINGLE
+_ONE_VALUE = [Struct(f">5sx{_ENTRY.size * actors}s16sB8xI") for actors in range(256)]
+"""Such a record, by the number of its actors: its start, context, dot, flags and length."""
 
 _NO_LENGTH = bytes(4)
 
@@ -179,24 +179,24 @@ def check(record: bytes) -> Context:
     return context
 
 
-def dot_over(record: bytes, held: bytes | None) -> bytes:
-    """The dot of a record that is one new value over ``held``, as ``encode_over`` makes it; ``b""``
-    for any other bytes. Such a record is valid, and is its own merge with ``held``."""
-    at = _HEAD.size + _ENTRY.size * int.from_bytes(record[4:6])
-    value_bytes = len(record) - at - _VERSION.size
-    if value_bytes < 0 or not record.startswith(_SINGLE_START):
-        return b""
-    dot: bytes
-    dot, flags, length = _DOTTED.unpack_from(record, at)
-    if flags or length != value_bytes or dot.endswith(_NO_TIME):
-        return b""
-    context = record[_HEAD.size : at]
+def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
+    """The time of a record that is one new value over ``held``, as ``encode_over`` makes it for
+    another actor than ``own``; 0 for any other bytes. Such a record is valid, and is its own merge
+    with ``held``."""
+    try:
+        layout = _ONE_VALUE[record[5]]
+        start, context, dot, flags, length = layout.unpack_from(record)
+    except (IndexError, struct.error):
+        return 0
+    time: int
+    actor, time = _ENTRY.unpack(dot)
+    if start != _FEW_START or flags or layout.size + length != len(record) or actor == own:
+        return 0
     if context == dot:
         # The dots of an actor sort by time, behind the actor's id.
-        follows = not held or (held[4:6] == _ONE and dot[:ACTOR_BYTES] < held[_CONTEXT] < dot)
-        return dot if follows else b""
+        return time if not held or (held[4:6] == _ONE and actor < held[_CONTEXT] < dot) else 0
     known = context_bytes(held or ABSENT)
-    return dot if known != context == _covering(known, dot) else b""
+    return time if known != context == _covering(known, dot) else 0
 
 
 def _covering(context: bytes, dot: bytes) -> bytes:
@@ -236,6 +236,8 @@ def latest_value(record: bytes, wall_ms: int) -> bytes | None:
 def only_value(record: bytes) -> bytes | None:
     """The value of a record with one version, whether it has expired or not; ``None`` for any other
     record. The record must be valid."""
+    if record[2:5] == _SINGLE:
+        return record[_VALUES[record[5]]]
     if record[2:4] != _ONE:
         return None
     actor_count = int.from_bytes(record[4:6])

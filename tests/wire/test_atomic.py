@@ -15,9 +15,14 @@ REGISTER = Register(TERM, 5, 6, 7, b"", b"\0value")
 TOKENS = [bytes((number,)) * 16 for number in range(1, 6)]
 
 
+def with_request(register, *request, oldest, most):
+    crowded_ms, applied = register.requests_with(*request, oldest, most)
+    return register._replace(crowded_ms=crowded_ms, applied=applied)
+
+
 def test_a_register_is_read_as_it_was_written() -> None:
     """Golden bytes: later releases read what this one has stored."""
-    register = REGISTER.with_request(TOKENS[0], 8, -9, oldest=0, most=4)
+    register = with_request(REGISTER, TOKENS[0], 8, -9, oldest=0, most=4)
     data = register.encode()
     assert atomic.decode(data) == register
     assert data.hex() == (
@@ -37,7 +42,7 @@ def test_other_bytes_are_refused(data: bytes) -> None:
 def test_the_last_requests_are_remembered() -> None:
     register = REGISTER
     for at, token in enumerate(TOKENS):
-        register = register.with_request(token, time_at(10 + at), at, oldest=0, most=3)
+        register = with_request(register, token, time_at(10 + at), at, oldest=0, most=3)
     assert [register.outcome_of(token) for token in TOKENS] == [
         None,
         None,
@@ -49,8 +54,8 @@ def test_the_last_requests_are_remembered() -> None:
 
 
 def test_requests_of_long_ago_are_forgotten() -> None:
-    register = REGISTER.with_request(TOKENS[0], 10, 0, oldest=0, most=3)
-    register = register.with_request(TOKENS[1], 20, 0, oldest=11, most=1)
+    register = with_request(REGISTER, TOKENS[0], 10, 0, oldest=0, most=3)
+    register = with_request(register, TOKENS[1], 20, 0, oldest=11, most=1)
     assert register.outcome_of(TOKENS[0]) is None
     assert register.outcome_of(TOKENS[1]) == (20, 0)
     assert register.crowded_ms == REGISTER.crowded_ms
@@ -59,10 +64,10 @@ def test_requests_of_long_ago_are_forgotten() -> None:
 def test_a_token_counts_only_where_a_request_begins() -> None:
     """A token may occur by chance within the others."""
     first, second = bytes(15) + b"\1", bytes(16)
-    register = REGISTER.with_request(first, 0, 0, oldest=0, most=3)
+    register = with_request(REGISTER, first, 0, 0, oldest=0, most=3)
     assert register.applied.find(second) > 0
     assert register.outcome_of(second) is None
-    register = register.with_request(second, 7, 8, oldest=0, most=3)
+    register = with_request(register, second, 7, 8, oldest=0, most=3)
     assert register.outcome_of(second) == (7, 8)
 
 
@@ -93,7 +98,7 @@ def test_a_dated_token_carries_the_time_at_which_its_request_began():
 
 def test_the_youngest_request_may_be_remembered_or_dropped():
     assert REGISTER.youngest_ms() == REGISTER.crowded_ms
-    register = REGISTER.with_request(TOKENS[0], time_at(50), 0, oldest=0, most=2)
+    register = with_request(REGISTER, TOKENS[0], time_at(50), 0, oldest=0, most=2)
     assert register.youngest_ms() == 50
     dated = atomic.dated_token(70, b"random")
-    assert register.with_request(dated, time_at(60), 0, oldest=0, most=2).youngest_ms() == 70
+    assert with_request(register, dated, time_at(60), 0, oldest=0, most=2).youngest_ms() == 70

@@ -5,7 +5,6 @@ from random import Random
 import pytest
 
 from dynamokv import limits
-from dynamokv.wire.atomic import NO_LEVEL
 from dynamokv.wire.channels import (
     GAP,
     SUBSCRIBED,
@@ -38,7 +37,6 @@ def test_any_message_is_read_back_and_no_shorter_record_is_one():
 
 def test_a_publish_has_a_size_and_no_level():
     assert message_bytes(PUBLISH._replace(value=b"value" * 2)) == message_bytes(PUBLISH) + 5
-    assert PUBLISH.level == NO_LEVEL
 
 
 @pytest.mark.parametrize(

@@ -47,9 +47,10 @@ def test_a_write_over_a_record_is_an_update_of_its_state(
         *(held, *version.dot, value), tombstone=tombstone, expires_ms=expires_ms
     )
     assert made == records.encode(update(state, None, version))
-    assert records.dot_over(made, held) == (b"" if tombstone else actor + (known + 1).to_bytes(8))
-    assert not records.dot_over(made, made)
-    assert not records.dot_over(held or b"", made)
+    assert records.time_over(made, held, bytes(8)) == (0 if tombstone else known + 1)
+    assert not records.time_over(made, held, actor)
+    assert not records.time_over(made, made, bytes(8))
+    assert not records.time_over(held or b"", made, bytes(8))
 
 
 @pytest.mark.parametrize("writers", ["a", "aa", "ab", "ba", "acb", "abca", "abcb"])
@@ -58,20 +59,20 @@ def test_no_damaged_write_is_taken_without_a_merge_that_would_change_it(writers:
     for time, writer in enumerate(writers, 1):
         actor, held = writer.encode() * 8, made
         made = records.encode_over(held, actor, time, b"value", tombstone=False, expires_ms=0)
-    assert records.dot_over(made, held)
+    assert records.time_over(made, held, bytes(8))
     damaged = [made + b"\0", *(made[:end] for end in range(len(made)))]
     damaged += [made.replace(time.to_bytes(8), earlier.to_bytes(8)) for earlier in range(time)]
     for at in range(len(made)):
         damaged += [made[:at] + bytes([byte]) + made[at + 1 :] for byte in (0, 1, 2, 255)]
     for record in damaged:
-        if records.dot_over(record, held):
+        if records.time_over(record, held, bytes(8)):
             assert records.join_records(held, record) == record != held
 
 
 @pytest.mark.slow
 @given(states(), states())
 def test_a_record_that_needs_no_merge_is_its_own_merge(ours: KeyState, theirs: KeyState) -> None:
-    if records.dot_over(records.encode(theirs), records.encode(ours)):
+    if records.time_over(records.encode(theirs), records.encode(ours), bytes(8)):
         assert join(ours, theirs) == theirs
 
 

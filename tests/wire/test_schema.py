@@ -10,7 +10,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.wire import messages as m
 from dynamokv.wire import pages, schema
-from dynamokv.wire.atomic import ANY_VERSION, NO_LEVEL, NO_TOKEN, Action, encode_call
+from dynamokv.wire.atomic import ANY_VERSION, NO_TOKEN, Action, encode_call
 from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, name_of, row_key
 from dynamokv.wire.messages import Message
@@ -553,11 +553,7 @@ def test_only_a_write_of_a_lock_at_a_known_version_is_of_its_holder():
 def test_a_request_for_a_page_names_no_keys_and_can_be_a_scan() -> None:
     page = m.ReadPage(1, 2, 3, ROWS[0], 8, b"prefix", 1)
     scan = m.Scan(1, 2, 3, False, ROWS[0], 8, b"prefix")
-    assert (page.names, page.level, page.partitions) == (
-        (),
-        NO_LEVEL,
-        (int.from_bytes(ROWS[0][:2]),),
-    )
+    assert (page.names, page.partitions) == ((), (int.from_bytes(ROWS[0][:2]),))
     assert m.scan_of(page) == m.scan_of(scan) == scan
 
 

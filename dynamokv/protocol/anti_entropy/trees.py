@@ -264,12 +264,6 @@ class MerkleTrees:
 
     # --- which trees there are --------------------------------------------------------------------
 
-    @property
-    def is_incomplete(self) -> bool:
-        """Whether a tree has to be built, or a new one has not been scheduled for comparison
-        yet."""
-        return bool(self.unknown or self.fresh or self.build)
-
     def adopt(self, topology: RingRecord, owned: Iterable[int], actor: Actor) -> None:
         """Keep trees for these partitions from now on. The first call loads the trees that the last
         clean shutdown stored under ``actor``."""

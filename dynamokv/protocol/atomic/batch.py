@@ -10,16 +10,16 @@ being applied twice.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import Final
+from collections.abc import Iterable
+from typing import Any, Final
 
 from dynamokv.errors import StorageError
 from dynamokv.protocol.atomic.decision import Uncertain
 from dynamokv.protocol.atomic.operation import AtomicSteps, is_suspect, own_term, settle
 from dynamokv.protocol.atomic.replica import agrees, awaits_repair
-from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.coordinator.quorum import Verdict, why_not_here
-from dynamokv.protocol.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.coordinator.write_path import replicate
+from dynamokv.protocol.effects import Effect, Send, answer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.types import NodeId
@@ -58,15 +58,8 @@ class AtomicBatchOp(AtomicSteps):
 
     request: AtomicBatch
 
-    def __init__(
-        self,
-        origin: Origin,
-        request: AtomicBatch,
-        now: float,
-        new_id: Callable[[], int],
-        surveys: Surveys,
-    ) -> None:
-        super().__init__(origin, request, now, new_id, surveys)
+    def __init__(self, *fields: Any) -> None:
+        super().__init__(*fields)
         self.owners = NO_OWNERS
         self.keys: list[bytes] = []
         self.calls: list[AtomicRequest] = []
@@ -103,8 +96,7 @@ class AtomicBatchOp(AtomicSteps):
             record = newest(key) or records.ABSENT
             self.terms[key], self.records[key] = term, record
             self.registers[key] = register = latest(record)
-            if register is None or register.term != term:
-                knows_all = knows_all and not record and self._surveys.is_new(key, term)
+            knows_all = knows_all and self._surveys.knows(key, term, record, register)
         return self._decide(state, sure=False) if knows_all else self._claim(state)
 
     # --- what comes back --------------------------------------------------------------------------
@@ -226,7 +218,7 @@ class AtomicBatchOp(AtomicSteps):
             state.hints.unhinted.update(map(partition_of, keys))
         terms = [self.terms[key] for key in keys]
         message = ProposeAll(*self._head(state), terms, keys, list(changed.values()))
-        return self._write_and_send(state, changed.items(), message, others)
+        return replicate(state, self.id, changed.items(), message, others)
 
     # --- the end ----------------------------------------------------------------------------------
 

@@ -23,7 +23,7 @@ from typing import Final
 from dynamokv.causality.hlc import time_at
 from dynamokv.classes import NamedTuple
 from dynamokv.wire import atomic
-from dynamokv.wire.atomic import Action, AtomicRequest, Register
+from dynamokv.wire.atomic import INCREMENT, READ, TOUCH, AtomicRequest, Register
 
 REQUESTS_KEPT: Final = 64
 """Requests that a register remembers."""
@@ -32,9 +32,9 @@ REFUSED: Final = -atomic.INTEGER_MAX - 1
 """The number of a remembered request that did nothing. No increment results in it."""
 
 KEPT_MS: Final = 60_000
-"""How long it remembers them."""
+"""How long a register remembers a request."""
 
-_HARMLESS: Final = (Action.READ, Action.TOUCH)
+_HARMLESS: Final = (READ, TOUCH)
 """Requests that may be applied twice."""
 
 _NOTHING: Final = Register(b"", 0, 0, 0, b"", b"")
@@ -78,30 +78,30 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
         ValueError: the request does not fit the value. The text says why.
         Uncertain: it may have been applied before.
     """
-    register = found or _NOTHING
-    ended = 0 < register.expires_ms <= wall_ms
-    if request.action not in _HARMLESS:
-        before = register.outcome_of(request.token)
+    held, unchanged, action = found or _NOTHING, None, request.action
+    if action not in _HARMLESS:
+        before = held.outcome_of(request.token)
         if before is not None:
-            return Decision(_repeated(register, request, *before))
-        if request.again and _began_ms(request, wall_ms) <= register.crowded_ms:
+            return Decision(_repeated(held, request, *before))
+        if request.again and _began_ms(request, wall_ms) <= held.crowded_ms:
             raise Uncertain
-    held = register._replace(content=b"", expires_ms=0) if ended else register
-    # Without a value, what is written ends the expired one for every clock.
-    unchanged = held if ended else None
-    if request.action == Action.READ or (request.action == Action.TOUCH and not held.content):
-        return Decision(_shown(held, applied=bool(held.content)), unchanged)
-    until_ms = wall_ms + request.ttl_ms if request.ttl_ms else 0
-    if request.action == Action.TOUCH:
-        touched = held._replace(expires_ms=until_ms)
-        return Decision(_shown(touched, applied=True), touched)
-    content, number = request.content, 0
+    if held.expires_ms and held.expires_ms <= wall_ms:
+        # Without a value, what is written ends the expired one for every clock.
+        held = unchanged = held._replace(content=b"", expires_ms=0)
+    expires_ms = wall_ms + request.ttl_ms if request.ttl_ms else 0
+    if action in _HARMLESS:
+        if action == TOUCH and held.content:
+            held = unchanged = held._replace(expires_ms=expires_ms)
+        return _new(Decision, (_shown(held, applied=bool(held.content)), unchanged))
+    content, number, oldest = request.content, 0, time_at(wall_ms - KEPT_MS)
     if not _fits(request, held):
-        refused = _shown(held, applied=False)
-        if not request.again:
-            return Decision(refused, unchanged)
-        return Decision(refused, _remember(held, request.token, version, REFUSED, wall_ms))
-    if request.action == Action.INCREMENT:
+        if request.again:
+            crowded_ms, applied = held.requests_with(
+                request.token, version, REFUSED, oldest, REQUESTS_KEPT
+            )
+            unchanged = held._replace(crowded_ms=crowded_ms, applied=applied)
+        return Decision(_shown(held, applied=False), unchanged)
+    if action == INCREMENT:
         try:
             number = _incremented(held.content, content)
         except ValueError:
@@ -109,11 +109,12 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
                 raise Uncertain from None
             raise
         content = atomic.integer(number)
-    expires_ms = until_ms if content else 0
-    if held.content and request.keeps_expiry:
+    if request.keeps_expiry and held.content:
         expires_ms = held.expires_ms
-    term, _, _, crowded_ms, applied, _ = _remember(held, request.token, version, number, wall_ms)
-    after = _new(Register, (term, version, expires_ms, crowded_ms, applied, content))
+    elif not content:
+        expires_ms = 0
+    crowded_ms, applied = held.requests_with(request.token, version, number, oldest, REQUESTS_KEPT)
+    after = _new(Register, (held.term, version, expires_ms, crowded_ms, applied, content))
     return _new(Decision, (_new(Outcome, (True, version, content, expires_ms)), after))
 
 
@@ -138,7 +139,9 @@ def _shown(held: Register, *, applied: bool) -> Outcome:
 
 def _fits(request: AtomicRequest, held: Register) -> bool:
     """Whether the condition of a write or an increment holds. A delete needs a value."""
-    if request.action == Action.INCREMENT:
+    if request.content and request.expected == atomic.ANY_VERSION:
+        return True
+    if request.action == INCREMENT:
         return request.expected != atomic.ANY_VALUE or bool(held.content)
     has_version = request.expected in (atomic.ANY_VERSION, held.version if held.content else 0)
     return has_version and bool(request.content or held.content)
@@ -152,18 +155,11 @@ def _incremented(held: bytes, content: bytes) -> int:
     return number
 
 
-def _remember(
-    register: Register, token: bytes, version: int, number: int, wall_ms: int
-) -> Register:
-    oldest = time_at(max(0, wall_ms - KEPT_MS))
-    return register.with_request(token, version, number, oldest=oldest, most=REQUESTS_KEPT)
-
-
 def _repeated(register: Register, request: AtomicRequest, version: int, number: int) -> Outcome:
     """What the caller of a repeated request was told the first time, or would have been."""
     if number == REFUSED:
         return Outcome(False, register.version, register.content, register.expires_ms)
     content = request.content
-    if request.action == Action.INCREMENT:
+    if request.action == INCREMENT:
         content = atomic.integer(number)
     return Outcome(True, version, content, 0)

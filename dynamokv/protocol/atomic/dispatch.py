@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from dynamokv.protocol import standing
 from dynamokv.protocol.atomic.batch import AtomicBatchOp
+from dynamokv.protocol.atomic.fast_path import AtomicFastPath
 from dynamokv.protocol.atomic.operation import AtomicOp, first_up
 from dynamokv.protocol.atomic.reads import AtomicReadsOp
 from dynamokv.protocol.atomic.replica import (
@@ -18,14 +19,11 @@ from dynamokv.protocol.atomic.replica import (
     serve_propose_all,
 )
 from dynamokv.protocol.atomic.survey import Surveys
-from dynamokv.protocol.coordinator.fast_path import FastHandler, serve_current
-from dynamokv.protocol.coordinator.forward import ForwardOp
-from dynamokv.protocol.coordinator.pending import PendingOperation, PendingRequests
-from dynamokv.protocol.effects import LOCAL, Effect, Origin, answer
+from dynamokv.protocol.coordinator.fast_path import FastHandler, FastPath, serve_current
+from dynamokv.protocol.coordinator.write_path import admit
+from dynamokv.protocol.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.membership.request_gate import Handler
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.overload.admission import Refusal
-from dynamokv.protocol.overload.memory import atomic_grows
 from dynamokv.protocol.read_leases.replies import only_reads
 from dynamokv.wire.atomic import (
     AtomicBatch,
@@ -38,8 +36,10 @@ from dynamokv.wire.atomic import (
     Propose,
     ProposeAll,
 )
-from dynamokv.wire.messages import Failed, FailedCode, Siblings
+from dynamokv.wire.messages import Siblings
 from dynamokv.wire.schema import Trait, having
+
+_new: Final = tuple.__new__
 
 REQUESTS: Final = having(Trait.ATOMIC)
 """What applications ask for."""
@@ -66,47 +66,42 @@ def _leads(state: NodeState, name: bytes) -> bool:
 class AtomicCoordinator:
     """Begins the requests for atomic keys of one node."""
 
-    def __init__(self, state: NodeState, pending: PendingRequests[NodeState]) -> None:
-        self._state = state
-        self._pending = pending
-        self._surveys = Surveys(state, pending.new_id)
+    def __init__(self, fast_path: FastPath) -> None:
+        self._state, self._pending = fast_path.state, fast_path.pending
+        self._surveys = Surveys(self._state, self._pending.new_id)
+        self.fast_path = AtomicFastPath(fast_path, self._surveys)
         # By sender, id and epoch. When the first set is full, it takes the place of the second.
         self._seen: tuple[set[tuple[bytes, int, int]], ...] = (set(), set())
 
     def begin(self, origin: Origin, request: Any) -> list[Effect]:
         """Start a request, or pass that of the application on to the owner that coordinates it."""
-        state, new_id = self._state, self._pending.new_id
-        now = state.clock.monotonic()
-        operation: PendingOperation[NodeState]
-        batched = type(request) is AtomicBatch
         if origin.peer != LOCAL and not self._is_new((origin.peer, origin.id, request.epoch)):
             return []
-        if origin.peer == LOCAL and only_reads(request) and state.owns(request.names[0]):
-            operation = AtomicReadsOp(origin, request, now, new_id, self._surveys)
-        elif origin.peer == LOCAL and not _leads(state, request.names[0]):
-            if batched:
-                request = request._replace(confirmed=marks(state, request.names))
-            operation = ForwardOp(new_id(), origin, request, now + request.budget_ms / 1000)
-        elif state.memory_full and (full := self._lack_of_room(request)):
-            if not batched:
-                return self._pending.pass_on(origin, request, full)
-            # The sender repeats the calls one by one, so that reads and deletes pass.
-            return [
-                answer(
-                    origin, Failed.because(origin.id, FailedCode.REGROUP, full.text, no_room=True)
-                )
-            ]
-        elif batched:
-            operation = AtomicBatchOp(origin, request, now, new_id, self._surveys)
-        else:
-            operation = AtomicOp(origin, request, now, new_id, self._surveys)
-        return self._pending.start(operation, now)
+        return self._start(origin, request)
 
-    def _lack_of_room(self, request: Any) -> Refusal | None:
-        """The refusal of a request that adds data."""
-        state = self._state
-        full, keys = state.memory_full, state.locate_all(request.names)[0]
-        return full if atomic_grows(request, keys, state.readable) else None
+    def _begin_for(self, state: NodeState, peer: bytes, request: Any) -> list[Effect] | None:
+        if not state.writable:
+            return None
+        if not self._is_new((peer, request.id, request.epoch)):
+            return []
+        origin = _new(Origin, (peer, request.id))
+        if type(request) is AtomicBatch or state.load.queue_delay.late_since is not None:
+            return self._start(origin, request)
+        return self.fast_path.begin(origin, request) or self._start(origin, request)
+
+    def _start(self, origin: Origin, request: Any) -> list[Effect]:
+        state, pending, is_own = self._state, self._pending, origin.peer == LOCAL
+        kind: type[Any] = AtomicBatchOp if type(request) is AtomicBatch else AtomicOp
+        if is_own and only_reads(request) and state.owns(request.names[0]):
+            kind = AtomicReadsOp
+        else:
+            leads = not is_own or _leads(state, request.names[0])
+            if not leads and kind is AtomicBatchOp:
+                request = request._replace(confirmed=marks(state, request.names))
+            if (effects := admit(pending, origin, request, is_first=leads)) is not None:
+                return effects
+        now, new_id = state.clock.monotonic(), pending.new_id
+        return pending.start(kind(new_id(), origin, request, now, new_id, self._surveys), now)
 
     def _is_new(self, request: tuple[bytes, int, int]) -> bool:
         """Whether a request comes for the first time. If one that did nothing came again later, it
@@ -121,13 +116,9 @@ class AtomicCoordinator:
 
     def fast_handlers(self, answer: FastHandler) -> dict[type[Any], FastHandler]:
         """Handlers of the messages for atomic keys, for the fast path."""
-
-        def begin(state: NodeState, peer: bytes, request: Any) -> list[Effect] | None:
-            return self.begin(Origin(peer, request.id), request) if state.writable else None
-
         state = self._state
         return {
-            **dict.fromkeys(REQUESTS, serve_current(state, begin)),
+            **dict.fromkeys(REQUESTS, serve_current(state, self._begin_for)),
             **{kind: serve_current(state, serve) for kind, serve in QUESTIONS.items()},
             **dict.fromkeys((Claimed, Outbid, Siblings, AtomicDone, AtomicBatchDone), answer),
         }

@@ -6,14 +6,13 @@ answers; batches (``batch.py``) use it too.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from itertools import filterfalse
 from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
-from dynamokv.ports import Row
 from dynamokv.protocol.atomic import leases
 from dynamokv.protocol.atomic.decision import Outcome, Uncertain, decide, may_be_forgotten
 from dynamokv.protocol.atomic.replica import awaits_repair, promised_for, serve_claim
@@ -21,15 +20,8 @@ from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.cleared import emptied
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
 from dynamokv.protocol.coordinator.retries import MAYBE_APPLIED
-from dynamokv.protocol.effects import (
-    Effect,
-    Origin,
-    Send,
-    Write,
-    WriteFailed,
-    Written,
-    answer,
-)
+from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
+from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.protocol.read_leases.answers import Shown
@@ -37,7 +29,7 @@ from dynamokv.protocol.tombstone_gc.horizons import KeptOut, has_ended
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import (
-    Action,
+    READ,
     AtomicDone,
     AtomicRequest,
     Claim,
@@ -77,9 +69,15 @@ class AtomicSteps:
     has_failed = no_room = False
 
     def __init__(
-        self, origin: Origin, request: Any, now: float, new_id: Callable[[], int], surveys: Surveys
+        self,
+        id: int,
+        origin: Origin,
+        request: Any,
+        now: float,
+        new_id: Callable[[], int],
+        surveys: Surveys,
     ) -> None:
-        self.id = new_id()
+        self.id = id
         self._new_id = new_id
         self._surveys = surveys
         self.origin = origin
@@ -118,16 +116,6 @@ class AtomicSteps:
         budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
         return self.id, state.version, budget_ms
 
-    def _write_and_send(
-        self, state: NodeState, rows: Iterable[Row], proposal: Message, others: list[NodeId]
-    ) -> list[Effect]:
-        """Store the rows of a proposal, and send it to the other owners."""
-        outcomes = _new(Written, (self.id,)), _new(WriteFailed, (self.id, "", False))
-        effects: list[Effect] = [_new(Write, (state.reader.stage(rows), *outcomes, False))]
-        for owner in others:
-            effects.append(_new(Send, (owner, proposal)))
-        return effects + state.grants.notices(others) if state.grants.leases else effects
-
     def _ask_others(self) -> list[Effect]:
         """Send the claim to the owners that were not needed so far."""
         claims, self.spare = self.spare, []
@@ -139,19 +127,14 @@ class AtomicSteps:
         """Answer once the holders of read leases have these records. ``is_covered``: an owner that
         has agreed to the present step has them all."""
         self.done = True
-        if not (state.grants.leases or state.copies.partitions):
-            return [answer(self.origin, done)]
         keys = [*filterfalse(is_lease_row, shown)]
-        if not keys:
-            return [answer(self.origin, done)]
         quorum, asked = self.quorum, self.quorum.owners
         if quorum.failed or self.spare:
             unasked = [*quorum.failed, *[claim.peer for claim in self.spare]]
             asked = [owner for owner in asked if owner not in unasked]
         has_them = (quorum.yes, asked) if is_covered else ((state.node_id,), ())
         found, reads = [*map(shown.__getitem__, keys)], not is_write(self.request)
-        what = Shown(keys, found, *has_them, is_read=reads, is_new=self.proposed)
-        return state.answers.answer(self, done, what)
+        return acknowledge(state, self, done, Shown(keys, found, *has_them, reads, self.proposed))
 
 
 RIVAL_SECONDS: Final = 0.02
@@ -188,13 +171,13 @@ def settle(
         register = emptied(state.clears, key, register, state.node_id, state.actor)
         if applied and not register.applied:
             raise Uncertain
-    if request.action == Action.READ and known:
+    if request.action == READ and known:
         outcome, change = decide(register, request, 0, wall_ms)
         if change is None:
             return outcome, b""
-    context = records.context_of(record) if record else {}
-    state.hybrid.observe(max(context.values(), default=0), wall_ms)
-    time = state.mint(context)
+    if not known:
+        state.hybrid.observe(max(records.context_of(record).values()), wall_ms)
+    time = state.hybrid.tick(wall_ms, records.time_of(record, state.actor) if record else 0)
     # A clock that is far behind does not follow the last version, but the next one must.
     version = time if register is None or time > register.version else register.version + 1
     outcome, change = decide(register, request, version, wall_ms)
@@ -202,7 +185,8 @@ def settle(
         if register is None or known:
             return outcome, b""
         change = register
-    change = _new(Register, (term, *change[1:]))
+    if change.term != term:
+        change = _new(Register, (term, *change[1:]))
     # Without a value, it is collected like a tombstone.
     expires_ms = change.expires_ms if change.content else wall_ms
     if is_lease:
@@ -223,16 +207,16 @@ def is_suspect(
 ) -> bool:
     """Whether a first attempt may have been applied already (``late_attempts.py``). It has to see
     each register and request before ``settle`` does."""
-    late, partition = state.late_attempts, partition_of(key)
+    late = state.late_attempts
     if register is not None and register.term != term:
-        late.took_over(partition, register)
+        late.took_over(partition_of(key), register)
     if request.again:
-        if request.action != Action.READ:
-            late.saw_repetition(partition, request, state.clock.wall_ms())
+        if request.action != READ:
+            late.saw_repetition(partition_of(key), request, state.clock.wall_ms())
         return False
     if register is None or not register.crowded_ms:
         return False
-    until_ms = late.youngest_ms(partition)
+    until_ms = late.youngest_ms(partition_of(key))
     return until_ms > 0 and may_be_forgotten(register, request, until_ms, state.clock.wall_ms())
 
 
@@ -254,20 +238,10 @@ class AtomicOp(AtomicSteps):
     """
 
     request: AtomicRequest
-
-    def __init__(
-        self,
-        origin: Origin,
-        request: AtomicRequest,
-        now: float,
-        new_id: Callable[[], int],
-        surveys: Surveys,
-    ) -> None:
-        super().__init__(origin, request, now, new_id, surveys)
-        self.key = self.term = self.record = b""
-        self.found: list[bytes] = []
-        self.outcome: Outcome | None = None
-        self.waits = False
+    key = term = record = b""
+    found: tuple[bytes, ...] = ()
+    outcome: Outcome | None = None
+    waits = False
 
     def start(self, state: NodeState) -> list[Effect]:
         """Begin, or begin again under another topology or a higher term. What was proposed before
@@ -286,9 +260,8 @@ class AtomicOp(AtomicSteps):
                 FailedCode.UNAVAILABLE, "the coordinator cannot read its copy of the key"
             )
         register = latest(record)
-        known = register is not None and register.term == self.term
-        is_new = not record and self._surveys.is_new(self.key, self.term)
-        if (known or is_new) and self.request.action != Action.READ:
+        known = self._surveys.knows(self.key, self.term, record, register)
+        if known and self.request.action != READ:
             return self._decide(state, record, register, sure=False)
         return self._claim(state, record)
 
@@ -305,7 +278,7 @@ class AtomicOp(AtomicSteps):
             except ValueError as error:
                 state.counters["poison_records"] += 1
                 return self.on_failure(state, peer, str(error), untouched=True)
-            self.found.append(message.records[0])
+            self.found += (message.records[0],)
         self.quorum.add(NodeId(peer))
         return self._settle(state)
 
@@ -342,7 +315,7 @@ class AtomicOp(AtomicSteps):
         if record is None:
             return self._fail("the coordinator cannot read its copy of the key")
         survey: list[Effect] = []
-        if not record and self.request.action != Action.READ:
+        if not record and self.request.action != READ:
             survey = self._surveys.begin(self.key, self.term, self.quorum.yes)
         for found in self.found:
             record = records.join_records(record or None, found) if found else record
@@ -352,8 +325,7 @@ class AtomicOp(AtomicSteps):
 
     def _claim(self, state: NodeState, record: bytes) -> list[Effect]:
         """Ask a majority for a promise, and for what they hold; the others if that takes long."""
-        self.record, self.outcome = record, None
-        self.found.clear()
+        self.record, self.outcome, self.found = record, None, ()
         others = self._begin(state, state.locate(self.request.names[0])[1])
         if self.quorum.verdict is Verdict.LOST:
             return self._end(*self.quorum.why_not(state))
@@ -364,7 +336,7 @@ class AtomicOp(AtomicSteps):
         if state.terms.stored.get(partition_of(self.key)) != self.term:
             # An owner can read the partition only if it has promised the term.
             missing = len(others)
-        elif state.grants.leases and self.request.action == Action.READ:
+        elif state.grants.leases and self.request.action == READ:
             # The answer needs the holders of read leases.
             missing = len(others)
         self.spare = [Send(owner, message) for owner in others[missing:]]
@@ -423,7 +395,7 @@ class AtomicOp(AtomicSteps):
         if self.quorum.failed:
             state.hints.unhinted.add(partition_of(self.key))
         message = _new(Propose, (*self._head(state), self.term, [self.key], [record]))
-        return self._write_and_send(state, [(self.key, record)], message, others)
+        return replicate(state, self.id, [(self.key, record)], message, others)
 
     def _read(self, state: NodeState) -> bytes | None:
         """This node's own record, ``b""`` for none; None if it cannot be read."""
@@ -454,7 +426,7 @@ class AtomicOp(AtomicSteps):
 
     def _fail(self, reason: str) -> list[Effect]:
         """End without a majority."""
-        reads = self.request.action == Action.READ
+        reads = self.request.action == READ
         return self._end(FailedCode.READ_FAILED if reads else FailedCode.UNAVAILABLE, reason)
 
     def _end(self, code: FailedCode, detail: str) -> list[Effect]:

@@ -30,6 +30,7 @@ from dynamokv.wire.atomic import (
     Action,
     AtomicBatch,
     AtomicRequest,
+    Register,
     decode_outcome,
     encode_outcome,
 )
@@ -40,6 +41,16 @@ from dynamokv.wire.registers import latest
 _READ: Final = AtomicRequest(0, 0, 0, [], Action.READ, b"", ANY_VERSION, 0, False, NO_TOKEN, False)
 
 
+def may_be_decided(state: NodeState, key: bytes) -> tuple[bytes, bytes, Register | None] | None:
+    """This node's durable term, record and register of a key, unless they need a proposal."""
+    assert state.topology is not None
+    partition, record = partition_of(key), state.reader.visible(key) or records.ABSENT
+    term, register = state.terms.stored.get(partition, b""), latest(record)
+    is_of_term = not record or (register is not None and register.term == term)
+    is_current = term[:8] == state.topology.versions[partition].to_bytes(8)
+    return (term, record, register) if is_of_term and is_current else None
+
+
 class AtomicReadsOp(AtomicBatchOp):
     """One ``AtomicBatch`` of the application that only reads, or one read alone."""
 
@@ -47,18 +58,9 @@ class AtomicReadsOp(AtomicBatchOp):
 
     def _read_own(self, state: NodeState, keys: Iterable[bytes]) -> list[Effect]:
         """Read what this node holds, and ask the other owners about what may be decided."""
-        assert state.topology is not None
-        versions, visible = state.topology.versions, state.reader.visible
-        stored = state.terms.stored
         for key in keys:
-            partition = partition_of(key)
-            term, record = stored.get(partition, b""), visible(key) or records.ABSENT
-            register = latest(record)
-            if term[:8] == versions[partition].to_bytes(8) and (
-                not record or (register is not None and register.term == term)
-            ):
-                self.terms[key], self.records[key] = term, record
-                self.registers[key] = register
+            if found := may_be_decided(state, key):
+                self.terms[key], self.records[key], self.registers[key] = found
         return self._claim(state) if self.records else self._decide(state, sure=True)
 
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:

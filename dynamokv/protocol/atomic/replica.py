@@ -15,7 +15,7 @@ from dynamokv.protocol.atomic.leases import ttl_ms_of
 from dynamokv.protocol.effects import ClaimStored, Effect, Send, Write, refuse
 from dynamokv.protocol.membership.request_gate import catch_up_soon
 from dynamokv.protocol.node_state import Answered, NodeState
-from dynamokv.protocol.replica import DISK_REFUSED, serve_replicate
+from dynamokv.protocol.replica import DISK_REFUSED, serve_replicate, supersede
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import (
     Claim,
@@ -86,11 +86,14 @@ def serve_claim(state: NodeState, peer: bytes, message: Claim) -> list[Effect]:
 
 def serve_propose(state: NodeState, peer: bytes, message: Propose) -> list[Effect]:
     """Store the record, unless a higher term is promised."""
-    promised = promised_for(state, message.keys[0])
-    if message.term < promised:
+    id, _, _, term, keys, found = message
+    promised = promised_for(state, keys[0])
+    if term < promised:
         catch_up_soon(state, message)
-        return [Send(peer, Outbid(message.id, promised))]
-    return _accept(state, peer, message)
+        return [Send(peer, Outbid(id, promised))]
+    if state.memory_full or is_lease_row(keys[0]):
+        return _accept(state, peer, message)
+    return supersede(state, peer, id, keys, found, CALL) or _accept(state, peer, message)
 
 
 def agrees(state: NodeState, message: ClaimAll) -> bool:

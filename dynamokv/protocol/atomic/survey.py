@@ -54,7 +54,7 @@ from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import ClaimAll
+from dynamokv.wire.atomic import ClaimAll, Register
 from dynamokv.wire.keys import atomic_name, partition_of, partition_range, row_key
 from dynamokv.wire.messages import Same, Scan, Scanned
 
@@ -109,6 +109,12 @@ class Surveys:
         self._latest: dict[int, _Survey] = {}
         # Those whose next page waits for the background rate, by partition, oldest first.
         self._queued: dict[int, _Survey] = {}
+
+    def knows(self, key: bytes, term: bytes, record: bytes, register: Register | None) -> bool:
+        """Whether a key with this record here can be written under this term without a claim."""
+        if register is not None:
+            return register.term == term
+        return not record and self.is_new(key, term)
 
     def is_new(self, key: bytes, term: bytes) -> bool:
         """Whether a key of which this node has no record can be written without a claim."""

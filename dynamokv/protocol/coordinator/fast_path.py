@@ -16,7 +16,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from dynamokv.errors import StorageError
@@ -27,6 +27,7 @@ from dynamokv.protocol.coordinator.new_versions import NewVersion, make_plain
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.quorum import Quorum
+from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
 from dynamokv.protocol.effects import Effect, Origin
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases.answers import Shown
@@ -54,137 +55,76 @@ OWNERS: Final = (2, 3)
 """The numbers of owners of which ``MAJORITY`` is a majority."""
 
 
+def quorum_so_far(operation: FastOperation) -> Quorum:
+    quorum = Quorum(operation.owners, MAJORITY)
+    quorum.yes = operation.yes
+    return quorum
+
+
 class FastGet(FastOperation):
     """A read that completes when one other owner confirms this node's copy."""
 
-    __slots__ = (
-        "delay",
-        "epoch",
-        "key",
-        "owners",
-        "peer",
-        "raised",
-        "record",
-        "request",
-        "version",
-    )
+    awaits, reads = m.Same, True
+    record: bytes
+    version: int
+    raised: int
+    delay: float
 
-    def __init__(
-        self, id: int, origin: Origin, request: m.GetRequest, began: float, delay: float
-    ) -> None:
-        self.id = id
-        self.origin = origin
-        self.request = request
-        self.began = began
-        self.delay = delay
-        self.turn = began + delay
-
-    def start(
-        self, state: NodeState, key: bytes, owners: tuple[NodeId, ...], record: bytes, peer: NodeId
-    ) -> list[Effect]:
-        """Send a digest of the local record to the other owner."""
-        self.epoch = state.epoch
-        self.version = version = state.version
-        self.key = key
-        self.owners = owners
-        self.record = record
-        self.peer = peer
-        self.raised = state.horizons.raised
-        budget_ms, digests = self.request.budget_ms, [records.digest(record)]
-        self.deadline = self.began + budget_ms / 1000
-        fetch = _new(m.Fetch, (self.id, version, budget_ms, [key], digests, m.CALL))
-        return [_new(e.Send, (peer, fetch))]
-
-    def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect] | None:
-        """The reply to the client if the digest matched; ``None`` if the full operation must take
-        over."""
-        if type(message) is not m.Same or peer != self.peer or self.raised != state.horizons.raised:
+    def finish(self, state: NodeState, message: Message) -> list[Effect] | None:
+        if self.raised != state.horizons.raised:
             return None
         if state.copies.partitions:
             state.copies.after_read(self.began, (self.key,), (self.record,))
-        replicas: list[bytes] = [state.node_id, peer]
         seals = []
         if self.request.sealed:
             assert state.topology is not None
             context = records.context_bytes(self.record)
             seals = [seal_of(context, self.key, state.topology.context_key)]
-        id = self.origin.id
-        done = _new(m.GetDone, (id, self.epoch, MAJORITY, replicas, [self.record], seals))
-        return [e.answer(self.origin, done)]
+        fields = (self.origin.id, self.epoch, MAJORITY, self.yes, [self.record], seals)
+        return [e.answer(self.origin, _new(m.GetDone, fields))]
 
     def full(self, state: NodeState, new_id: Callable[[], int]) -> GetOp:
-        """Convert it into the full operation, in its current state."""
-        operation = GetOp(self.id, self.origin, self.request, self.began, new_id)
-        operation.epoch, operation.version = self.epoch, self.version
-        operation.keys = [self.key]
-        operation.quorum = Quorum(self.owners, MAJORITY)
-        operation.quorum.add(state.node_id)
-        operation.local = operation.answers[state.node_id] = [self.record]
-        operation.raised = self.raised
-        operation.waiting = [self.peer]
-        operation.spare = [o for o in self.owners if o not in (state.node_id, self.peer)]
-        operation.backoff, operation.turn = self.delay, self.turn
-        return operation
+        get = GetOp(self.id, self.origin, self.request, self.began, new_id)
+        get.epoch, get.version, get.raised = self.epoch, self.version, self.raised
+        get.keys, get.quorum, get.waiting = [self.key], quorum_so_far(self), [*self.asked]
+        get.local = get.answers[state.node_id] = [self.record]
+        get.spare = [o for o in self.owners if o not in (state.node_id, *self.asked)]
+        get.backoff, get.turn = self.delay, self.turn
+        return get
 
 
 class FastPut(FastOperation):
     """A write that completes when it is durable on this node and on one other owner."""
 
-    __slots__ = ("epoch", "key", "made", "owners", "request", "yes")
+    awaits = m.Replicated
+    made: NewVersion
 
-    def __init__(self, id: int, origin: Origin, request: m.PutRequest, began: float) -> None:
-        self.id = id
-        self.origin = origin
-        self.request = request
-        self.began = began
-
-    def start(
-        self,
-        state: NodeState,
-        key: bytes,
-        owners: tuple[NodeId, ...],
-        made: NewVersion,
-        others: Iterable[NodeId],
-    ) -> list[Effect]:
-        """Write locally, and replicate to the other owners."""
-        self.epoch = state.epoch
-        self.key = key
-        self.owners = owners
-        self.made = made
-        self.yes: list[bytes] = []
-        id, budget_ms, record = self.id, self.request.budget_ms, made.record
-        self.turn = self.deadline = self.began + budget_ms / 1000
-        message = _new(m.Replicate, (id, state.version, budget_ms, [key], [record], m.CALL))
-        outcomes = _new(e.Written, (id,)), _new(e.WriteFailed, (id, "", False))
-        rows = state.reader.stage([(key, record)])
-        effects: list[Effect] = [_new(e.Write, (rows, *outcomes, False))]
-        for peer in others:
-            effects.append(_new(e.Send, (peer, message)))
-        return effects + state.grants.notices(others) if state.grants.leases else effects
-
-    def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect] | None:
-        """The reply to the client once the quorum is reached; ``None`` if the full operation must
-        take over."""
-        yes = self.yes
-        if type(message) is not m.Replicated or peer in yes or peer not in self.owners:
-            return None
-        yes.append(peer)
-        if len(yes) < MAJORITY or state.node_id not in yes:
-            return []
-        id, tokens = self.origin.id, [self.made.token]
-        done = _new(m.PutDone, (id, self.epoch, MAJORITY, yes, False, [], tokens, []))
-        if not (state.grants.leases or state.copies.partitions):
-            return [e.answer(self.origin, done)]
-        record = self.made.record
-        shown = Shown((self.key,), (record,), yes, self.owners, is_new=records.is_single(record))
-        return state.answers.answer(self, done, shown)
+    def finish(self, state: NodeState, message: Message) -> list[Effect]:
+        (record, token), yes = self.made, self.yes
+        done = _new(m.PutDone, (self.origin.id, self.epoch, MAJORITY, yes, False, [], [token], []))
+        shown = _new(Shown, ([self.key], [record], yes, self.owners, False, True))
+        return acknowledge(state, self, done, shown)
 
     def full(self, state: NodeState, new_id: Callable[[], int]) -> PutOp:
-        """Convert it into the full operation, in its current state."""
         fields = self.id, self.origin, self.request, self.began, new_id
         put = PutOp.resumed(*fields, key=self.key, made=self.made, may_reissue=True)
-        put.count_earlier(state, self.epoch, Quorum(self.owners, MAJORITY), self.yes)
+        put.epoch, put.quorum, put.owner_sets = self.epoch, quorum_so_far(self), (self.owners,)
+        put.stored = state.node_id in self.yes
         return put
+
+
+class HealthyOthers(dict[tuple[NodeId, ...], tuple[NodeId, ...]]):
+    """By the owners of a key: the other ones if the fast path may use them, else none."""
+
+    def __init__(self, state: NodeState) -> None:
+        self._state = state
+
+    def __missing__(self, owners: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
+        state = self._state
+        others = tuple([owner for owner in owners if owner != state.node_id])
+        is_usual = len(others) < len(owners) in OWNERS and type(owners) is not JointOwners
+        self[owners] = others if is_usual and not any(map(state.why_not, others)) else ()
+        return self[owners]
 
 
 FastHandler: TypeAlias = Callable[[bytes, Any], "list[Effect] | None"]
@@ -201,6 +141,7 @@ class FastPath:
     def __init__(self, state: NodeState, pending: PendingRequests[NodeState]) -> None:
         self.state = state
         self.pending = pending
+        self.healthy_others = HealthyOthers(state)
         self.messages: dict[type[Any], FastHandler] = {
             m.Same: self.answer,
             m.Replicated: self.answer,
@@ -209,12 +150,6 @@ class FastPath:
             m.Fetch: serve_current(state, serve_fetch),
             m.Replicate: serve_current(state, serve_replicate),
         }
-        # By owners: the other owners if all of them are healthy, else an empty tuple.
-        self._others: dict[tuple[NodeId, ...], tuple[NodeId, ...]] = {}
-
-    def clear_cache(self) -> None:
-        """Clear the cache: an owner's health may have changed."""
-        self._others.clear()
 
     def begin_for(self, peer: bytes, request: Any) -> list[Effect] | None:
         """Start a request that a client, or a member without a copy, sent to this node."""
@@ -223,109 +158,74 @@ class FastPath:
         is_late = queue_delay.is_over(peer, request.budget_ms) or queue_delay.is_behind(now)
         if request.epoch != state.version or is_late:
             return None
-        return self.begin(_new(Origin, (peer, request.id)), request)
+        begin = self.get if type(request) is m.GetRequest else self.put
+        return begin(_new(Origin, (peer, request.id)), request)
 
-    def begin(self, origin: Origin, request: Any) -> list[Effect] | None:
-        """Start a request; ``None`` if it does not qualify."""
+    def get(self, origin: Origin, request: m.GetRequest) -> list[Effect] | None:
+        """Send a digest of the local record to another owner; ``None`` if it does not qualify."""
         state, names = self.state, request.names
-        if len(names) != 1 or request.level not in LEVELS or state.load.credit.short:
+        if len(names) != 1 or request.level not in LEVELS or state.slow or state.returned:
             return None
-        key, owners = state.locate(names[0])
-        others = self._others.get(owners)
-        if others is None:
-            others = self._others[owners] = self._others_if_healthy(owners)
-        if not others:
+        (key, owners), size = state.locate(names[0]), MESSAGE_BYTES + len(names[0])
+        if not self.pending.admits(size, reads=True) or not (others := self.healthy_others[owners]):
             return None
-        if type(request) is m.GetRequest:
-            return self._get(origin, request, key, owners, others)
-        return self._put(origin, request, key, owners, others)
-
-    def _others_if_healthy(self, owners: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
-        state = self.state
-        if state.node_id not in owners or len(owners) not in OWNERS:
-            return ()
-        if type(owners) is JointOwners:
-            return ()
-        others = tuple(owner for owner in owners if owner != state.node_id)
-        return () if any(state.why_not(owner) for owner in others) else others
-
-    def _get(
-        self,
-        origin: Origin,
-        request: m.GetRequest,
-        key: bytes,
-        owners: tuple[NodeId, ...],
-        others: tuple[NodeId, ...],
-    ) -> list[Effect] | None:
-        state, pending = self.state, self.pending
-        load, now = state.load, state.clock.monotonic()
-        credit, hedging = load.credit, load.hedging
-        id, size = pending.last_id + 1, MESSAGE_BYTES + len(request.names[0])
-        turn = state.read_turn
+        get = FastGet(state, origin, request, key, owners, size)
+        load, now, turn = state.load, get.began, state.read_turn
         if load.answer_times.lags or state.far:
             peer = state.read_order(others, turn, now)[0]
-            delay = load.hedge_delay((peer,))
+            get.delay = load.hedge_delay((peer,))
         else:
-            peer, delay = others[turn % len(others)], hedging.delay
-        if (
-            state.slow
-            or state.returned
-            or load.admission.refusal(size, reads=True)
-            or credit.is_behind(peer, now - hedging.delay, now)
-        ):
+            peer, get.delay = others[turn % len(others)], load.hedging.delay
+        if load.credit.is_behind(peer, now - load.hedging.delay, now):
             return None
         try:
-            record = state.reader.visible(key) or ABSENT
+            get.record = record = state.reader.visible(key) or ABSENT
         except StorageError:
             return None
-        operation = FastGet(pending.new_id(), origin, request, now, delay)
-        effects = operation.start(state, key, owners, record, peer)
-        question = (MESSAGE_BYTES + len(key), now, operation.deadline)
-        credit.take(peer, id, question, fetches=True)
-        state.read_turn = turn + 1
-        hedging.budget.earn()
-        pending.enter(operation, size, reads=True)
-        return effects
+        get.version, get.raised, get.yes = state.version, state.horizons.raised, [state.node_id]
+        get.turn, state.read_turn = min(get.deadline, now + get.delay), turn + 1
+        load.hedging.budget.earn()
+        id = self.pending.enter(get, (peer,), MESSAGE_BYTES + len(key))
+        fields = (id, state.version, request.budget_ms, [key], [records.digest(record)], m.CALL)
+        return [_new(e.Send, (peer, _new(m.Fetch, fields)))]
 
-    def _put(
-        self,
-        origin: Origin,
-        request: m.PutRequest,
-        key: bytes,
-        owners: tuple[NodeId, ...],
-        others: tuple[NodeId, ...],
-    ) -> list[Effect] | None:
-        state, pending = self.state, self.pending
-        load, now = state.load, state.clock.monotonic()
-        value = request.values[0]
-        size = MESSAGE_BYTES + len(request.names[0]) + len(value)
-        if request.contexts or not state.writable or state.memory_full:
+    def put(self, origin: Origin, request: m.PutRequest) -> list[Effect] | None:
+        """Write locally, and at the other owners; ``None`` if the request does not qualify."""
+        state, pending, names = self.state, self.pending, request.names
+        if len(names) != 1 or request.level not in LEVELS or request.contexts:
             return None
-        if load.admission.refusal(size, reads=False):
+        size = MESSAGE_BYTES + len(names[0]) + len(request.values[0])
+        if not state.writable or state.memory_full or not pending.admits(size):
             return None
-        operation = FastPut(pending.new_id(), origin, request, now)
-        [made] = make_plain(state, request, [key], [value])
-        effects = operation.start(state, key, owners, made, others)
-        question = (MESSAGE_BYTES + len(key) + len(made.record), now, operation.turn)
-        for peer in others:
-            load.credit.take(peer, operation.id, question)
-        pending.enter(operation, size, reads=False)
+        key, owners = state.locate(names[0])
+        if not (others := self.healthy_others[owners]):
+            return None
+        put = FastPut(state, origin, request, key, owners, size)
+        [put.made], put.yes = make_plain(state, request, [key], request.values), []
+        record = put.made.record
+        id = pending.enter(put, others, MESSAGE_BYTES + len(key) + len(record))
         if state.amnesia and standing.why_not(state, standing.COUNT, (partition_of(key),)):
             # The record that it replaces was damaged.
-            put = pending.operations[operation.id] = operation.full(state, pending.new_id)
-            put.abstain(state)
-        return effects
+            full = pending.operations[id] = put.full(state, pending.new_id)
+            full.abstain(state)
+        message = _new(m.Replicate, (id, state.version, request.budget_ms, [key], [record], m.CALL))
+        return replicate(state, id, [(key, record)], message, others)
 
-    def answer(self, peer: bytes, message: Any) -> list[Effect] | None:
-        """Handle an acknowledgement to a fast or completed request; ``None`` leaves it to
-        ``PendingRequests.reply``."""
+    def answer(self, peer: Any, message: Any) -> list[Effect] | None:
+        """Handle an answer to a fast, light or ended request; ``None`` leaves it to the node."""
         id, state = message.id, self.state
-        operation = self.pending.operations.get(id)
+        operation, now = self.pending.operations.get(id), state.clock.monotonic()
         effects: list[Effect] | None = []
-        if type(operation) is FastGet or type(operation) is FastPut:
-            effects = operation.on_reply(state, peer, message)
-            if effects is None:
+        if isinstance(operation, FastOperation):
+            yes = operation.yes
+            if type(message) is not operation.awaits or peer in yes or peer not in operation.asked:
                 return None
+            yes.append(peer)
+            if state.node_id in yes:
+                if (effects := operation.finish(state, message)) is None:
+                    yes.pop()
+                    return None
+                self.pending.end(id, now)
         elif operation is not None:
             return self.pending.reply(id, peer, message) if operation.is_light else None
         elif id in state.calls:
@@ -334,26 +234,23 @@ class FastPath:
             state.counters["late_replies"] += 1
             if id in state.answers.held:
                 effects = state.answers.on_reply(peer, message)
-        load, now = state.load, state.clock.monotonic()
-        asked = load.credit.give_back(peer, id, now)
-        if asked is not None:
-            load.answer_times.answered(peer, type(message), now - asked, now)
-        if operation is not None and (effects or id in state.answers.held):
-            self.pending.end(id, now)
+        if (asked := state.load.credit.give_back(peer, id, now)) is not None:
+            state.load.answer_times.answered(peer, type(message), now - asked, now)
         return effects
 
-    def written(self, id: int) -> list[Effect] | None:
-        """Handle the durability of a local write; ``None`` if it belongs to no fast put."""
-        state = self.state
+    def written(self, event: e.Written) -> list[Effect] | None:
+        """Handle the durability of a local write, as ``answer`` handles that of another owner."""
+        state, id = self.state, event.id
         operation = self.pending.operations.get(id)
-        if type(operation) is not FastPut:
+        if not isinstance(operation, FastOperation):
             if operation is None or not operation.is_light:
                 return None
             return self.pending.reply(id, state.node_id, _new(m.Replicated, (id,)))
-        effects = operation.on_reply(state, state.node_id, _new(m.Replicated, (id,)))
-        if effects or id in state.answers.held:
-            self.pending.end(id, state.clock.monotonic())
-        return effects
+        operation.yes.append(state.node_id)
+        if len(operation.yes) < MAJORITY:
+            return []
+        self.pending.end(id, state.clock.monotonic())
+        return operation.finish(state, event)
 
 
 def serve_current(

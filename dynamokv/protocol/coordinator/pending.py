@@ -18,13 +18,14 @@ from __future__ import annotations
 
 import heapq
 from abc import abstractmethod
-from collections.abc import Callable, Collection
-from typing import Any, Final, Generic, Protocol, TypeVar
+from collections.abc import Callable, Collection, Sequence
+from math import inf
+from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 from dynamokv import limits
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.retries import FailedCall, Retries, is_recent, with_advice
-from dynamokv.protocol.effects import LOCAL, Effect, Origin, Reply, Send, answer
+from dynamokv.protocol.effects import Effect, Origin, Reply, Send, answer
 from dynamokv.protocol.overload.admission import BEHIND, Refusal
 from dynamokv.protocol.process_state import NotAsked, ProcessState
 from dynamokv.types import NodeId
@@ -36,6 +37,8 @@ from dynamokv.wire.schema import HEAVY_ANSWERS, Trait, having
 
 LIGHT_LOAD_REQUESTS: Final = 16
 """With fewer requests in flight, they are not what keeps a member busy."""
+
+_NEVER: Final = (inf, 0)
 
 OperationState = TypeVar("OperationState", bound=ProcessState, contravariant=True)
 
@@ -88,18 +91,40 @@ class PendingOperation(Protocol[OperationState]):
 
 
 class FastOperation:
-    """A request on the fast path (``fast_path.py``). Its attributes mean what those of an
-    ``PendingOperation`` do."""
+    """A request for one key on the fast path (``fast_path.py``). It ends with the answers of this
+    node and one other. Further attributes mean what those of a ``PendingOperation`` do.
 
-    __slots__ = ("began", "deadline", "id", "origin", "turn")
+    Attributes:
+        awaits: the only kind of answer that it handles.
+        size, reads: for admission control.
+        asked, yes: the peers that may answer, and the nodes that have.
+    """
 
-    is_light = False
+    is_light = reads = False
 
+    awaits: ClassVar[type[Any]]
     id: int
-    origin: Origin
-    began: float
-    deadline: float
-    turn: float
+    asked: Sequence[NodeId]
+    yes: list[NodeId]
+
+    def __init__(
+        self,
+        state: ProcessState,
+        origin: Origin,
+        request: Any,
+        key: bytes,
+        owners: tuple[NodeId, ...],
+        size: int,
+    ) -> None:
+        self.origin, self.request = origin, request
+        self.key, self.owners = key, owners
+        self.size, self.epoch = size, state.epoch
+        self.began = now = state.clock.monotonic()
+        self.turn = self.deadline = now + request.budget_ms / 1000
+
+    @abstractmethod
+    def finish(self, state: Any, message: Any) -> list[Effect] | None:
+        """Handle the last answer; ``None`` if the full operation has to."""
 
     @abstractmethod
     def full(self, state: Any, new_id: Callable[[], int]) -> PendingOperation[Any]:
@@ -118,6 +143,7 @@ class PendingRequests(Generic[State]):
     Attributes:
         operations: by request id, in the order in which they began.
         by_ticket: the request ids of the application's own requests.
+        timers: a heap of times and request ids, never empty. The first one is still needed.
         last_id: the request id that was given out last.
         outdated: requests that a peer refused, and the epoch that this node has to know for a
             restart.
@@ -128,7 +154,7 @@ class PendingRequests(Generic[State]):
         self.operations: dict[int, PendingOperation[State] | FastOperation] = {}
         self.by_ticket: dict[int, int] = {}
         self.retries = Retries(state)
-        self._timers: list[tuple[float, int]] = []
+        self.timers = [_NEVER]
         self.outdated: dict[int, int] = {}
         self._members: frozenset[NodeId] = frozenset()
         # Ids start at a random number, so that late replies to an earlier run of this process match
@@ -144,9 +170,17 @@ class PendingRequests(Generic[State]):
 
     def pass_on(self, origin: Origin, request: Any, why: Refusal) -> list[Effect]:
         """Refuse a write for lack of room. The application's own goes to the other owners."""
+        if type(request) is m.AtomicBatch:
+            # The sender repeats the calls one by one, so that reads and deletes pass.
+            failed = m.Failed.because(origin.id, m.FailedCode.REGROUP, why.text, no_room=True)
+            return [answer(origin, failed)]
         refusal = m.Failed.because(origin.id, *self.state.overloaded(why), no_room=True)
-        if origin.peer != LOCAL:
-            return [answer(origin, refusal)]
+        return [answer(origin, refusal)] if origin.peer else self.forward(origin, request, refusal)
+
+    def forward(
+        self, origin: Origin, request: Any, refusal: m.Failed | None = None
+    ) -> list[Effect]:
+        """Let an owner coordinate a request. ``refusal``: the answer if none does."""
         now = self.state.clock.monotonic()
         operation = ForwardOp(self.new_id(), origin, request, now + request.budget_ms / 1000)
         operation.refusal = refusal
@@ -172,22 +206,35 @@ class PendingRequests(Generic[State]):
         effects = operation.start(state)
         if operation.done:
             return self._retry(operation, effects) if operation.has_failed else effects
-        id = operation.id
-        self.operations[id] = operation
-        admission.enter(id, now, size, reads=reads)
-        if not operation.origin.peer:
-            self.by_ticket[operation.origin.id] = id
-        heapq.heappush(self._timers, (min(operation.turn, operation.deadline), id))
-        return self._account(id, operation, effects, now)
+        self.track(operation, now, size)
+        return self._account(operation.id, operation, effects, now)
 
-    def enter(self, operation: FastOperation, size: int, *, reads: bool) -> None:
-        """Register a fast operation that has passed admission control."""
-        id = operation.id
+    def track(self, operation: PendingOperation[State], began: float, size: int) -> None:
+        """Register a request of this size that is under way."""
+        id, reads = operation.id, type(operation.request) is m.GetRequest
         self.operations[id] = operation
+        self.state.load.admission.enter(id, began, size, reads=reads)
         if not operation.origin.peer:
             self.by_ticket[operation.origin.id] = id
-        self.state.load.admission.enter(id, operation.began, size, reads=reads)
-        heapq.heappush(self._timers, (min(operation.turn, operation.deadline), id))
+        heapq.heappush(self.timers, (min(operation.turn, operation.deadline), id))
+
+    def admits(self, size: int, *, reads: bool = False) -> bool:
+        """Whether the load allows a fast operation."""
+        load = self.state.load
+        return not (load.credit.short or load.admission.refusal(size, reads=reads))
+
+    def enter(self, operation: FastOperation, asked: Sequence[NodeId], size: int) -> int:
+        """Register a fast operation that sends these peers a message of this size. Returns its
+        id."""
+        self.last_id = operation.id = id = self.last_id + 1
+        self.operations[id], operation.asked = operation, asked
+        if not operation.origin.peer:
+            self.by_ticket[operation.origin.id] = id
+        load, now, reads = self.state.load, operation.began, operation.reads
+        load.admission.enter(id, now, operation.size, reads=reads)
+        load.credit.take_from(asked, id, (size, now, operation.deadline), fetches=reads)
+        heapq.heappush(self.timers, (operation.turn, id))
+        return id
 
     def reply(self, id: int, peer: bytes, message: Message) -> list[Effect]:
         load, now = self.state.load, self.state.clock.monotonic()
@@ -222,7 +269,7 @@ class PendingRequests(Generic[State]):
         turn = operation.turn
         effects = operation.on_failure(self.state, peer, reason, untouched=untouched)
         if operation.turn < turn:
-            heapq.heappush(self._timers, (operation.turn, id))
+            heapq.heappush(self.timers, (operation.turn, id))
         return self._account(id, operation, effects, now)
 
     def refresh(self, id: int, peer: bytes, epoch: int) -> list[Effect]:
@@ -252,7 +299,7 @@ class PendingRequests(Generic[State]):
                 now = state.clock.monotonic()
                 effects += self._account(id, operation, operation.start(state), now)
                 if isinstance(operation, ForwardOp) and operation.waits_for_link:
-                    heapq.heappush(self._timers, (operation.turn, id))
+                    heapq.heappush(self.timers, (operation.turn, id))
         return effects
 
     def restart_coordinated(self) -> list[Effect]:
@@ -332,8 +379,8 @@ class PendingRequests(Generic[State]):
 
     def expire(self, now: float) -> list[Effect]:
         effects = self.retries.release(now) if now >= self.retries.due else []
-        timers = self._timers
-        while timers and timers[0][0] <= now:
+        timers = self.timers
+        while timers[0][0] <= now:
             id = heapq.heappop(timers)[1]
             operation = self._full_operation(id)
             if operation is None:
@@ -342,15 +389,18 @@ class PendingRequests(Generic[State]):
             if not operation.done and operation.id == id:
                 again = min(operation.turn, operation.deadline)
                 heapq.heappush(timers, (again if again > now else operation.deadline, operation.id))
+        self._drop_timers()
         return effects
 
     def next_deadline(self) -> float:
         """When the next timer is due, in the clock's monotonic seconds."""
-        timers = self._timers
-        while timers and timers[0][1] not in self.operations:
+        return min(self.timers[0][0], self.retries.due)
+
+    def _drop_timers(self) -> None:
+        """Drop the first timers, while their requests have ended."""
+        timers = self.timers
+        while timers[0][1] not in self.operations and timers[0] is not _NEVER:
             heapq.heappop(timers)
-        due = self.retries.due
-        return timers[0][0] if timers and timers[0][0] < due else due
 
     def _account(
         self, id: int, operation: PendingOperation[State], effects: list[Effect], now: float
@@ -365,7 +415,8 @@ class PendingRequests(Generic[State]):
             self.state.load.admission.rename(id, operation.id)
             if not operation.origin.peer:
                 self.by_ticket[operation.origin.id] = operation.id
-            heapq.heappush(self._timers, (min(operation.turn, operation.deadline), operation.id))
+            heapq.heappush(self.timers, (min(operation.turn, operation.deadline), operation.id))
+            self._drop_timers()
         if operation.done:
             self.end(operation.id, now)
             if operation.has_failed:
@@ -416,6 +467,10 @@ class PendingRequests(Generic[State]):
         peer, ticket = self.operations.pop(id).origin
         if not peer:
             self.by_ticket.pop(ticket, None)
+        if self.operations:
+            self._drop_timers()
+        else:
+            self.timers[:] = [_NEVER]
         began = load.admission.leave(id)
         if began is not None:
             load.background_rate.answered(now - began)

@@ -62,20 +62,13 @@ from dynamokv.protocol.coordinator.quorum import (
     quorum_of,
 )
 from dynamokv.protocol.coordinator.retries import next_attempt
-from dynamokv.protocol.effects import (
-    Effect,
-    Origin,
-    Send,
-    Write,
-    WriteFailed,
-    Written,
-    answer,
-)
+from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
+from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.hinted_handoff.delivery import fallback_replicas
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.protocol.process_state import NotAsked
-from dynamokv.protocol.read_leases.answers import Shown
+from dynamokv.protocol.read_leases.answers import NOTHING, Shown
 from dynamokv.ring.record import holders_of
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import record as records
@@ -118,6 +111,7 @@ class PutOp:
 
     is_light = abstains = has_siblings = has_failed = is_paused = has_waited = False
     must_invalidate = no_room = False
+    owner_sets: tuple[tuple[NodeId, ...], ...]
 
     def __init__(
         self,
@@ -172,15 +166,6 @@ class PutOp:
         put.starts, put.made_again = 1, not may_reissue
         return put
 
-    def count_earlier(
-        self, state: NodeState, epoch: int, quorum: Quorum, acknowledged: Sequence[bytes]
-    ) -> None:
-        """Continue the attempt that the fast path began, with its acknowledgements so far."""
-        self.epoch, self.quorum = epoch, quorum
-        for owner in acknowledged:
-            quorum.add(NodeId(owner))
-        self.stored = state.node_id in acknowledged
-
     def start(self, state: NodeState) -> list[Effect]:
         """Create the versions, write them locally and replicate them. If the owners have changed
         since, do the latter two again."""
@@ -228,7 +213,7 @@ class PutOp:
     ) -> list[Effect]:
         """Write ``rows`` locally, and send the records to the other owners. Without ``rows``,
         create the records first."""
-        self.epoch = state.epoch
+        self.epoch, self.owner_sets = state.epoch, owner_sets
         level = self._level(state, owner_sets)
         self.quorum = quorum = quorum_of(level, *owner_sets)
         others: list[NodeId] = []
@@ -265,30 +250,24 @@ class PutOp:
                 owner: [at for at, key in enumerate(self.keys) if is_for(state, owner, key)]
                 for owner in quorum.owners
             }
-        effects: list[Effect] = []
         unfit = standing.why_not(state, standing.COUNT, map(partition_of, self.keys))
         self.abstains = unfit is standing.IN_DOUBT
-        if state.node_id in quorum.owners and unfit is standing.UNPREPARED:
+        if unfit is standing.UNPREPARED:
             quorum.leave_out(state.node_id, NotAsked.DOWN)
-            self.stored = True
-        elif state.node_id in quorum.owners:
-            written = state.reader.stage([*rows, *self._add_hints(state, unreachable)])
-            effects.append(Write(written, Written(self.id), WriteFailed(self.id, "")))
-            if self.abstains:
-                self.abstain(state)
-        else:
-            self.stored = True
+        elif self.abstains:
+            self.abstain(state)
+        self.stored = unfit is standing.UNPREPARED or state.node_id not in quorum.owners
+        own = None if self.stored else [*rows, *self._add_hints(state, unreachable)]
         budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
         message = Replicate(self.id, state.version, budget_ms, self.keys, self.records)
-        for owner in others:
-            keys, shown = self._part(owner)
-            part = message._replace(keys=keys, records=shown) if self.parts else message
-            effects.append(Send(owner, part))
+        effects = replicate(state, self.id, own, message, () if self.parts else others)
+        if self.parts:
+            effects += [Send(it, Replicate(*message[:3], *self._part(it))) for it in others]
         for peer, owner in self.fallback_replicas.items():
             hint = Send(peer, Hint(*message[:3], owner, self.keys, self.records))
             can_wait = not state.is_member(owner) and quorum.can_spare(unreachable)
             (self.spare if can_wait else effects).append(hint)
-        return effects + state.grants.notices(others) if state.grants.leases else effects
+        return effects
 
     def abstain(self, state: NodeState) -> None:
         """Leave this node out of the present attempt. The put itself may have begun the doubt."""
@@ -508,12 +487,9 @@ class PutOp:
 
     def _finish(self, state: NodeState) -> list[Effect]:
         self.done = True
-        quorum, done = self.quorum, self._receipt()
-        if not (state.grants.leases or state.copies.partitions) or quorum.sloppy:
-            return [answer(self.origin, done)]
-        if not meets_quorum_reads(self.request.level, *state.owner_sets(self.keys)):
-            return [answer(self.origin, done)]
-        return state.answers.answer(self, done, self._shown())
+        is_seen = meets_quorum_reads(self.request.level, *self.owner_sets)
+        shown = self._shown() if is_seen and not self.quorum.sloppy else NOTHING
+        return acknowledge(state, self, self._receipt(), shown)
 
     def _shown(self) -> Shown:
         quorum = self.quorum

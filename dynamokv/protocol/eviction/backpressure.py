@@ -26,8 +26,8 @@ from dynamokv.protocol.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.eviction.evictor import Evictor
 from dynamokv.protocol.eviction.oversize import LARGE_BYTES_MIN, Oversize
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.overload.admission import Refusal
-from dynamokv.protocol.overload.memory import any_grows, atomic_grows, memory_full, put_grows
+from dynamokv.protocol.overload.memory import memory_full
+from dynamokv.protocol.replica import grows
 from dynamokv.wire import evictable
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Action, AtomicBatch, AtomicRequest, Propose, ProposeAll, calls_of
@@ -115,7 +115,7 @@ class WaitingWrites:
             evictor.has_hope = True
             return None
         evictor.wake(now)
-        if not _grows(state, message):
+        if not grows(state, message):
             if not (self.writes and _is_barrier(message)):
                 return None
             size_bytes = 0
@@ -183,7 +183,7 @@ class WaitingWrites:
             self._admitted_bytes += write.size_bytes
             return None
         full = memory_full(state.settings.address, self._store.bound)
-        return self._refuse(origin, write.message, full)
+        return self._pending.pass_on(origin, write.message, full)
 
     def _refuse_oversized(self, origin: Origin, message: Any) -> list[Effect] | None:
         state, bound = self._state, self._store.bound
@@ -198,26 +198,7 @@ class WaitingWrites:
             # No other owner is tried after this code. Its copy would empty this member's cache.
             veto = m.Failed.because(origin.id, m.FailedCode.USAGE, full.text, no_room=True)
             return [e.answer(origin, veto)]
-        return self._refuse(origin, message, full)
-
-    def _refuse(self, origin: Origin, request: Any, full: Refusal) -> list[Effect]:
-        if type(request) is AtomicBatch:
-            failed = m.Failed.because(origin.id, m.FailedCode.REGROUP, full.text, no_room=True)
-            return [e.answer(origin, failed)]
-        return self._pending.pass_on(origin, request, full)
-
-
-def _grows(state: NodeState, message: Any) -> bool:
-    """Whether this is a new write that adds data to this member's store."""
-    if isinstance(message, _OF_REPLICAS):
-        is_new = not isinstance(message, m.Replicate) or message.purpose is m.CALL
-        return is_new and any_grows(message.keys, message.records, state.readable)
-    if state.topology is None or not state.owns(message.names[0]):
-        return False
-    keys = [state.locate(name)[0] for name in message.names]
-    if type(message) is m.PutRequest:
-        return put_grows(message, keys, state.readable, state.topology.context_key)
-    return atomic_grows(message, keys, state.readable)
+        return self._pending.pass_on(origin, message, full)
 
 
 def _is_marked(message: Any) -> bool:

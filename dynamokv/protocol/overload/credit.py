@@ -16,7 +16,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import OrderedDict, defaultdict
 from collections.abc import Iterable
 from typing import TypeAlias
 
@@ -62,7 +62,7 @@ class Credit:
         self.refused = 0
         self._messages_max = messages_max
         self._bytes_max = bytes_max
-        self._windows: dict[bytes, _PeerWindow] = {}
+        self._windows: dict[bytes, _PeerWindow] = defaultdict(_PeerWindow)
 
     def has_room(self, peer: bytes, now: float) -> bool:
         """Whether this peer may be sent one more message."""
@@ -70,46 +70,49 @@ class Credit:
 
     def take(self, peer: bytes, id: int, question: Question, *, fetches: bool = False) -> bool:
         """Take credit for a message; False if there is none."""
-        size, now, _ = question
-        window = self._windows.get(peer)
-        if window is None:
-            window = self._windows[peer] = _PeerWindow()
-        elif peer in self.short and not self.has_room(peer, now):
+        if peer in self.short and not self.has_room(peer, question[1]):
             self.refused += 1
             return False
-        if id in window.questions:
+        if id in self._windows[peer].questions:
             # A message that is sent twice is answered twice, but outstanding once.
-            window.remove(id)
-        window.questions[id] = question
-        window.bytes += size
-        if fetches:
-            window.fetches[id] = now
-        if window.bytes >= self._bytes_max or len(window.questions) >= self._messages_max:
-            self.short.add(peer)
-            window.next_probe = now + window.probe_after
-            window.probe_after = min(window.probe_after * 2, limits.CREDIT_PROBE_SECONDS_MAX)
+            self._windows[peer].remove(id)
+        self.take_from((peer,), id, question, fetches=fetches)
         return True
+
+    def take_from(
+        self, peers: Iterable[bytes], id: int, question: Question, *, fetches: bool
+    ) -> None:
+        """Take credit for a new message to peers that have some."""
+        size, now, _ = question
+        for peer in peers:
+            window = self._windows[peer]
+            window.questions[id] = question
+            window.bytes = held = window.bytes + size
+            if fetches:
+                window.fetches[id] = now
+            if held >= self._bytes_max or len(window.questions) >= self._messages_max:
+                self.short.add(peer)
+                window.next_probe = now + window.probe_after
+                window.probe_after = min(window.probe_after * 2, limits.CREDIT_PROBE_SECONDS_MAX)
 
     def give_back(self, peer: bytes, id: int, now: float) -> float | None:
         """Return the credit of a message that was answered or never sent. Returns when it was sent,
         if it was outstanding."""
         window = self._windows.get(peer)
-        question = window.questions.pop(id, None) if window is not None else None
-        if window is None or question is None:
+        if window is None or id not in window.questions:
             return None
-        size, asked, _ = question
+        size, asked, _ = window.questions.pop(id)
         window.bytes -= size
-        window.probe_after = limits.CREDIT_PROBE_SECONDS
         while window.questions:
             first = next(iter(window.questions))
             _, before, deadline = window.questions[first]
             if before >= asked or deadline > now:
                 break
             window.remove(first)
-        if peer in self.short and (
-            window.bytes < self._bytes_max and len(window.questions) < self._messages_max
-        ):
-            self.short.discard(peer)
+        if peer in self.short:
+            window.probe_after = limits.CREDIT_PROBE_SECONDS
+            if window.bytes < self._bytes_max and len(window.questions) < self._messages_max:
+                self.short.discard(peer)
         if window.fetches:
             window.fetches.pop(id, None)
         return asked

@@ -88,6 +88,7 @@ class QueueDelay:
     Attributes:
         life: identifies the clock of this run of the process.
         expired: requests that had expired when they were read.
+        late_since: since when all frames have waited long; ``None`` if the last one has not.
         more_waits: whether received frames are still unread.
     """
 
@@ -96,7 +97,7 @@ class QueueDelay:
         self.life = 0
         self.expired = 0
         self._senders: dict[bytes, _Sender] = {}
-        self._late_since: float | None = None
+        self.late_since: float | None = None
 
     def stamped(self, peer: bytes, life: int, sent_ms: int, now: float) -> None:
         """Record the clock reading of a frame that is being read; ``life`` identifies the sender's
@@ -109,13 +110,13 @@ class QueueDelay:
             self._senders[peer] = _Sender(life, difference_ms, now)
             # Nothing is known about this sender's transit time, and the senders of late frames may
             # be gone.
-            self._late_since = None
+            self.late_since = None
             return
         sender.saw(difference_ms, now)
         if sender.age_ms < _LATE_MS or not sender.is_queued(difference_ms, now):
-            self._late_since = sender.steady = None
-        elif self._late_since is None or not self.more_waits():
-            self._late_since = now
+            self.late_since = sender.steady = None
+        elif self.late_since is None or not self.more_waits():
+            self.late_since = now
 
     @property
     def senders(self) -> list[bytes]:
@@ -138,5 +139,5 @@ class QueueDelay:
 
     def is_behind(self, now: float) -> bool:
         """Whether this node is overloaded: all frames have waited long, for some time now."""
-        late_since = self._late_since
+        late_since = self.late_since
         return late_since is not None and now - late_since >= limits.QUEUE_INTERVAL_SECONDS

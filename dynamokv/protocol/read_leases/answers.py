@@ -13,7 +13,8 @@ Rules:
       place (``Invalidate``).
     - Holders are told of writes that have ended, so that their next read is local again. Such a
       notice waits for another message to the holder: a reply, a write, or the next grant. A frame
-      of its own would cost as much as the read that it might save.
+      of its own would cost as much as the read that it might save. A single key that this member
+      does not read itself waits for the next grant, where it shares a notice with many others.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any, Final, Protocol
 
+from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer, refuse
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.protocol.read_leases.copies import LeasedCopies
@@ -41,7 +43,7 @@ needs no disk."""
 OVERDUE_SHARE: Final = 1 / 10
 """After this share, its lease is not renewed."""
 
-NOTICE_KEYS_MAX: Final = 256
+_new: Final = tuple.__new__
 
 TIME_IS_OVER: Final = (
     "a member that holds a read lease did not answer, and its lease outlasted the timeout: use a "
@@ -74,7 +76,7 @@ class _Invalidation:
     request: Invalidate
 
 
-class Shown:
+class Shown(NamedTuple):
     """What an answer shows, and who has it.
 
     Attributes:
@@ -84,39 +86,26 @@ class Shown:
         is_new: they were written, and a majority holds nothing beside them.
     """
 
-    __slots__ = ("awaited", "confirmed", "is_new", "is_read", "keys", "records")
-
-    def __init__(
-        self,
-        keys: Sequence[bytes],
-        found: Sequence[bytes],
-        confirmed: Collection[bytes],
-        awaited: Collection[bytes],
-        *,
-        is_read: bool = False,
-        is_new: bool = False,
-    ) -> None:
-        self.keys, self.records = keys, found
-        self.confirmed, self.awaited = confirmed, awaited
-        self.is_read, self.is_new = is_read, is_new
+    keys: Sequence[bytes]
+    records: Sequence[bytes]
+    confirmed: Collection[bytes]
+    awaited: Collection[bytes]
+    is_read: bool = False
+    is_new: bool = False
 
 
-class _Held:
+NOTHING: Final = Shown((), (), (), ())
+
+
+class _Held(NamedTuple):
     """An answer, and the leases that it waits for. ``asked``: holders that got ``DropCopies``."""
 
-    __slots__ = ("asked", "leases", "message", "operation", "shown", "since")
-
-    def __init__(
-        self,
-        operation: HeldOperation,
-        message: m.Message,
-        shown: Shown,
-        leases: dict[NodeId, GrantedLease],
-        since: float,
-    ) -> None:
-        self.operation, self.message, self.shown = operation, message, shown
-        self.leases, self.since = leases, since
-        self.asked: list[NodeId] = []
+    operation: HeldOperation
+    message: m.Message
+    shown: Shown
+    leases: dict[NodeId, GrantedLease]
+    since: float
+    asked: list[NodeId]
 
 
 class HeldAnswers:
@@ -138,16 +127,15 @@ class HeldAnswers:
     def answer(self, operation: HeldOperation, message: m.Message, shown: Shown) -> list[Effect]:
         """Answer a request that has its quorum, now or when the holders have confirmed it."""
         now = self._state.clock.monotonic()
+        owners = self._state.shared_owners or self._owners(shown.keys)
         if shown.keys and is_barrier_row(shown.keys[0]):
             # It stands for a write of other keys, which no coordinator has answered.
             self._copies.clear()
-            owners, shown = self._owners(shown.keys), Shown((), (), (), ())
-        else:
-            owners = self._owners(shown.keys)
+            shown = NOTHING
         leases = self._grants.unconfirmed(owners, shown.confirmed, now)
         if not leases:
             return self._release(operation, message, shown)
-        held = self.held[operation.id] = _Held(operation, message, shown, leases, now)
+        held = self.held[operation.id] = _new(_Held, (operation, message, shown, leases, now, []))
         effects: list[Effect] = []
         for holder, lease in leases.items():
             self.due = min(self.due, now + self._late, lease.until, operation.deadline)
@@ -183,9 +171,9 @@ class HeldAnswers:
         keys, digests = [*held.shown.keys], [*map(records.digest, held.shown.records)]
         return [Send(holder, DropCopies(held.operation.id, keys, digests))]
 
-    def on_reply(self, peer: bytes, message: Any) -> list[Effect]:
+    def on_reply(self, holder: NodeId, message: Any) -> list[Effect]:
         """An owner has answered a request whose own answer is held."""
-        held, holder, kind = self.held[message.id], NodeId(peer), type(message)
+        held, kind = self.held[message.id], type(message)
         if holder not in held.leases:
             return []
         if kind is CopiesDropped or (kind in _CONFIRMING and holder in held.shown.awaited):
@@ -201,39 +189,33 @@ class HeldAnswers:
         return effects
 
     def _without(self, holder: NodeId, held: _Held, now: float) -> list[Effect]:
-        lease = held.leases.pop(holder)
-        lease.waits += 1
-        lease.waited += now - held.since
-        lease.longest = max(lease.longest, now - held.since)
-        if held.leases:
+        operation, message, shown, leases, since, _ = held
+        leases.pop(holder).waits.append(now - since)
+        if leases:
             return []
-        del self.held[held.operation.id]
+        del self.held[operation.id]
         if not self.held:
             self.due = inf
         counters = self._state.counters
         counters["held_answers"] += 1
-        counters["held_answers_us"] += round((now - held.since) * 1_000_000)
-        return self._release(held.operation, held.message, held.shown)
+        counters["held_answers_us"] += round((now - since) * 1_000_000)
+        return self._release(operation, message, shown)
 
     def _release(self, operation: HeldOperation, message: m.Message, shown: Shown) -> list[Effect]:
+        copies, began, origin = self._copies, operation.began, operation.origin
         if shown.is_read:
-            self._copies.after_read(operation.began, shown.keys, shown.records)
-        effects: list[Effect] = [answer(operation.origin, message)]
+            copies.after_read(began, shown.keys, shown.records)
         if shown.is_new:
-            self._settle(operation.began, shown)
-            return self._grants.notices((operation.origin.peer,)) + effects
-        return effects
-
-    def _settle(self, began: float, shown: Shown) -> None:
-        """Let the holders restore their copies of a write, this one at once."""
-        keys, digests = shown.keys, [*map(records.digest, shown.records)]
-        if began > self._copies.since:
-            self._copies.after_write(keys, digests)
-        leases = self._grants.leases
-        for holder in self._owners(keys):
-            lease = leases.get(holder)
-            if lease and began > lease.stamp_since and len(lease.settled) < NOTICE_KEYS_MAX:
-                lease.settled.update(zip(keys[:NOTICE_KEYS_MAX], digests, strict=False))
+            # The holders may restore their copies of a write, this one at once.
+            digests = [*map(records.digest, shown.records)]
+            self._grants.settled.append((began, shown.keys, digests))
+            is_in_use = (
+                copies.dropped and began > copies.since and copies.after_write(shown.keys, digests)
+            )
+            if is_in_use or len(digests) > 1:
+                self._grants.make_notices()
+                return [*self._grants.notices((origin.peer,)), answer(origin, message)]
+        return [answer(origin, message)]
 
     def forget(self, ticket: int) -> list[Effect]:
         """Drop the answer that the application no longer waits for."""

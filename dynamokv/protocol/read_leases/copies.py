@@ -12,6 +12,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from itertools import islice
 from math import inf
 from typing import Final
@@ -20,13 +21,12 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import CopyTable, Reader, Row
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import encode_outcome
+from dynamokv.wire.atomic import AtomicDone, encode_outcome
 from dynamokv.wire.context import seal_of
 from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_row, is_lease_row, partition_of
 from dynamokv.wire.registers import latest
 
 DROPPED_MAX: Final = 4096
-"""Keys whose copy is restored if their write is confirmed."""
 
 _NO_VALUE: Final = encode_outcome(False, 0, b"", 0)
 
@@ -39,6 +39,7 @@ class LeasedCopies:
         since: when earlier reads lost their worth, in the clock's monotonic seconds.
         stamp: how often they did.
         writes: rows that were staged while it followed them.
+        dropped: keys whose copy is restored if their write is confirmed.
         allowance: how many copies reads may still make (``balance.py``).
     """
 
@@ -49,14 +50,14 @@ class LeasedCopies:
         self.stamp = self.writes = self.allowance = 0
         self._state = state
         self._reader = reader
-        self._dropped: dict[bytes, None] = {}
+        self.dropped: dict[bytes, None] = {}
 
     def reset(self, partitions: frozenset[int]) -> None:
         """Drop all copies. New ones are made in these partitions."""
         if self.table is not None and self.partitions:
             self.table.clear()
         self.partitions = partitions
-        self._dropped.clear()
+        self.dropped.clear()
         self._distrust_reads()
 
     def clear(self) -> None:
@@ -80,9 +81,9 @@ class LeasedCopies:
     def _drop(self, key: bytes) -> None:
         assert self.table is not None
         if self.table.drop(key[ROW_PREFIX_BYTES:]):
-            self._dropped[key] = None
-            if len(self._dropped) > DROPPED_MAX:
-                self._dropped.clear()
+            self.dropped[key] = None
+            if len(self.dropped) > DROPPED_MAX:
+                self.dropped.clear()
 
     def drop_others(self, keys: Sequence[bytes], digests: Sequence[int]) -> None:
         """Drop the copies of those keys of which this holder lacks the record with this digest."""
@@ -104,11 +105,23 @@ class LeasedCopies:
                 self.allowance -= 1
                 self._make(key, records.digest(record))
 
-    def after_write(self, keys: Iterable[bytes], digests: Iterable[int]) -> None:
-        """Restore the copies that a confirmed write has dropped. It began after ``since``."""
+    def after_write(self, keys: Iterable[bytes], digests: Iterable[int]) -> bool:
+        """Restore the copies that a confirmed write has dropped. It began after ``since``. Returns
+        whether there were any."""
+        before = len(self.dropped)
         for key, digest in zip(keys, digests, strict=True):
-            if key in self._dropped and self._make(key, digest):
-                del self._dropped[key]
+            if key in self.dropped and self._make(key, digest):
+                del self.dropped[key]
+        return len(self.dropped) < before
+
+    def after_forward(self, began: float, key: bytes, done: AtomicDone) -> None:
+        """Take the answer to a forwarded write as its notice, if that write made the own record."""
+        if key in self.dropped and began > self.since:
+            with suppress(StorageError):
+                record = self._reader.newest(key) or records.ABSENT
+                is_same = record and [dot.time for dot in records.dots_of(record)] == [done.version]
+                if is_same and self._copy_of(key, record) == encode_outcome(*done[1:]):
+                    self.after_write([key], [records.digest(record)])
 
     def _make(self, key: bytes, digest: int) -> bool:
         """Copy this holder's own record, if it has this digest."""

@@ -156,7 +156,7 @@ class ReadLeases:
     def on_reply(self, peer: bytes, message: Any) -> list[Effect]:
         """An owner's answer, which may confirm one that is held."""
         answers = self._state.answers
-        return answers.on_reply(peer, message) if message.id in answers.held else []
+        return answers.on_reply(NodeId(peer), message) if message.id in answers.held else []
 
     def on_witness(self, peer: NodeId) -> list[Effect]:
         """A member has answered. If it has heard of this run, it has no lease of an earlier one."""

@@ -11,14 +11,17 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections import deque
+from collections.abc import Collection, Iterable, Sequence
+from itertools import islice
 from math import inf
-from typing import Final
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
+from dynamokv.wire.keys import partition_of
 from dynamokv.wire.read_leases import (
     LeaseGranted,
     LeaseRefused,
@@ -45,6 +48,8 @@ PAUSE_SECONDS: Final = 2.0
 PAUSE_HALF_LIFE_SECONDS: Final = 45.0
 """The first pause of a slow holder, and the time after which half of a pause is forgotten."""
 
+NOTICE_KEYS_MAX: Final = 256
+
 _ASSUMED: Final = 0
 """The run of a holder that may have a lease from the earlier run of this member."""
 
@@ -55,23 +60,16 @@ class GrantedLease:
     Attributes:
         run, number, stamp: of the last request that was granted.
         stamp_since: when the holder first named this stamp.
-        waits, waited: the answers that have waited for the holder since then, and their seconds.
-        longest: the longest of these waits.
+        waits: the seconds that each answer has waited for the holder since ``judged``.
         stalled: by how many seconds its stalls exceeded their share at ``judged``.
-        settled: the digests of written records, of which the holder is yet to be told.
     """
-
-    __slots__ = (
-        *("generation", "number", "run", "settled", "stamp", "stamp_since"),
-        *("judged", "longest", "stalled", "strikes", "until", "waited", "waits"),
-    )
 
     def __init__(self, run: int, generation: int, until: float) -> None:
         self.run, self.generation, self.until = run, generation, until
-        self.number = self.waits = self.strikes = 0
+        self.number = self.strikes = 0
         self.stamp, self.stamp_since = -1, inf
-        self.waited = self.longest = self.stalled = self.judged = 0.0
-        self.settled: dict[bytes, int] = {}
+        self.stalled = self.judged = 0.0
+        self.waits: list[float] = []
 
     @property
     def is_assumed(self) -> bool:
@@ -87,6 +85,8 @@ class Grants:
         former: holders that are no members any more. A forced recovery does not move their
             partitions, so they count as holders of every key.
         pauses: by holder, until when it is refused, and for how many seconds.
+        settled: the latest answered writes: when each began, its keys, and its records' digests.
+        untold: by holder, those digests of which it is yet to be told.
     """
 
     def __init__(self, state: ProcessState) -> None:
@@ -94,6 +94,10 @@ class Grants:
         self.outdated: set[NodeId] = set()
         self.former: set[NodeId] = set()
         self.pauses: dict[NodeId, tuple[float, float]] = {}
+        self.settled: deque[tuple[float, Sequence[bytes], list[int]]] = deque(
+            maxlen=NOTICE_KEYS_MAX
+        )
+        self.untold: dict[NodeId, dict[bytes, int]] = {}
         self._state = state
         self._generation = 0
 
@@ -134,31 +138,47 @@ class Grants:
         lease.number = request.number
         lease.until = max(lease.until, now + term_ms / 1000 * MARGIN)
         if lease.stamp != request.stamp:
-            lease.stamp, lease.stamp_since, lease.settled = request.stamp, now, {}
+            lease.stamp, lease.stamp_since = request.stamp, now
+            self.untold.pop(holder, None)
+        self.make_notices()
         self.outdated.discard(holder)
         run = self._state.load.queue_delay.life
         granted = LeaseGranted(request.run, request.number, term_ms, run, lease.generation)
         return [Send(holder, granted), *self.notices((holder,))]
 
-    def notices(self, peers: Iterable[bytes]) -> list[Effect]:
+    def make_notices(self) -> None:
+        """Sort the settled writes by their holders."""
+        owners = self._state.owners
+        for holder, lease in self.leases.items() if owners else ():
+            news = (
+                (key, digest)
+                for began, keys, digests in self.settled
+                if began > lease.stamp_since
+                for key, digest in zip(keys, digests, strict=True)
+                if holder in owners[partition_of(key)]
+            )
+            if new := dict(islice(news, NOTICE_KEYS_MAX - len(self.untold.get(holder, ())))):
+                self.untold.setdefault(holder, {}).update(new)
+        self.settled.clear()
+
+    def notices(self, peers: Iterable[Any]) -> list[Effect]:
         """The notices that wait for these peers, which get another message now."""
         effects: list[Effect] = []
-        for peer in peers:
-            if (lease := self.leases.get(NodeId(peer))) and lease.settled:
-                settled, lease.settled = lease.settled, {}
-                notice = WritesSettled(lease.run, lease.stamp, [*settled], [*settled.values()])
-                effects.append(Send(peer, notice))
+        for peer in filter(self.untold.__contains__, peers):
+            lease, settled = self.leases[peer], self.untold.pop(peer)
+            notice = WritesSettled(lease.run, lease.stamp, [*settled], [*settled.values()])
+            effects.append(Send(peer, notice))
         return effects
 
     def _judge(self, holder: NodeId, lease: GrantedLease, now: float) -> None:
         """Pause a holder that was slow again and again."""
         term = self._state.settings.read_lease
-        is_slow = lease.waited > lease.waits * term * SLOW_SHARE
+        is_slow = sum(lease.waits) > len(lease.waits) * term * SLOW_SHARE
         lease.strikes = max(0, lease.strikes + (1 if is_slow else -bool(lease.waits)))
         lease.stalled = max(0, lease.stalled - (now - lease.judged) * STALLS_SHARE)
         if is_slow:
-            lease.stalled += lease.longest
-        lease.waits, lease.waited, lease.longest, lease.judged = 0, 0.0, 0.0, now
+            lease.stalled += max(lease.waits)
+        lease.waits, lease.judged = [], now
         if lease.strikes >= STRIKES_MAX or lease.stalled > term:
             lease.strikes, lease.stalled = 0, 0.0
             self.pause(holder, now)
@@ -190,6 +210,7 @@ class Grants:
     def end(self, holder: NodeId) -> None:
         """Forget a lease that was returned or has run out. The next one is a new generation."""
         del self.leases[holder]
+        self.untold.pop(holder, None)
         self.outdated.discard(holder)
         self.former.discard(holder)
 

@@ -93,8 +93,8 @@ def test_a_request_that_starts_again_in_its_term_counts_as_a_repetition():
     one = Coordinator()
     one.put(dated(0))
     one.ask(dated(1))
-    operation = list(one.node.pending.operations.values())[-1]
-    operation.start(one.state)
+    one.node.pending.restart_coordinated()
+    [operation] = one.node.pending.operations.values()
     assert operation.request.again
 
 

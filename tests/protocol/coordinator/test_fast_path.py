@@ -29,12 +29,16 @@ CLIENT: Final = bytes(5)
 class Twins:
     """Two members in the same state, of which one always takes the long way."""
 
+    QUESTIONS = (m.Replicate, m.Fetch)
+    names = NAMES
+
     def __init__(self, seed: int) -> None:
         self.random = random = Random(seed)
         count, n = random.choice(((3, 3), (3, 3), (4, 3), (2, 2), (5, 5)))
         settings: dict[str, Any] = {
             "in_flight_max": random.choice((3, 1024)),
             "credit_messages": random.choice((4, 99)),
+            "read_lease": 0.5,
         }
         self.short, self.long = (
             SingleNode(count, n=n, fast_path=short, **settings) for short in (True, False)
@@ -50,7 +54,7 @@ class Twins:
         effects = action(self.short)
         assert effects == action(self.long)
         for one in of(e.Send, effects):
-            if isinstance(one.message, (m.Replicate, m.Fetch)):
+            if isinstance(one.message, self.QUESTIONS):
                 self.questions.append((one.peer, one.message))
         assert phase_of(self.short) == phase_of(self.long)
         self.usual.update(type(one) for one in self.short.node.pending.operations.values())
@@ -69,7 +73,7 @@ class Twins:
     def put(self) -> None:
         self.tickets += 1
         fields: dict[str, Any] = {
-            "names": [self.random.choice(NAMES)],
+            "names": [self.random.choice(self.names)],
             "level": self.random.choice(LEVELS),
             "ttl_ms": self.random.choice((0, 0, 700)),
             "delete": self.random.random() < 0.2,
@@ -80,7 +84,7 @@ class Twins:
 
     def get(self) -> None:
         self.tickets += 1
-        name, level = self.random.choice(NAMES), self.random.choice(LEVELS)
+        name, level = self.random.choice(self.names), self.random.choice(LEVELS)
         sealed = self.random.random() < 0.5
         self.ask(get_request(name, level=level, sealed=sealed))
 
@@ -126,12 +130,12 @@ class Twins:
         self.do(lambda lone: lone.step(e.Forget(ticket)))
 
     def horizon(self) -> None:
-        partition = partition_of(self.short.state.locate(self.random.choice(NAMES))[0])
+        partition = partition_of(self.short.state.locate(self.random.choice(self.names))[0])
         for lone in (self.short, self.long):
             lone.state.horizons.adopt(partition, NOW)
 
     def damage(self) -> None:
-        key = self.short.state.locate(self.random.choice(NAMES))[0]
+        key = self.short.state.locate(self.random.choice(self.names))[0]
         for lone in (self.short, self.long):
             lone.store.disk.damaged ^= {key}
 

@@ -87,8 +87,8 @@ def table_with(*deadlines: float) -> tuple[PendingRequests, list[Slow]]:
 
 
 def size(pending: PendingRequests) -> int:
-    """Everything that the table holds, whatever it is called."""
-    return sum(len(value) for value in vars(pending).values() if isinstance(value, Sized))
+    """Everything that the table holds, whatever it is called, but for its last timer."""
+    return sum(len(value) for value in vars(pending).values() if isinstance(value, Sized)) - 1
 
 
 # --- timers ---------------------------------------------------------------------------------------

@@ -158,15 +158,21 @@ def notices(lone):
     return sent(WritesSettled, lone.lease_to(lone.holder_id, stamp=stamp))
 
 
-def test_a_notice_goes_with_the_next_write(lone):
-    lone.write(lone.holder_id)
-    first = lone.store.rows[lone.row]
-    notice = sent(WritesSettled, lone.receive(CLIENT, put_request(id=9)))[lone.holder_id]
-    assert (notice.keys, notice.record_digests) == ([lone.row], digests(first))
+@pytest.mark.parametrize("name", [NAME, name_of(b"", b"not read here")])
+def test_the_notice_of_a_key_in_use_goes_with_the_next_write(name):
+    lone = holding()
+    holder = lone.holder_id = lone.peers[0]
+    lone.lease_to(holder)
+    lone.write(holder, names=[name])
+    key = lone.state.locate(name)[0]
+    notice = {holder: WritesSettled(RUN, 0, [key], digests(lone.store.rows[key]))}
+    with_write = sent(WritesSettled, lone.receive(CLIENT, put_request(id=9)))
+    assert (with_write, notices(lone)) == ((notice, {}) if name == NAME else ({}, notice))
 
 
-def test_a_holder_that_has_forwarded_a_write_gets_its_notice_before_the_reply(lone):
-    id = sent(m.Replicate, lone.receive(lone.holder_id, put_request(id=9)))[lone.other].id
+def test_a_holder_that_has_forwarded_a_batch_gets_its_notice_before_the_reply(lone):
+    batch = put_request(id=9, names=[NAME, name_of(b"", b"other")], values=[b"1", b"2"])
+    id = sent(m.Replicate, lone.receive(lone.holder_id, batch))[lone.other].id
     lone.durable()
     effects = lone.receive(lone.holder_id, m.Replicated(id))
     assert [type(effect.message) for effect in effects] == [WritesSettled, m.PutDone]

@@ -198,7 +198,7 @@ def test_no_timer_is_left_for_an_earlier_lease_that_has_ended(is_returned, monke
     lone.learn(joint_with(lone.state.topology, *ids(0, 2, 3)))
     lone.durable()
     lone.after(0)
-    monkeypatch.setattr(type(lone.state.trees), "is_incomplete", False)
+    monkeypatch.setattr(lone.state.trees, "unknown", {})
     ends = lone.state.grants.due
     assert lone.node.next_deadline() == ends
     if is_returned:

@@ -15,7 +15,7 @@ from dynamokv.protocol.atomic.batch import AtomicBatchOp
 from dynamokv.protocol.atomic.late_attempts import LateAttempts
 from dynamokv.protocol.atomic.leases import LeaseTimers
 from dynamokv.protocol.atomic.operation import AtomicOp
-from dynamokv.protocol.atomic.reads import AtomicReadsOp
+from dynamokv.protocol.atomic.reads import AtomicReadsOp, may_be_decided
 from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.atomic.terms import NodeTerms
 from dynamokv.runtime.commit_queue import CommitQueue
@@ -75,7 +75,7 @@ _MUTANTS: Final = (
     Mutant(
         "an owner accepts what it promised to refuse",
         "no value of a lower term is decided after a promise",
-        (Edit(replica.serve_propose, "if message.term < promised:", "if False:"),),
+        (Edit(replica.serve_propose, "if term < promised:", "if False:"),),
         trial=shown_by(test_replica.test_lower_terms_are_refused_after_a_promise),
     ),
     Mutant(
@@ -105,13 +105,7 @@ _MUTANTS: Final = (
     Mutant(
         "a coordinator knows what it holds",
         "a coordinator that wrote a key under its present term knows it",
-        (
-            Edit(
-                AtomicOp.start,
-                "known = register is not None and register.term == self.term",
-                "known = register is not None",
-            ),
-        ),
+        (Edit(Surveys.knows, "register.term == term", "True"),),
     ),
     Mutant(
         "a coordinator keeps its term after another had one",
@@ -157,7 +151,7 @@ _MUTANTS: Final = (
     Mutant(
         "a request that was crowded out is applied again",
         "a request is applied once",
-        (Edit(Register.with_request, "_began_ms(first, made)", "0"),),
+        (Edit(Register.requests_with, "_began_ms(first, made)", "0"),),
         trial=shown_by(
             test_decision.test_a_crowded_out_request_is_not_applied_twice_whatever_its_clock, 0
         ),
@@ -196,7 +190,7 @@ _MUTANTS: Final = (
     Mutant(
         "an owner reads values of any term",
         "a value is decided if a majority has promised no later term",
-        (Edit(AtomicReadsOp._read_own, "register.term == term", "True"),),
+        (Edit(may_be_decided, "register.term == term", "True"),),
         trial=shown_by(
             test_reads.test_a_value_of_another_term_is_left_to_the_coordinator, LATER_TERM
         ),

@@ -97,7 +97,7 @@ DOUBT: Final = (
     Mutant(
         "the fast path counts its write over damage",
         "an owner that cannot read a record cannot say what a put has to replace",
-        (Edit(FastPath._put, "put.abstain(state)", "pass"),),
+        (Edit(FastPath.put, "full.abstain(state)", "pass"),),
         trial=_over_damage("damaged", fast_path=True),
     ),
     Mutant(

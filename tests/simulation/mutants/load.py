@@ -47,7 +47,7 @@ LOAD: Final = (
     Mutant(
         "credit is never taken",
         "what a linked but silent peer is sent is bounded",
-        (Edit(Credit.take, "window.questions[id] = question", "pass"),),
+        (Edit(Credit.take_from, "window.questions[id] = question", "pass"),),
         trial=overload_trials.one_is_silent,
     ),
     Mutant(
@@ -56,8 +56,8 @@ LOAD: Final = (
         (
             Edit(
                 Credit.give_back,
-                "window.questions.pop(id, None) if window is not None else None",
-                "window.questions.get(id) if window is not None else None",
+                "window.questions.pop(id)",
+                "window.questions[id]",
             ),
         ),
         trial=overload_trials.one_is_silent,

@@ -113,7 +113,7 @@ QUORUMS: Final = (
         "a replica says done when its disk refused",
         "what a replica acknowledges is durable there",
         (
-            Edit(replica.serve_replicate, "_new(Send, (peer, refused))", "done"),
+            Edit(replica.supersede, "done, refused", "done, done"),
             Edit(replica._join, "done, failed)]", "done, done)]"),
         ),
     ),

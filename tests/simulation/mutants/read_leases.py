@@ -25,7 +25,7 @@ from dynamokv.protocol.read_leases.replies import reply_from
 from dynamokv.protocol.watch.keys import KeySessions
 from dynamokv.runtime.read_table.table import TableReader
 from dynamokv.testing.simulation.cluster import Cluster
-from tests.protocol.read_leases import test_holder
+from tests.protocol.read_leases import test_copies, test_holder
 from tests.simulation import lease_scenarios as scenarios
 from tests.simulation.leased_ring import WrongAnswer
 from tests.simulation.mutants.patch import Edit, Mutant, Trial, shown_by
@@ -52,13 +52,13 @@ _ANSWERS: Final = (
     Mutant(
         "a put on the fast path waits for no holder",
         "a write is answered when each holder has confirmed it, or its lease has ended",
-        (Edit(FastPut.on_reply, "not (state.grants.leases or state.copies.partitions)", "True"),),
+        (Edit(FastPut.finish, "[self.key]", "[]"),),
         trial=when(scenarios.a_holder_is_cut_off_from_the_writer),
     ),
     Mutant(
         "a put waits for no holder",
         "a write is answered when each holder has confirmed it, or its lease has ended",
-        (Edit(PutOp._finish, "not (state.grants.leases or state.copies.partitions)", "True"),),
+        (Edit(PutOp._finish, "if is_seen and", "if False and"),),
         trial=when(scenarios.a_holder_is_cut_off_from_the_writer, fast_path=False),
     ),
     Mutant(
@@ -272,14 +272,28 @@ _COPIES: Final = (
     Mutant(
         "a notice gets a stamp from after its write began",
         "a write counts as a read that began when the write did",
-        (Edit(HeldAnswers._settle, " and began > lease.stamp_since", ""),),
+        (Edit(Grants.make_notices, "began > lease.stamp_since", "True"),),
         trial=when(scenarios.a_write_overtakes_another, of_the_holder=False),
     ),
     Mutant(
         "an overtaken write restores its coordinator's copy",
         "a write counts as a read that began when the write did",
-        (Edit(HeldAnswers._settle, "began > self._copies.since", "True"),),
+        (Edit(HeldAnswers._release, "began > copies.since", "True"),),
         trial=when(scenarios.a_write_overtakes_another, of_the_holder=True),
+    ),
+    *(
+        Mutant(
+            f"the answer to a forwarded write restores a copy despite a {surprise}",
+            "a write counts as a read of its own record, which began when the write did",
+            (Edit(LeasedCopies.after_forward, condition, ""),),
+            trial=shown_by(
+                test_copies.test_the_answer_to_a_forwarded_write_is_its_notice, surprise
+            ),
+        )
+        for surprise, condition in (
+            ("missed write", " and began > self.since"),
+            ("later touch", "is_same and "),
+        )
     ),
     Mutant(
         "a write restores a copy although owners report siblings",

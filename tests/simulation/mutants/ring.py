@@ -13,6 +13,7 @@ from dynamokv.protocol.anti_entropy.responder import ExchangeResponder
 from dynamokv.protocol.coordinator import quorum
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.hinted_handoff import delivery
 from dynamokv.protocol.membership import request_gate
 from dynamokv.protocol.membership.ballots import Ballots
@@ -170,8 +171,8 @@ REQUESTS: Final = (
         "next owners take writes, but coordinate none before the move has settled",
         (
             Edit(
-                MemberNode._coordinate,
-                "state.node_id in state.locate(request.names[0])[1]",
+                admit,
+                "state.owns(request.names[0])",
                 "any(state.node_id in group for owners in [state.locate(request.names[0])[1]] "
                 "for group in (owners, getattr(owners, 'next_owners', ())))",
             ),

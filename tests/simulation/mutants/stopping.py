@@ -41,7 +41,7 @@ STOPPING: Final = (
         "last words say what is in the store, so nothing changes it after them",
         (
             Edit(MemberNode._on_tick, "if self.state.closing:", "if False:"),
-            Edit(MemberNode.next_deadline, "if self.state.closing:", "if False:"),
+            Edit(MemberNode.next_deadline, "if state.closing:", "if False:"),
         ),
         trial=shown_by(test_requests_while_stopping.test_no_tombstone_is_collected_after_the_stop),
     ),

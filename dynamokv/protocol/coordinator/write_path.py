@@ -1,0 +1,70 @@
+"""The steps of every write at its coordinator: admit, replicate, acknowledge.
+
+Ordinary keys, sets and atomic keys differ only in how they make their records, and in whose answers
+count. So do the fast and the general path. A rule for all writes belongs here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+from dynamokv.ports import Row
+from dynamokv.protocol import standing
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.effects import (
+    LOCAL,
+    Effect,
+    Origin,
+    Send,
+    Write,
+    WriteFailed,
+    Written,
+    answer,
+)
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.read_leases.answers import HeldOperation, Shown
+from dynamokv.protocol.replica import grows
+from dynamokv.wire.keys import partition_of
+from dynamokv.wire.messages import Message
+
+_new: Final = tuple.__new__
+
+
+def admit(
+    pending: PendingRequests[NodeState], origin: Origin, request: Any, *, is_first: bool = True
+) -> list[Effect] | None:
+    """Pass a request on, or refuse it, unless this node is an owner in good standing that has room
+    for it: then ``None``. ``is_first``: no other owner goes before this one."""
+    state = pending.state
+    if origin.peer == LOCAL:
+        partitions = (partition_of(state.locate(name)[0]) for name in request.names)
+        unfit = standing.why_not(state, standing.COORDINATE, partitions)
+        if unfit or not is_first or not state.owns(request.names[0]):
+            return pending.forward(origin, request)
+    full = state.memory_full
+    return pending.pass_on(origin, request, full) if full and grows(state, request) else None
+
+
+def replicate(
+    state: NodeState, id: int, rows: Iterable[Row] | None, message: Message, peers: Sequence[bytes]
+) -> list[Effect]:
+    """Store these rows, if this node takes part, and send the message to the other owners. The
+    notices that wait for them travel in the same frames."""
+    effects: list[Effect] = []
+    if rows is not None:
+        written, failed = _new(Written, (id,)), _new(WriteFailed, (id, "", False))
+        effects.append(_new(Write, (state.reader.stage(rows), written, failed, False)))
+    for peer in peers:
+        effects.append(_new(Send, (peer, message)))
+    return effects + state.grants.notices(peers) if state.grants.untold else effects
+
+
+def acknowledge(
+    state: NodeState, operation: HeldOperation, done: Message, shown: Shown
+) -> list[Effect]:
+    """Answer a request that has its quorum, once no holder of a read lease can show anything older
+    than ``shown``. Without keys, it waits for none."""
+    if (state.grants.leases or state.copies.partitions) and shown.keys:
+        return state.answers.answer(operation, done, shown)
+    return [answer(operation.origin, done)]
