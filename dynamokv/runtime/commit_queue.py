@@ -226,7 +226,8 @@ class CommitQueue:
     def commit(self) -> None:
         """Write the queued batch, unless a job is running. When that ends, it commits again."""
         if not self._queue:
-            self._stored.clear()
+            if self._stored:
+                self._stored.clear()
             return
         if self._busy or self._closed:
             return
@@ -331,11 +332,6 @@ class CommitQueue:
         """Whether no job runs and no write is queued."""
         return not self._busy and not self._queue
 
-    @property
-    def waits(self) -> bool:
-        """Whether ``commit`` would start a write."""
-        return bool(self._queue) and not self._busy
-
     def _note_changes(self, batch: Sequence[Row]) -> None:
         """Note the rows that a batch is about to replace, for the change listener."""
         if self.change_listener is None:
@@ -357,19 +353,20 @@ class CommitQueue:
         """A job has finished. Rebuild the view of queued writes, release effects, and start the
         next job."""
         self._busy = False
-        self._newest.clear()
+        self._newest = dict(self._rows)
         if not batch:
             # A task may have deleted rows.
             self._stored.clear()
-        self._newest.update(self._rows)
         released = self._done(batch, error)
         # Before the release, which may start the next batch.
-        actions, self._at_rest = self._at_rest, []
-        for action in actions:
-            action()
-        self._run_task()
+        if self._at_rest or self._tasks:
+            actions, self._at_rest = self._at_rest, []
+            for action in actions:
+                action()
+            self._run_task()
         self.release(released)
-        self.commit()
+        if self._queue:
+            self.commit()
         if self._flush_wanted:
             self.flush_soon()
 
@@ -377,13 +374,12 @@ class CommitQueue:
         """Account for a batch that was applied or refused. Returns the effects that wait for it."""
         self.commits += 1
         changes, self._changes = self._changes, None
-        lost_track, self._lost_track = self._lost_track, []
         if not error:
             self.last_error = ""
             if self.change_listener is not None and changes is not None:
                 self.change_listener.changed(changes)
-                for key in lost_track:
-                    self.change_listener.lost_track(key)
+                while self._lost_track:
+                    self.change_listener.lost_track(self._lost_track.pop(0))
             released = [effect.then for effect in batch if effect.then is not None]
             if self.watched:
                 keys = [key for effect in batch for key, _ in effect.rows if key in self.watched]
@@ -392,6 +388,7 @@ class CommitQueue:
                     released.insert(0, Changed(keys))
             return released
         self.failures += 1
+        self._lost_track.clear()
         # A nearly full disk takes some writes and refuses others, so its log entries back off.
         self._refusals += lacks_space(error)
         if error != self.last_error and not (lacks_space(error) and self._refusals.bit_count() > 1):

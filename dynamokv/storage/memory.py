@@ -59,14 +59,13 @@ class MemoryEngine:
         rows = self.rows
         for key, value in batch:
             old = rows.get(key)
-            if old is not None:
-                self.size_bytes -= len(key) + len(old)
-            elif value is not None:
-                self._groups.setdefault(key[:GROUP_BYTES], {})[key] = None
             if value is not None:
+                if old is None:
+                    self._groups.setdefault(key[:GROUP_BYTES], {})[key] = None
                 rows[key] = value
-                self.size_bytes += len(key) + len(value)
+                self.size_bytes += len(value) + (len(key) if old is None else -len(old))
             elif old is not None:
+                self.size_bytes -= len(key) + len(old)
                 del rows[key]
                 self._groups.get(key[:GROUP_BYTES], {}).pop(key, None)
 

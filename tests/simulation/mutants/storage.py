@@ -63,8 +63,7 @@ COMMITS: Final = (
         (
             Edit(
                 CommitQueue._committed,
-                "self._newest.update(self._rows)",
-                "pass",
+                "dict(self._rows)", "{}"
             ),
         ),
     ),
