@@ -6,6 +6,7 @@ The functions block, so they are called in a child: a server then ends with that
 from __future__ import annotations
 
 import contextlib
+import importlib
 import os
 import shutil
 import socket
@@ -16,11 +17,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
+from benchmarks.harness.calls import check
 from benchmarks.harness.child import STOP_SECONDS
 from benchmarks.harness.cluster import free_ports
 
 HOST: Final = "127.0.0.1"
 START_SECONDS: Final = 60.0
+REPLICAS: Final = 2
 
 
 class ServerFailed(Exception):
@@ -35,6 +38,32 @@ def redis(folder: Path) -> Iterator[int]:
     command += ["--save", "", "--appendonly", "yes", "--appendfsync", "no"]
     with running(lambda: listens(port), command):
         yield port
+
+
+@contextlib.contextmanager
+def durable_redis(folder: Path) -> Iterator[int]:
+    """The port of a Redis with two replicas. All three log each write with fsync."""
+    ports, commands = free_ports(1 + REPLICAS), []
+    for port in ports:
+        own = tempfile.mkdtemp("", "redis-", folder)
+        command = ["redis-server", "--port", str(port), "--bind", HOST, "--dir", own, "--save", ""]
+        command += ["--appendonly", "yes", "--appendfsync", "always"]
+        command += ["--repl-diskless-sync", "no"]
+        commands.append(command + ["--replicaof", HOST, str(ports[0])] * (port != ports[0]))
+    with (
+        running(lambda: listens(ports[0]), commands[0]),
+        importlib.import_module("redis").Redis(HOST, ports[0]) as client,
+        running(lambda: client.wait(REPLICAS, 100) == REPLICAS, *commands[1:]),
+    ):
+        yield ports[0]
+
+
+def replicated(client: Any, *command: Any, **options: Any) -> Any:
+    """The result of a command of ``durable_redis``, with ``WAIT`` in the same round trip."""
+    pipeline = client.pipeline(transaction=False).execute_command(*command, **options)
+    result, replicas = pipeline.wait(REPLICAS, int(START_SECONDS * 1000)).execute()
+    check(replicas, REPLICAS)
+    return result
 
 
 def postgres_programs() -> Path | None:

@@ -9,6 +9,7 @@ WORKLOADS: Final = {
     "sustained": "64 calls at once, over flushes and compactions, against Redis",
     "services": "a call in applications that also compute, against Redis and PostgreSQL",
     "pages": "what a Django page spends in its cache, against Redis and PostgreSQL",
+    "timeline": "one atomic write from a worker: each step, and against a replicated Redis",
     "eviction": "a full Django cache: hit ratio, space and the time of a set, against Redis",
     "clearing": "Django's cache.clear() of 100,000 entries, against the time to write them",
     "switching": "what threads that compute lose to a lowered switch interval",

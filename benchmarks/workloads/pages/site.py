@@ -97,8 +97,9 @@ def _settings(store: str, options: dict[str, Any]) -> dict[str, Any]:
         backend = {"BACKEND": "dynamokv.contrib.django.DynamoCache"}
         backend["OPTIONS"] = options | {"timeout": START_SECONDS}
         others["INSTALLED_APPS"] = ["dynamokv.contrib.django"]
-    elif store == "redis":
-        backend = {"BACKEND": f"{backends}.redis.RedisCache"}
+    elif store in ("redis", "durable"):
+        plain, durable = f"{backends}.redis.RedisCache", f"{__package__}.durable.backend"
+        backend = {"BACKEND": plain if store == "redis" else durable}
         backend["LOCATION"] = f"redis://{HOST}:{options['port']}"
     else:
         backend = {"BACKEND": f"{backends}.db.DatabaseCache", "LOCATION": "cache"}
