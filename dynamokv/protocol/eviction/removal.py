@@ -165,9 +165,7 @@ class FreeOp(PutOp):
         return list(zip(self.keys, self.records, strict=True))
 
     def _shown(self) -> Shown:
-        shown = PutOp._shown(self)
-        shown.is_new = False
-        return shown
+        return PutOp._shown(self)._replace(is_new=False)
 
 
 def _tombstone(version: Version, *, is_marked: bool) -> Version:
