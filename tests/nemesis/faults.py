@@ -15,6 +15,7 @@ from functools import partial
 
 from dynamokv.storage.lsm.file_names import FileType
 from tests.nemesis import damage
+from tests.nemesis.durations import Period
 from tests.nemesis.machines import dropping, filled
 from tests.waiting import pass_time
 
@@ -69,9 +70,11 @@ def _paused(ring, victims):
     ring.note(f"pause {_names(processes)}")
     for process in processes:
         process.signal(signal.SIGSTOP)
+    began = ring.now()
     yield
     for process in processes:
         process.signal(signal.SIGCONT)
+        ring.pauses.append(Period(began, ring.now(), process.name))
 
 
 def pause(ring, machines):

@@ -128,6 +128,7 @@ class Ring:
         self.worker = dataclasses.replace(self.host, name="worker")
         self.script = dataclasses.replace(self.client, name="script")
         self.running = {}
+        self.faults, self.pauses = [], []  # each a ``durations.Period``
         self.random = random
         self._folder = folder
         self._workloads = workloads

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from random import Random
 
 from tests.nemesis import faults, history
+from tests.nemesis.durations import Period, longest_calls, measuring_stalls
 from tests.nemesis.ring import Ring, Stuck
 from tests.nemesis.space import Space
 from tests.nemesis.verdict import Verdict
@@ -45,7 +46,7 @@ def run(plan, machines, folder):
     verdict = Verdict(Counter(), [])
     ring = Ring(machines, plan.members, folder, Random(plan.seed), plan.workloads, plan.bound_bytes)
     space = Space(machines, plan.bound_bytes, ring.now) if plan.bound_bytes else None
-    with closing(ring), space or nullcontext():
+    with closing(ring), space or nullcontext(), measuring_stalls(folder, ring.now) as stalls:
         try:
             ring.found()
             _disturb(ring, plan, verdict)
@@ -55,7 +56,9 @@ def run(plan, machines, folder):
     if space:
         space.judge(ring.evicted(), verdict)
     workloads = [WORKLOADS[name] for name in plan.workloads]
-    verdict.judge(history.load(folder), workloads, plan.seconds)
+    calls = history.load(folder)
+    verdict.notes += longest_calls(calls, ring.faults, stalls + ring.pauses)
+    verdict.judge(calls, workloads, plan.seconds)
     return verdict
 
 
@@ -75,12 +78,14 @@ def _disturb(ring, plan, verdict):
 
 
 def _round(ring, plan, fault, injected):
-    before = dict(ring.running)
+    before, began = dict(ring.running), {}
     with ExitStack() as repairs:
 
         def inject(fault, machines):
+            kind = fault.__name__.replace("_", " ")
+            began[kind] = ring.now()
             repairs.enter_context(fault(ring, machines))
-            injected[fault.__name__.replace("_", " ")] += 1
+            injected[kind] += 1
             pass_time(ring.random.uniform(*plan.fault_seconds))
 
         inject(fault, ring.machines)
@@ -95,6 +100,7 @@ def _round(ring, plan, fault, injected):
         ring.note("repair")
     ring.wait_for_stage("working", ring.machines)
     ring.wait_until_settled()
+    ring.faults += (Period(begin, ring.now(), kind) for kind, begin in began.items())
 
 
 def _calm(ring, plan, verdict):

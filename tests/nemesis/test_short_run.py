@@ -27,3 +27,4 @@ def test_promises_hold_under_kills_pauses_and_restarts(tmp_path):
     assert verdict.passed, f"{verdict.summary()}\nhistory and logs are in {tmp_path}"
     assert set(verdict.injected) == {"kill", "pause", "restart"}
     assert "reads were local" in verdict.summary()
+    assert verdict.summary().count("longest call beside") == len(verdict.injected)
