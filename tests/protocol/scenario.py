@@ -8,7 +8,7 @@ A file in ``tests/scenarios`` is a list of blocks, with an empty line between th
 
 Commands: ``ring COUNT``, ``member NAME``, ``client NAME SEED...``, ``restart NAME``, ``copy NAME``,
 ``stop``, ``crash``, ``hold``, ``release``, ``fail``, ``mend NAME``, ``busy NAME...``,
-``cut NAME NAME``, ``heal``,
+``cut NAME NAME``, ``heal``, ``atomic NAME KEY=VALUE``, ``atomic NAME KEY``,
 ``put NAME KEY=VALUE``, ``get NAME KEY``, ``context NAME CALLED``, ``inject NAME KEY=VALUE``,
 ``run MILLISECONDS``, ``quietly MILLISECONDS``, ``show KEY``, ``members``. Words like ``level=1`` at
 the end are options.
@@ -28,7 +28,8 @@ from dynamokv.types import Actor
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.context import token_of
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.keys import atomic_name, name_of
+from tests.protocol.atomic import requests as atomic
 from tests.protocol.cluster import disk_of, plain_cluster
 from tests.simulation.campaign.trace import Trace
 
@@ -171,6 +172,14 @@ class Scenario(_Processes):
         names = [name_of(b"", key.encode())]
         request = m.GetRequest(0, 0, int(budget), int(level), True, names)
         self.processes[name].request(request)
+
+    def do_atomic(self, name: str, key: str = "", **pair: str) -> None:
+        """Read an atomic key, or write it."""
+        request = atomic.read()
+        if pair:
+            ((key, value),) = pair.items()
+            request = atomic.write(b"\0" + value.encode(), token=value.encode().ljust(16))
+        self.processes[name].request(request._replace(names=[atomic_name(b"", key.encode())]))
 
     def do_context(self, name: str, called: str) -> None:
         """Keep the context of the last answer that this process got."""

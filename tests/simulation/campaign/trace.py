@@ -17,6 +17,7 @@ from dynamokv.ring.record_codec import decode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Actor, NodeId
+from dynamokv.wire import atomic
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -166,7 +167,7 @@ class Trace:
         return "{" + ", ".join(shown) + (f" after {' '.join(more)}" if more else "") + "}"
 
     def _version(self, version: Version) -> str:
-        value = "deleted" if version.tombstone else _shown(version.value)
+        value = "deleted" if version.tombstone else _shown(_content(version.value))
         return f"{self._dot(*version.dot)}={value}"
 
     def topology(self, record: RingRecord) -> str:
@@ -323,6 +324,11 @@ class Trace:
                 yield "with a context" if message.contexts else ""
             case m.GetRequest():
                 yield ", ".join(name[1:].decode() for name in message.names)
+            case atomic.AtomicRequest():
+                yield atomic.Action(message.action).name
+            case atomic.AtomicDone():
+                yield "applied" if message.applied else "not applied"
+                yield _shown(message.content.lstrip(b"\0"))
             case m.Refused():
                 yield f"({message.detail})"
             case m.Failed():
@@ -359,6 +365,14 @@ def _is_chatter(item: Event | Effect | None) -> bool:
             return isinstance(message, (*PROBES, *get_args(Question), *get_args(Answer)))
         case _:
             return False
+
+
+def _content(value: bytes) -> bytes:
+    """A stored value; of an atomic key, without the rest of its register."""
+    try:
+        return atomic.decode(value).content.lstrip(b"\0")
+    except ValueError:
+        return value
 
 
 def _shown(value: bytes) -> str:
