@@ -243,7 +243,7 @@ class LeasedRing:
             reply = process.replies[ticket]
             if type(reply) is m.PutDone:
                 self.was_acknowledged(_covered_by(reply.contexts))
-            elif request.level != Consistency.ONE:
+            elif getattr(request, "level", None) != Consistency.ONE:
                 self._judge(process, reply, acknowledged, version)
         for member in self._processes:
             if self.name in member.table.copies and member not in self.suspended:
