@@ -65,7 +65,7 @@ TARGETS: Final = {
 class Counts:
     """In each round, each store has a turn of `calls`. One more turn comes first, to warm up."""
 
-    rounds: int = 7
+    rounds: int = 5
     calls: int = 100
     parts: Sequence[str] = ("write", "steps")
 
