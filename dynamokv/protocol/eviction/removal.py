@@ -24,7 +24,7 @@ from typing import Any, Final
 from dynamokv.causality.vector_clock import KeyState, Version
 from dynamokv.ports import Row
 from dynamokv.protocol import standing
-from dynamokv.protocol.coordinator.batch import group
+from dynamokv.protocol.atomic.operation import first_up
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
@@ -115,8 +115,12 @@ class Remover:
         return []
 
     def _groups(self, victims: list[Candidate]) -> list[list[Candidate]]:
-        groups = group(self._state, [it.name for it in victims], [0] * len(victims))
-        return [[victims[at] for at in positions] for positions in groups]
+        """By their owners. A batch of atomic keys also needs one coordinator."""
+        state, groups = self._state, dict[object, list[Candidate]]()
+        for it in victims:
+            coordinator = first_up(state, it.name) if it.version else None
+            groups.setdefault((state.locate(it.name)[1], coordinator), []).append(it)
+        return [*groups.values()]
 
     def _origin(self, now: float) -> Origin:
         self._deadline = now + BUDGET_MS / 1000

@@ -6,7 +6,7 @@ import pytest
 
 from dynamokv.protocol.doubt.partitions import Cause
 from dynamokv.protocol.eviction.candidates import candidate_of
-from dynamokv.protocol.eviction.removal import POLL_SECONDS
+from dynamokv.protocol.eviction.removal import POLL_SECONDS, Remover
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
@@ -236,3 +236,12 @@ def test_an_atomic_key_is_read_while_only_its_coordinator_has_yet_to_collect_it(
     sweeper._dead = lambda *arguments: dead(*arguments)[:0]
     cache.cluster.run_until(lambda: sum(not cache.record("key", it) for it in cache.members) == 2)
     assert cache.ask(cache.reading("key")._replace(again=True))[1:] == (False, 0, b"", 0)
+
+
+def test_atomic_victims_go_in_one_batch_for_each_coordinator(monkeypatch):
+    cache, keys, requests = unbounded(), range(12), []
+    cache.fill(keys)
+    origin = Remover._origin
+    monkeypatch.setattr(Remover, "_origin", lambda *given: requests.append(1) or origin(*given))
+    assert remove(cache, *(judged(cache, key) for key in keys)) == len(keys)
+    assert len(requests) == len(cache.members)
