@@ -368,6 +368,7 @@ class MemberNode:
             return self._after_event(effects)
         if self._background_due is not None:
             self._background_due = min(self._background_due, self.feeds.due)
+            state.idle_until = -inf
         return effects
 
     def _after_event(self, effects: list[Effect]) -> list[Effect]:
@@ -389,7 +390,7 @@ class MemberNode:
             effects += state.trees.while_clean(effects, stopping=state.closing)
         self.fast_path.healthy_others.clear()
         # Requests on the fast path leave the background deadlines as they are.
-        self._background_due = None
+        self._background_due, state.idle_until = None, -inf
         doubts = state.amnesia or state.unprepared or state.horizons.doubtful or self.gate.parked
         abstains = state.doubt.partitions or self.witnesses.is_waiting or life.yielding.seal
         settled = life.ready and life.identified and not (doubts or state.closing or life.replaced)
@@ -399,7 +400,7 @@ class MemberNode:
 
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
-        state, pending = self.state, self.pending
+        state = self.state
         if self._background_due is None or state.trees.unknown:
             if state.closing:
                 return inf
@@ -422,15 +423,15 @@ class MemberNode:
                 self.eviction.due,
                 self.clearing.due,
             )
-        return min(
-            self._background_due, pending.timers[0][0], pending.retries.due, state.answers.due
-        )
+        due = min(self._background_due, self.pending.next_deadline(), state.answers.due)
+        state.idle_until = -inf if state.trees.unknown else due
+        return due
 
     def _is_streamed(self, partition: int) -> bool:
         return self.streams.holds_back(partition)
 
     def _reschedule(self) -> None:
-        self._background_due = None
+        self._background_due, self.state.idle_until = None, -inf
 
     def _on_tick(self, tick: e.Tick) -> list[Effect]:
         if self.state.closing:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
+from math import inf
 from typing import Any, TypeAlias
 
 from dynamokv import limits
@@ -252,6 +253,7 @@ class NodeState(ProcessState):
         if [partition for partition in set(partitions) if self.trees.cannot_read(partition)]:
             # The other owners may restore an older record than this node has accepted.
             self.terms.doubt(self.hybrid.last)
+        self.idle_until = -inf  # their trees are built again
 
     def under_way(self, key: bytes) -> bytes | None:
         """The record that a write builds on, if it is not durable yet.

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from enum import Enum
+from math import inf
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
@@ -98,6 +99,8 @@ class ProcessState(Ownership):
         features: what is known of the members' releases.
         read_turn: counts the reads of replicas, which rotate by it. Request ids would not do: if
             gets and puts alternate, all gets have even ids.
+        idle_until: no ``Tick`` is due before this, so a runtime whose timer comes earlier need not
+            ask. A member's ``next_deadline`` sets it, and whatever adds a deadline lowers it.
         writable: no disk of this process refuses writes, as far as is known.
         memory_full: set while this member's store has reached its bound (``overload/memory.py``).
             The store changes it on any thread, so read it once and use that.
@@ -123,6 +126,7 @@ class ProcessState(Ownership):
         self.greeted_by: set[NodeId] = set()
         self.features = PeerFeatures(settings.cluster)
         self.read_turn = 0
+        self.idle_until = -inf
         self.writable = True
         self.memory_full: Refusal | None = None
         self.counters: Counter[str] = Counter()

@@ -164,14 +164,13 @@ def _has_replaced(held: bytes, incoming: bytes, message: Replicate) -> bool:
 
 def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
     """Return the records, or ``Same`` if they match the coordinator's digests."""
-    visible = state.reader.visible
     try:
-        found = [visible(key) for key in message.keys]
+        found = [*map(state.reader.visible, message.keys)]
     except StorageError as error:
         state.damaged_read(map(partition_of, message.keys))
         text = str(error)[: limits.TEXT_BYTES_MAX]
         return refuse(peer, message.id, RefusedReason.STORAGE, text)
-    if message.digests and [records.digest(record) for record in found] == message.digests:
+    if message.digests and [*map(records.digest, found)] == message.digests:
         return [_new(Send, (peer, _new(Same, (message.id,))))]
     shown = records.fitting([record or records.ABSENT for record in found])
     return [Send(peer, Fetched(message.id, shown))]

@@ -380,7 +380,10 @@ class CommitQueue:
                 self.change_listener.changed(changes)
                 while self._lost_track:
                     self.change_listener.lost_track(self._lost_track.pop(0))
-            released = [effect.then for effect in batch if effect.then is not None]
+            released: list[After] = []
+            for effect in batch:
+                if effect.then is not None:
+                    released.append(effect.then)
             if self.watched:
                 keys = [key for effect in batch for key, _ in effect.rows if key in self.watched]
                 if keys:

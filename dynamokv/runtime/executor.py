@@ -15,8 +15,9 @@ from __future__ import annotations
 import logging
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from itertools import filterfalse
-from operator import is_
+from functools import partial
+from itertools import dropwhile, filterfalse
+from operator import is_, is_not
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from dynamokv import limits
@@ -27,10 +28,12 @@ from dynamokv.protocol.effects import After, Effect, Event, Reply, Send, Write
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
-from dynamokv.wire.frame import HEAD, NO_TAG, encode_frame
+from dynamokv.wire.fast_codec import encode_stamp
+from dynamokv.wire.frame import HEAD, HEAD_BYTES, NO_TAG, encode_single, encode_timed
 from dynamokv.wire.message_size import chunks
 from dynamokv.wire.messages import Message, Stamp
 from dynamokv.wire.schema import Trait, having, is_write
+from dynamokv.wire.single_frames import WITH_STAMP, read_single, read_stamp
 
 if TYPE_CHECKING:
     from dynamokv.runtime.stream_jobs import StreamJobs
@@ -118,12 +121,6 @@ class ExecutorListener(Protocol):
 
 log = get_logger("dynamokv.runtime")
 
-_new: Final = tuple.__new__
-
-_TIMED: Final = having(Trait.TIMED)
-"""Messages with a time budget. Their frame carries its send time
-(``protocol.overload.queue_delay``)."""
-
 _ON_ITS_CONNECTION = frozenset({m.JoinRequest, m.Identify})
 """Messages that are answered on the connection by which they came: two processes may claim one id,
 and the address of a member may have another process."""
@@ -165,7 +162,7 @@ class Executor:
     ) -> None:
         self.core = core
         self.transport = transport
-        self.committer = committer
+        self._commit: Callable[[], object] = tuple if committer is None else committer.commit
         self.listener = listener
         self._on_bug = on_bug
         self.frames_sent = self.frames_received = 0
@@ -180,6 +177,7 @@ class Executor:
         self._outbox: defaultdict[bytes, list[Message]] = defaultdict(list)
         self._handlers: dict[type[Any], Callable[[Any], None]] = {
             Send: lambda effect: self._send(*effect),
+            Reply: lambda effect: self.listener.on_reply(*effect),
             e.Connect: lambda effect: transport.connect(effect.peer, effect.address),
             e.Disconnect: lambda effect: transport.disconnect(effect.peer),
             e.Describe: lambda effect: self._send(
@@ -251,18 +249,23 @@ class Executor:
         another step, or a commit, and the rows of this step are in the next batch already."""
         if self._tag is NO_TAG:
             self._learn_tag()
-        rest: list[Effect] = []
         for effect in effects:
-            if type(effect) is Send and not rest:
+            if type(effect) is Send:
                 self._outbox[effect.peer].append(effect.message)
             elif type(effect) is Write:
                 self._handlers[Write](effect)
-            else:
-                rest.append(effect)
-        for effect in rest:
-            if type(effect) is Reply:
+            elif type(effect) is Reply and effect is effects[-1]:
                 self.listener.on_reply(*effect)
             else:
+                self._perform_writes_first([*dropwhile(partial(is_not, effect), effects)])
+                return
+
+    def _perform_writes_first(self, effects: list[Effect]) -> None:
+        for effect in effects:
+            if type(effect) is Write:
+                self._handlers[Write](effect)
+        for effect in effects:
+            if type(effect) is not Write:
                 self._handlers[type(effect)](effect)
 
     def release(self, released: list[After]) -> None:
@@ -277,18 +280,47 @@ class Executor:
     def flush(self) -> None:
         """End a round: send the queued messages, then commit the queued writes, until both queues
         are empty. In this order, the other replicas of a write work while this node's disk does."""
-        while True:
-            if self._outbox:
-                self._send_outbox()
-            if self.committer is not None:
-                self.committer.commit()
-            if not self._outbox:
-                return
+        if not self._outbox:
+            self._commit()
+        while self._outbox:
+            outbox, self._outbox, last = self._outbox, defaultdict(list), None
+            for peer, messages in outbox.items():
+                # All replicas of a write get the same message object, so its frame is encoded once.
+                if messages != last or not all(map(is_, last, messages)):
+                    last, frame = messages, encode_timed(self._head, messages, self._stamp)
+                if len(frame) > _SMALL_BYTES and _is_too_large(messages, frame):
+                    self._send_in_chunks(peer, messages)
+                elif self.transport.send(peer, frame):
+                    self.frames_sent += 1
+                else:
+                    self._report_undelivered(peer, messages)
+            self._commit()
 
     def on_frame(self, source: bytes, frame: bytes, *, is_client: bool = False) -> None:
         """Handle a frame that arrived by this link or route. ``is_client``: its sender has the key
         of a client, and may only ask what clients ask."""
         peer = self._senders.get((source, frame[HEAD]))
+        if peer is None or is_client or (message := read_single(frame)) is None:
+            self._on_other_frame(source, peer, frame, is_client=is_client)
+            return
+        self.frames_received += 1
+        if peer != source:
+            self.transport.remember(peer, source)
+        if frame[HEAD_BYTES] == WITH_STAMP:
+            life, sent_ms = read_stamp(frame)
+            self._queue_delay.stamped(peer, life, sent_ms, self._clock.monotonic())
+        try:
+            effects = self.core.receive(peer, message)
+        except Exception as error:  # as in ``step``
+            self._failed(error, type(message).__name__)
+        else:
+            if effects:
+                self.perform(effects)
+
+    def _on_other_frame(
+        self, source: bytes, peer: bytes | None, frame: bytes, *, is_client: bool
+    ) -> None:
+        """A frame whose sender has to be checked, or that has more than one usual message."""
         try:
             if peer is None or is_client:
                 peer, messages = self._check_and_read(source, frame, is_client=is_client)
@@ -393,7 +425,7 @@ class Executor:
 
     def _send_untagged(self, peer: bytes, message: Message) -> None:
         head = frames.head(NO_TAG, self._sender)
-        self.transport.send(peer, encode_frame(head, [message]))
+        self.transport.send(peer, encode_single(head, message))
 
     def _send(self, peer: bytes, message: Message) -> None:
         self._outbox[peer].append(message)
@@ -403,30 +435,12 @@ class Executor:
             logging.getLevelNamesMapping()[effect.level], effect.text
         )
 
-    def _send_outbox(self) -> None:
-        outbox, self._outbox = self._outbox, defaultdict(list)
-        last, frame = None, b""
-        for peer, messages in outbox.items():
-            # All replicas of a write get the same message object, so its frame is encoded once.
-            if messages != last or not all(map(is_, last, messages)):
-                last, frame = messages, self._frame_of(messages)
-            if len(frame) > _SMALL_BYTES and _is_too_large(messages, frame):
-                self._send_in_chunks(peer, messages)
-            elif self.transport.send(peer, frame):
-                self.frames_sent += 1
-            else:
-                self._report_undelivered(peer, messages)
-
-    def _frame_of(self, messages: list[Message]) -> bytes:
-        if _TIMED.isdisjoint(map(type, messages)):
-            return encode_frame(self._head, messages)
-        # A message has a time budget, so its frame says when it was sent.
-        stamp = self._queue_delay.life, int(self._clock.monotonic() * 1000)
-        return encode_frame(self._head, [_new(Stamp, stamp), *messages])
+    def _stamp(self) -> bytes:
+        return encode_stamp(self._queue_delay.life, int(self._clock.monotonic() * 1000))
 
     def _send_in_chunks(self, peer: bytes, messages: list[Message]) -> None:
         for chunk in chunks(messages):
-            if self.transport.send(peer, self._frame_of(chunk)):
+            if self.transport.send(peer, encode_timed(self._head, chunk, self._stamp)):
                 self.frames_sent += 1
             else:
                 self._report_undelivered(peer, chunk)

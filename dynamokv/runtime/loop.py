@@ -227,9 +227,8 @@ class Runtime:
     def flush(self) -> None:
         """Send the queued messages, start the queued writes, and set the timer."""
         self.executor.flush()
-        due = self.core.next_deadline()
-        if due < self._tick_due:
-            self._tick_at(due)
+        if self.state.idle_until < self._tick_due:
+            self._tick_at(self.core.next_deadline())
 
     # --- what the executor and the transport report -----------------------------------------------
 

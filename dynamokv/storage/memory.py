@@ -59,11 +59,13 @@ class MemoryEngine:
         rows = self.rows
         for key, value in batch:
             old = rows.get(key)
-            if value is not None:
-                if old is None:
-                    self._groups.setdefault(key[:GROUP_BYTES], {})[key] = None
+            if value is not None and old is not None:
                 rows[key] = value
-                self.size_bytes += len(value) + (len(key) if old is None else -len(old))
+                self.size_bytes += len(value) - len(old)
+            elif value is not None:
+                self._groups.setdefault(key[:GROUP_BYTES], {})[key] = None
+                rows[key] = value
+                self.size_bytes += len(key) + len(value)
             elif old is not None:
                 self.size_bytes -= len(key) + len(old)
                 del rows[key]

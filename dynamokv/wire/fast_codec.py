@@ -5,13 +5,15 @@ Nearly all traffic consists of these messages. The general schema can check any 
 more than all other work on these.
 
 Rules:
-    - The bytes equal those of ``codec``, and the decoded messages those of ``schema``. So peers see
-      no difference; a property test compares both paths.
+    - Integers and lengths have fixed widths, for ``single_frames``. That is valid CBOR: it decodes
+      to what ``codec`` writes, in every release. The decoded messages equal those of ``schema``.
+      A property test compares both paths.
     - A message of an unusual form is left to those two. The schema raises all errors.
 """
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable
 from functools import lru_cache, partial
 from struct import Struct
@@ -37,45 +39,31 @@ from dynamokv.wire.schema import TAG_OF, check_message
 LARGE_BYTES: Final = 1 << 14
 """From this size on, copies are most of the cost of a record."""
 
-U16_MAX: Final = (1 << 16) - 1
-U32_MAX: Final = (1 << 32) - 1
-
-_wide: Final = partial(Struct(">BQ").pack, 0x1B)
-"""Encodes an integer of more than 32 bits, as nearly all ids, versions and times are."""
+CONTENT_BYTES_MAX: Final = limits.VALUE_BYTES_MAX + 1
 
 _new: Final = tuple.__new__
 
 # --- writing --------------------------------------------------------------------------------------
 
-
-@lru_cache(maxsize=1024)
-def _number(number: int) -> bytes:
-    """An integer of a kind that often repeats."""
-    return _wide(number) if number > U32_MAX else codec.encode(int(number))
-
-
-@lru_cache(maxsize=256)
-def _epoch_and_budget(epoch: int, budget_ms: int) -> bytes:
-    return _number(epoch) + _number(budget_ms)
-
-
-@lru_cache(maxsize=256)
-def _options(expected: int, ttl_ms: int, keeps_expiry: bool) -> bytes:
-    """The fields of an ``AtomicRequest`` between its content and its token."""
-    return _number(expected) + _number(ttl_ms) + _FLAGS[keeps_expiry]
-
-
+# The first bytes of CBOR items: integers, and byte strings whose length takes one or four bytes.
+_U32, _U64, _SHORT, _LONG = 0x1A, 0x1B, 0x58, 0x5A
 _FLAGS: Final = (b"\xf4", b"\xf5")
+_KEY: Final = bytes((0x81, _SHORT))
+"""A list of one short byte string."""
 
+_wide: Final = partial(Struct(">BQ").pack, _U64)
+_before_key: Final = partial(Struct(">2sB").pack, _KEY)
+_before_value: Final = partial(Struct(">BI").pack, _LONG)
+_pack_request: Final = Struct(">3sQ BI BI 2sB").pack
+_pack_atomic: Final = Struct(">4sQ BI BI 2sB").pack
+_pack_propose: Final = Struct(">4sQ BI BI BB").pack
+_pack_action: Final = Struct(">B BI").pack
+_pack_options: Final = Struct(">BQ BI c BB").pack
+_pack_done: Final = Struct(">4sQ c BQ BI").pack
+_pack_stamp: Final = Struct(">4sQ BQ").pack
 
-@lru_cache(maxsize=4096)
-def _before(length: int) -> bytes:
-    """The CBOR head of a byte string of this length."""
-    if length < 24:
-        return bytes((0x40 + length,))
-    if length < 1 << 8:
-        return b"\x58" + length.to_bytes(1)
-    return b"\x59" + length.to_bytes(2) if length < 1 << 16 else b"\x5a" + length.to_bytes(4)
+_UNUSUAL: Final = (ValueError, struct.error)
+"""A list has not exactly one item, or a number exceeds its width."""
 
 
 @lru_cache(maxsize=256)
@@ -94,92 +82,77 @@ def _general(message: Any) -> Parts:
 
 
 def _replicated(message: Any) -> Parts:
-    (id,) = message
-    return b"\x82\x02", _wide(id) if id > U32_MAX else _number(id)
+    return b"\x82\x02", _wide(message.id)
 
 
 def _same(message: Any) -> Parts:
-    (id,) = message
-    return b"\x82\x05", _wide(id) if id > U32_MAX else _number(id)
+    return b"\x82\x05", _wide(message.id)
 
 
 def _fetch(message: Any) -> Parts:
     id, epoch, budget_ms, keys, digests, purpose = message
     if purpose is not CALL or budget_ms in REPAIR_BUDGETS:
         return _general(message)
-    if len(keys) != 1 or len(digests) != 1 or id <= U32_MAX or digests[0] <= U32_MAX:
+    try:
+        [key], [digest] = keys, digests
+        start = _pack_request(b"\x86\x03\x1b", id, _U32, epoch, _U32, budget_ms, _KEY, len(key))
+    except _UNUSUAL:
         return _general(message)
-    key, head = keys[0], _epoch_and_budget(epoch, budget_ms)
-    return b"\x86\x03", _wide(id), head, b"\x81", _before(len(key)), key, b"\x81", _wide(digests[0])
+    return start, key, b"\x81", _wide(digest)
 
 
 def _replicate(message: Any) -> Parts:
     id, epoch, budget_ms, keys, records, purpose = message
-    if purpose is not CALL or budget_ms in REPAIR_BUDGETS or len(keys) != 1 or id <= U32_MAX:
+    if purpose is not CALL or budget_ms in REPAIR_BUDGETS:
         return _general(message)
-    key, record = keys[0], records[0]
-    return (
-        b"\x86\x01", _wide(id), _epoch_and_budget(epoch, budget_ms),
-        b"\x81", _before(len(key)), key,
-        b"\x81", _before(len(record)), record,
-    )  # fmt: skip
+    try:
+        [key], [record] = keys, records
+        start = _pack_request(b"\x86\x01\x1b", id, _U32, epoch, _U32, budget_ms, _KEY, len(key))
+    except _UNUSUAL:
+        return _general(message)
+    return start, key, b"\x81", _before_value(len(record)), record
 
 
 def _propose(message: Any) -> Parts:
     try:
-        id, epoch, budget_ms, term, [key], [record] = message
-    except ValueError:
+        id, epoch, budget, term, [key], [record] = message
+        start = _pack_propose(b"\x87\x18\x41\x1b", id, _U32, epoch, _U32, budget, _SHORT, len(term))
+        return start, term, _before_key(len(key)), key, b"\x81", _before_value(len(record)), record
+    except _UNUSUAL:
         return _general(message)
-    return (
-        b"\x87\x18\x41", _wide(id) if id > U32_MAX else _number(id),
-        _epoch_and_budget(epoch, budget_ms), _before(len(term)), term,
-        b"\x81", _before(len(key)), key,
-        b"\x81", _before(len(record)), record,
-    )  # fmt: skip
 
 
 def _claim_all(message: Any) -> Parts:
     try:
         id, epoch, budget_ms, [term], [key], [digest] = message
-    except ValueError:
+        start = _pack_atomic(b"\x87\x18\x44\x1b", id, _U32, epoch, _U32, budget_ms, _KEY, len(term))
+        return start, term, _before_key(len(key)), key, b"\x81", _wide(digest)
+    except _UNUSUAL:
         return _general(message)
-    return (
-        b"\x87", _number(TAG_OF[ClaimAll]), _wide(id) if id > U32_MAX else _number(id),
-        _epoch_and_budget(epoch, budget_ms),
-        b"\x81", _before(len(term)), term,
-        b"\x81", _before(len(key)), key,
-        b"\x81", _wide(digest) if digest > U32_MAX else _number(digest),
-    )  # fmt: skip
 
 
 def _atomic_request(message: Any) -> Parts:
     try:
         id, epoch, budget, [name], action, content, expected, ttl, keeps, token, again = message
-    except ValueError:
+        return (
+            _pack_atomic(b"\x8c\x18\x3c\x1b", id, _U32, epoch, _U32, budget, _KEY, len(name)), name,
+            _pack_action(action, _LONG, len(content)), content,
+            _pack_options(_U64, expected, _U32, ttl, _FLAGS[keeps], _SHORT, len(token)), token,
+            _FLAGS[again],
+        )  # fmt: skip
+    except _UNUSUAL:
         return _general(message)
-    return (
-        b"\x8c\x18\x3c", _wide(id) if id > U32_MAX else _number(id),
-        _epoch_and_budget(epoch, budget), b"\x81", _before(len(name)), name,
-        _number(action), _before(len(content)), content,
-        _options(expected, ttl, keeps), _before(len(token)), token, _FLAGS[again],
-    )  # fmt: skip
 
 
 def _atomic_done(message: Any) -> Parts:
     id, applied, version, content, expires_ms = message
-    return (
-        b"\x86\x18\x3d", _wide(id) if id > U32_MAX else _number(id),
-        _FLAGS[applied], _wide(version) if version > U32_MAX else _number(version),
-        _before(len(content)), content,
-        _wide(expires_ms) if expires_ms > U32_MAX else _number(expires_ms),
-    )  # fmt: skip
+    start = _pack_done(b"\x86\x18\x3d\x1b", id, _FLAGS[applied], _U64, version, _LONG, len(content))
+    return start, content, _wide(expires_ms)
 
 
-def _stamp(message: Any) -> Parts:
-    life, sent_ms = message
-    if sent_ms > U32_MAX or sent_ms <= U16_MAX:
-        return b"\x83\x18\x26", _number(life), _number(sent_ms)
-    return b"\x83\x18\x26", _number(life), b"\x1a", sent_ms.to_bytes(4)
+def encode_stamp(life: int, sent_ms: int) -> bytes:
+    """A ``Stamp`` with these fields."""
+    return _pack_stamp(b"\x83\x18\x26\x1b", life, _U64, sent_ms)
 
 
 def _get_done(message: Any) -> Parts:
@@ -188,7 +161,7 @@ def _get_done(message: Any) -> Parts:
     if len(records) != 1 or len(records[0]) < LARGE_BYTES:
         return _general(message)
     start = b"\x87\x0b" + b"".join(map(codec.encode, (id, epoch, needed, replicas)))
-    return start, b"\x81", _before(len(records[0])), records[0], codec.encode(seals)
+    return start, b"\x81", _before_value(len(records[0])), records[0], codec.encode(seals)
 
 
 WRITERS: Final[dict[type[Any], Callable[[Any], Parts]]] = {
@@ -197,7 +170,7 @@ WRITERS: Final[dict[type[Any], Callable[[Any], Parts]]] = {
     Replicated: _replicated,
     Fetch: _fetch,
     Same: _same,
-    Stamp: _stamp,
+    Stamp: lambda message: (encode_stamp(*message),),
     m.GetDone: _get_done,
     Propose: _propose,
     ClaimAll: _claim_all,
@@ -208,15 +181,8 @@ WRITERS: Final[dict[type[Any], Callable[[Any], Parts]]] = {
 
 # --- reading --------------------------------------------------------------------------------------
 
-ACKNOWLEDGEMENTS: Final[dict[bytes, type[Any]]] = {
-    b"\x81\x82\x02\x1b": Replicated,
-    b"\x81\x82\x05\x1b": Same,
-}
-"""The first bytes of a list with only this message. Its id follows, in 8 bytes."""
-
 _ACTIONS: Final = range(len(Action))
 _DURATIONS: Final = range(limits.DURATION_MS_MAX + 1)
-_CONTENT_BYTES_MAX: Final = limits.VALUE_BYTES_MAX + 1
 
 # A reader gets fields of the right types. It returns None or raises if it is not sure of them.
 # Integers are tested together: ``(a | b) >> 64`` is 0 only if both have 64 bits and no sign.
@@ -267,14 +233,14 @@ def _read_atomic_request(fields: list[Any]) -> Any:
     _, id, epoch, budget_ms, [name], action, content, expected, ttl_ms, _, token, _ = fields
     if (id | epoch | expected) >> 64 or budget_ms | ttl_ms not in _DURATIONS:
         return None
-    if action not in _ACTIONS or len(content) > _CONTENT_BYTES_MAX or len(token) != TOKEN_BYTES:
+    if action not in _ACTIONS or len(content) > CONTENT_BYTES_MAX or len(token) != TOKEN_BYTES:
         return None
     return _new(AtomicRequest, fields[1:]) if type(name) is bytes and is_atomic_name(name) else None
 
 
 def _read_atomic_done(fields: list[Any]) -> Any:
     _, id, _, version, content, expires_ms = fields
-    if (id | version | expires_ms) >> 64 or len(content) > _CONTENT_BYTES_MAX:
+    if (id | version | expires_ms) >> 64 or len(content) > CONTENT_BYTES_MAX:
         return None
     return _new(AtomicDone, fields[1:])
 

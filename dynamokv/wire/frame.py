@@ -11,14 +11,15 @@ decoded, so that a frame of another ring costs nothing.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from struct import Struct
 
 from dynamokv import limits
 from dynamokv.types import NODE_ID_BYTES, ClusterId
 from dynamokv.wire import codec
-from dynamokv.wire.fast_codec import ACKNOWLEDGEMENTS, WRITERS, list_of, read
+from dynamokv.wire.fast_codec import WRITERS, list_of, read
 from dynamokv.wire.messages import Message
+from dynamokv.wire.schema import Trait, having
 
 FRAME_VERSION = 1
 TAG_BYTES = 8
@@ -30,11 +31,7 @@ HEAD_BYTES = _HEAD.size
 HEAD = slice(HEAD_BYTES)
 _BODY = slice(HEAD_BYTES, None)
 
-_ACKNOWLEDGEMENT = Struct(f">{HEAD_BYTES}x4sQ")
-_ACKNOWLEDGEMENT_BYTES = _ACKNOWLEDGEMENT.size
-"""A frame with a single acknowledgement, by far the most frequent one of an idle ring."""
-
-_new = tuple.__new__
+_TIMED = having(Trait.TIMED)
 
 _VERSION = bytes((FRAME_VERSION, 0))
 _TAG_END = len(_VERSION) + TAG_BYTES
@@ -49,11 +46,27 @@ def head(tag: bytes, sender: bytes) -> bytes:
     return _HEAD.pack(FRAME_VERSION, 0, tag, sender)
 
 
-def encode_frame(frame_head: bytes, messages: Sequence[Message]) -> bytes:
-    parts = [frame_head, list_of(len(messages))]
+def encode_frame(frame_head: bytes, messages: Sequence[Message], stamp: bytes = b"") -> bytes:
+    parts = [frame_head, list_of(len(messages) + bool(stamp)), stamp]
     for message in messages:
         parts += WRITERS[type(message)](message)
     return b"".join(parts)
+
+
+def encode_single(frame_head: bytes, message: Message) -> bytes:
+    """``encode_frame`` for one message."""
+    return b"".join((frame_head, b"\x81", *WRITERS[type(message)](message)))
+
+
+def encode_timed(frame_head: bytes, messages: list[Message], stamp: Callable[[], bytes]) -> bytes:
+    """``encode_frame``. If a message has a time budget, an encoded ``Stamp`` comes first, which
+    says when the frame was sent (``protocol.overload.queue_delay``)."""
+    if len(messages) == 1:
+        [message] = messages
+        start = b"\x82" + stamp() if (kind := type(message)) in _TIMED else b"\x81"
+        return b"".join((frame_head, start, *WRITERS[kind](message)))
+    is_timed = not _TIMED.isdisjoint(map(type, messages))
+    return encode_frame(frame_head, messages, stamp() if is_timed else b"")
 
 
 def read_head(frame: bytes) -> tuple[bytes, bytes]:
@@ -86,10 +99,6 @@ class FrameReader:
         Raises:
             ValueError: at least one message is malformed; then the whole frame is refused.
         """
-        if len(frame) == _ACKNOWLEDGEMENT_BYTES:
-            start, id = _ACKNOWLEDGEMENT.unpack(frame)
-            if start in ACKNOWLEDGEMENTS:
-                return [_new(ACKNOWLEDGEMENTS[start], (id,))]
         body = self._decode(frame[_BODY])
         if type(body) is not list or len(body) > limits.MESSAGES_PER_FRAME_MAX:
             raise ValueError(

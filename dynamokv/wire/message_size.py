@@ -89,8 +89,7 @@ def message_bytes(message: Message) -> int:
         return MESSAGE_BYTES if other_bytes is None else MESSAGE_BYTES + other_bytes(message)
     getter, same = found
     first, other = getter(message)
-    message_size = MESSAGE_BYTES + sum(map(len, other))
-    return message_size if same else message_size + sum(map(len, first))
+    return sum(map(len, other if same else (*first, *other)), MESSAGE_BYTES)
 
 
 def chunks(messages: Iterable[Message]) -> Iterator[list[Message]]:

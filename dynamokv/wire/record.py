@@ -23,6 +23,7 @@ Rules:
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterable
 from itertools import repeat
 from struct import Struct
 
@@ -253,9 +254,7 @@ def lasting_value(record: bytes) -> bytes | None:
 
 def are_lasting(heads: list[bytes]) -> bool:
     """Whether each of these records without values has one version, which does not expire."""
-    return all(map(bytes.startswith, heads, repeat(_SINGLE_START))) and all(
-        map(bytes.endswith, heads, repeat(_LASTING + _NO_LENGTH))
-    )
+    return are_single(heads) and all(map(bytes.endswith, heads, repeat(_LASTING + _NO_LENGTH)))
 
 
 def live_values(record: bytes, wall_ms: int) -> list[bytes]:
@@ -303,9 +302,9 @@ def versions_without_values(record: bytes) -> list[Version]:
     ]
 
 
-def is_single(record: bytes) -> bool:
-    """Whether a record has exactly one version."""
-    return record[2:4] == _ONE
+def are_single(found: Iterable[bytes]) -> bool:
+    """Whether each of these records has exactly one version."""
+    return all(map(bytes.startswith, found, repeat(_SINGLE_START)))
 
 
 def beside(record: bytes, joined: bytes) -> bytes:

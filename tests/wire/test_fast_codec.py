@@ -70,11 +70,11 @@ def message(random: Random) -> Message:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_frames_are_those_of_the_codec(seed: int) -> None:
+def test_frames_decode_as_those_of_the_codec(seed: int) -> None:
     random = Random(seed)
     messages = [message(random) for _ in range(random.choice((0, 1, 23, 24, 300)))]
-    frame = frames.encode_frame(b"head", messages)
-    assert frame == b"head" + codec.encode([packed(one) for one in messages])
+    found = codec.decode(frames.encode_frame(b"", messages))
+    assert codec.encode(found) == codec.encode([packed(one) for one in messages])
 
 
 def test_an_atomic_message_without_its_key_is_left_to_the_codec():

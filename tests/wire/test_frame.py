@@ -8,7 +8,7 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.types import ClusterId
-from dynamokv.wire import codec, frame
+from dynamokv.wire import frame
 from dynamokv.wire import messages as m
 from dynamokv.wire.frame import read_head
 from tests.wire.samples import HEAD_BYTES, MESSAGES, MODEST, SENDER, TAG, pack, pack_body, unpack
@@ -17,9 +17,8 @@ GOOD = pack(m.Same(1))
 
 
 def test_layout() -> None:
-    assert pack(m.Same(1), m.Replicated(2)) == b"\x01\x00" + TAG + SENDER + codec.encode(
-        [[5, 1], [2, 2]]
-    )
+    body = bytes.fromhex("82 8205 1b0000000000000001 8202 1b0000000000000002")
+    assert pack(m.Same(1), m.Replicated(2)) == b"\x01\x00" + TAG + SENDER + body
     assert frame.head(TAG, SENDER) == b"\x01\x00" + TAG + SENDER
     assert len(frame.head(TAG, SENDER)) == HEAD_BYTES
     assert not any(frame.NO_TAG + frame.NO_SENDER)
@@ -59,9 +58,8 @@ def test_round_trip(messages: tuple[m.Message, ...]) -> None:
 
 
 @pytest.mark.parametrize("id", [1 << 32, (1 << 64) - 1])
-def test_a_single_acknowledgement_is_read_by_itself(id: int) -> None:
+def test_a_single_acknowledgement_is_read(id: int) -> None:
     for message in (m.Same(id), m.Replicated(id)):
-        assert len(pack(message)) == frame._ACKNOWLEDGEMENT_BYTES
         assert unpack(pack(message)) == [message]
 
 

@@ -117,8 +117,10 @@ def write(
     content = encode(scope, value)
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
     expected = _checked_version(version)
-    options = (content, expected, ttl_ms, keeps_expiry)
-    return (yield from ask(scope, key, timeout, Action.WRITE, *options, request=request))
+    call = ask(
+        scope, key, timeout, Action.WRITE, content, expected, ttl_ms, keeps_expiry, request=request
+    )
+    return (yield from call)
 
 
 def delete(
@@ -203,8 +205,10 @@ def ask(
     until, again = clock.monotonic() + budget_ms / 1000, False
     token = NO_TOKEN if action in _HARMLESS else _token_of(scope, request)
     while True:
-        options = (action, content, expected, ttl_ms, keeps_expiry, token, again)
-        reply = yield m.AtomicRequest(0, 0, budget_ms, names, *options)
+        reply = yield tuple.__new__(
+            m.AtomicRequest,
+            (0, 0, budget_ms, names, action, content, expected, ttl_ms, keeps_expiry, token, again),
+        )
         if type(reply) is m.AtomicDone:
             return reply
         budget_ms = round((until - clock.monotonic()) * 1000)

@@ -206,6 +206,10 @@ class TreeBuild:
         self.rows: Iterator[tuple[bytes, bytes]] | None = None
         self.error = ""
 
+    def is_reading(self, partition: int) -> bool:
+        """Whether it has taken its snapshot of this partition, and so misses later writes."""
+        return partition == self.partition and self.rows is not None
+
 
 class MerkleTrees:
     """The Merkle trees of one node.
@@ -313,36 +317,31 @@ class MerkleTrees:
         self, rows: Iterable[Row], visible: Callable[[bytes], bytes | None]
     ) -> Changes:
         """Look up the old records of rows whose tree is known or being built."""
-        by_partition, build = self.by_partition, self.build
-        being_built = build.partition if build is not None and build.rows is not None else None
         # If a batch holds a row more than once, the last one counts.
         before: dict[bytes, bytes | None] = {}
         after = dict(rows)
         for key in after:
             # ``partition_of``, inlined: this runs for each row of each write.
             partition = key[0] << 8 | key[1]
-            tree = by_partition.get(partition)
-            if tree is not None and key in tree.after:
+            tree = self.by_partition.get(partition)
+            if tree is not None:
                 # A queued change already has the current head.
-                before[key] = tree.after[key]
-            elif tree is not None or partition == being_built:
+                before[key] = tree.after[key] if key in tree.after else visible(key)
+            elif self.build and self.build.is_reading(partition):
                 before[key] = visible(key)
         return before, after
 
     def changed(self, changes: Changes) -> None:
         """Apply the changes of a batch that the store has applied."""
-        by_partition, build = self.by_partition, self.build
-        being_built = build.partition if build is not None and build.rows is not None else None
         before, after = changes
         for key, old in before.items():
             partition = key[0] << 8 | key[1]
-            tree = by_partition.get(partition)
+            tree = self.by_partition.get(partition)
             if tree is not None:
                 tree.change(key, old, after[key])
                 self.was_written = True
-            if partition == being_built:
-                assert build is not None
-                build.tree.change(key, old, after[key])
+            if self.build and self.build.is_reading(partition):
+                self.build.tree.change(key, old, after[key])
 
     def lost_track(self, key: bytes) -> None:
         """Drop the tree of a row that changed while its old record was unknown."""

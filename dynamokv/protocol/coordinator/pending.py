@@ -182,7 +182,8 @@ class PendingRequests(Generic[State]):
     ) -> list[Effect]:
         """Let an owner coordinate a request. ``refusal``: the answer if none does."""
         now = self.state.clock.monotonic()
-        operation = ForwardOp(self.new_id(), origin, request, now + request.budget_ms / 1000)
+        self.last_id = id = self.last_id + 1
+        operation = ForwardOp(id, origin, request, now + request.budget_ms / 1000)
         operation.refusal = refusal
         return self.start(operation, now)
 
@@ -230,6 +231,8 @@ class PendingRequests(Generic[State]):
         self.operations[id], operation.asked = operation, asked
         if not operation.origin.peer:
             self.by_ticket[operation.origin.id] = id
+        if operation.turn < self.state.idle_until:
+            self.state.idle_until = operation.turn
         load, now, reads = self.state.load, operation.began, operation.reads
         load.admission.enter(id, now, operation.size, reads=reads)
         load.credit.take_from(asked, id, (size, now, operation.deadline), fetches=reads)
@@ -241,7 +244,8 @@ class PendingRequests(Generic[State]):
         asked = load.credit.give_back(peer, id, now)
         if asked is not None:
             load.answer_times.answered(peer, type(message), now - asked, now)
-        operation = self._full_operation(id)
+        if isinstance(operation := self.operations.get(id), FastOperation):
+            operation = self._full_operation(id)
         if operation is None:
             self.state.counters["late_replies"] += 1
             return []
@@ -407,7 +411,8 @@ class PendingRequests(Generic[State]):
     ) -> list[Effect]:
         """Account for one step of a request: take credit for what it sent, and free its slot once
         it is answered."""
-        if effects:
+        self.state.idle_until = -inf
+        if Send in map(type, effects):
             effects = _charge(self.state, operation, effects, now)
         if operation.id != id:
             # Answers to the old id now count as late.
@@ -471,8 +476,7 @@ class PendingRequests(Generic[State]):
             self._drop_timers()
         else:
             self.timers[:] = [_NEVER]
-        began = load.admission.leave(id)
-        if began is not None:
+        if (began := load.admission.leave(id)) is not None:
             load.background_rate.answered(now - began)
 
 

@@ -500,7 +500,7 @@ class PutOp:
             self.starts == 1
             and quorum.is_majority
             and not self.has_siblings
-            and all(map(records.is_single, self.records))
+            and records.are_single(self.records)
         )
         return Shown(self.keys, self.records, stored, asked, is_new=is_new)
 

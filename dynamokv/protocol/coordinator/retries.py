@@ -138,7 +138,7 @@ class Retries:
         if self._is_closed:
             return [Reply(ticket, call.failure)]
         self.waiting[ticket] = call._replace(deadline=deadlines.setdefault(ticket, call.deadline))
-        self.due = min(self.due, turn)
+        self.due, state.idle_until = min(self.due, turn), -inf
         state.load.admission.enter(call.id, now, message_bytes(call.request), reads=False)
         return []
 

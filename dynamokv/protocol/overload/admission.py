@@ -49,13 +49,11 @@ class Admission:
     """The requests in flight of one process.
 
     Attributes:
-        requests: number of requests that wait for their reply.
         bytes: what all requests hold, including those that only repair.
         trailing: ids of reads that have their reply and still wait to repair, the oldest first.
     """
 
     def __init__(self, requests_max: int, bytes_max: int) -> None:
-        self.requests = 0
         self.bytes = 0
         self.trailing: OrderedDict[int, None] = OrderedDict()
         self._requests_max = requests_max
@@ -65,14 +63,16 @@ class Admission:
 
     def refusal(self, size: int, *, reads: bool) -> Refusal | None:
         """Why a request of this size is refused; ``None`` if it is admitted."""
-        if self.requests >= self._requests_max:
+        if not self._held:
+            return None
+        if len(self._held) - len(self.trailing) >= self._requests_max:
             return Refusal(
                 "overloaded_requests",
                 f"{self._requests_max} requests are in flight, which is the limit",
             )
         if reads:
             size += int(self._typical_answers)
-        if self._held and self.bytes + size > self._bytes_max:
+        if self.bytes + size > self._bytes_max:
             text = f"requests in flight hold {self.bytes:,} of at most {self._bytes_max:,} bytes"
             return Refusal("overloaded_bytes", text)
         return None
@@ -80,7 +80,6 @@ class Admission:
     def enter(self, id: int, now: float, size: int, *, reads: bool) -> None:
         reserved = size + int(self._typical_answers) if reads else size
         self._held[id] = now, reads, size, 0, reserved
-        self.requests += 1
         self.bytes += reserved
 
     def rename(self, id: int, new_id: int) -> None:
@@ -96,7 +95,6 @@ class Admission:
 
     def trail(self, id: int) -> float:
         """Mark a read as answered: the rest is background work. Returns when it began."""
-        self.requests -= 1
         self.trailing[id] = None
         began, *_ = self._held[id]
         return began
@@ -111,8 +109,12 @@ class Admission:
         if id in self.trailing:
             del self.trailing[id]
             return None
-        self.requests -= 1
         return began
+
+    @property
+    def requests(self) -> int:
+        """The number of requests that wait for their reply."""
+        return len(self._held) - len(self.trailing)
 
     @property
     def can_give_way(self) -> bool:

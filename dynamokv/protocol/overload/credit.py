@@ -99,9 +99,9 @@ class Credit:
         """Return the credit of a message that was answered or never sent. Returns when it was sent,
         if it was outstanding."""
         window = self._windows.get(peer)
-        if window is None or id not in window.questions:
+        if window is None or (question := window.questions.pop(id, None)) is None:
             return None
-        size, asked, _ = window.questions.pop(id)
+        size, asked, _ = question
         window.bytes -= size
         while window.questions:
             first = next(iter(window.questions))

@@ -59,15 +59,6 @@ class _Sender:
         self.ends, self.age_ms = now + WINDOW_SECONDS, 0.0
         self.steady: tuple[float, float, float] | None = None
 
-    def saw(self, difference_ms: float, now: float) -> None:
-        if now >= self.ends:
-            self.offset_ms, self.least_ms = self.least_ms, inf
-            self.ends = now + WINDOW_SECONDS
-        if difference_ms < self.least_ms:
-            self.least_ms = difference_ms
-            self.offset_ms = min(self.offset_ms, difference_ms)
-        self.age_ms = difference_ms - self.offset_ms
-
     def is_queued(self, difference_ms: float, now: float) -> bool:
         """Whether a late frame has waited. Otherwise the clock offset has changed."""
         least_ms, most_ms, since = self.steady or (difference_ms, difference_ms, now)
@@ -112,7 +103,13 @@ class QueueDelay:
             # be gone.
             self.late_since = None
             return
-        sender.saw(difference_ms, now)
+        if now >= sender.ends:
+            sender.offset_ms, sender.least_ms = sender.least_ms, inf
+            sender.ends = now + WINDOW_SECONDS
+        if difference_ms < sender.least_ms:
+            sender.least_ms = difference_ms
+            sender.offset_ms = min(sender.offset_ms, difference_ms)
+        sender.age_ms = difference_ms - sender.offset_ms
         if sender.age_ms < _LATE_MS or not sender.is_queued(difference_ms, now):
             self.late_since = sender.steady = None
         elif self.late_since is None or not self.more_waits():

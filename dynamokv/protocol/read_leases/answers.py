@@ -126,8 +126,8 @@ class HeldAnswers:
 
     def answer(self, operation: HeldOperation, message: m.Message, shown: Shown) -> list[Effect]:
         """Answer a request that has its quorum, now or when the holders have confirmed it."""
-        now = self._state.clock.monotonic()
-        owners = self._state.shared_owners or self._owners(shown.keys)
+        state = self._state
+        now, owners = state.clock.monotonic(), state.shared_owners or self._owners(shown.keys)
         if shown.keys and is_barrier_row(shown.keys[0]):
             # It stands for a write of other keys, which no coordinator has answered.
             self._copies.clear()
@@ -141,6 +141,7 @@ class HeldAnswers:
             self.due = min(self.due, now + self._late, lease.until, operation.deadline)
             if holder not in shown.awaited:
                 effects += self._ask(holder, held)
+        state.idle_until = min(state.idle_until, self.due)
         return effects
 
     def invalidate(self, id: int, peer: bytes, request: Invalidate) -> list[Effect]:

@@ -22,6 +22,7 @@ from dynamokv import gil, limits
 from dynamokv.system import resource
 from dynamokv.wire import frame as frames
 from dynamokv.wire.schema import Trait, having
+from dynamokv.wire.single_frames import read_single
 
 REQUESTS: Final = having(Trait.MEASURED)
 """The requests that may go directly: reads and writes of keys."""
@@ -82,7 +83,7 @@ class UnixStream:
 
     def send(self, message: Any) -> bool:
         """Send a message. Returns False if a part of it is left for ``send_rest``."""
-        frame = frames.encode_frame(_HEAD, [message])
+        frame = frames.encode_single(_HEAD, message)
         data = _LENGTH.pack(len(frame)) + frame
         if (count := self._write(data)) == len(data):
             return True
@@ -91,7 +92,7 @@ class UnixStream:
 
     def send_with_files(self, message: Any, descriptors: list[int]) -> None:
         """Send a first, short message, and attach these files."""
-        frame = frames.encode_frame(_HEAD, [message])
+        frame = frames.encode_single(_HEAD, message)
         files = socket.SOL_SOCKET, socket.SCM_RIGHTS, array("i", descriptors)
         self._socket.sendmsg([_LENGTH.pack(len(frame)) + frame], [files], _NO_SIGPIPE)
 
@@ -123,7 +124,8 @@ class UnixStream:
         frame = data[_FRAME]
         if received or not data.startswith(_LENGTH.pack(len(frame)) + _HEAD):
             return self._receive_part(data)
-        [message] = self._read(frame)
+        if (message := read_single(frame)) is None:
+            [message] = self._read(frame)
         return message
 
     def has_input(self) -> bool:

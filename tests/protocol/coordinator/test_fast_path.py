@@ -144,6 +144,7 @@ def phase_of(lone: SingleNode) -> tuple[Any, ...]:
     """What later decisions depend on."""
     state, pending = lone.state, lone.node.pending
     load = state.load
+    assert state.idle_until <= lone.node.next_deadline(), "the runtime would miss a deadline"
     return (
         *(state.counters, load.figures(), load.counters(), load.admission.requests),
         *([load.credit.outstanding(peer) for peer in lone.peers], load.credit.short),

@@ -30,7 +30,7 @@ LOAD: Final = (
         (
             Edit(
                 Admission.refusal,
-                "if self._held and self.bytes + size > self._bytes_max:",
+                "if self.bytes + size > self._bytes_max:",
                 "if False:",
             ),
         ),
@@ -56,8 +56,8 @@ LOAD: Final = (
         (
             Edit(
                 Credit.give_back,
-                "window.questions.pop(id)",
-                "window.questions[id]",
+                "window.questions.pop(id, None)",
+                "window.questions.get(id)",
             ),
         ),
         trial=overload_trials.one_is_silent,

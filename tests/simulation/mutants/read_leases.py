@@ -304,7 +304,7 @@ _COPIES: Final = (
     Mutant(
         "a write of a record with siblings restores a copy",
         "owners report what else they hold only beside a single version",
-        (Edit(PutOp._shown, "and all(map(records.is_single, self.records))", ""),),
+        (Edit(PutOp._shown, "and records.are_single(self.records)", ""),),
         trial=when(scenarios.a_holder_writes_beside_a_write_that_it_has_missed, has_sibling=True),
     ),
     Mutant(

@@ -26,7 +26,7 @@ TREES: Final = (
         (
             Edit(
                 MerkleTrees.changed,
-                "if partition == being_built:",
+                "if self.build and self.build.is_reading(partition):",
                 "if False:",
             ),
         ),
