@@ -91,7 +91,6 @@ class Runtime:
         self.startup = Startup(loop, core, member=committer is not None, refusal=self._why_refused)
         self.timer = DeadlineTimer(loop, self._tick)
         self._tick_due = math.inf
-        self._round_ends = False
         self.transport = transport
         self.executor = Executor(core, transport, committer, self)
         self.calls = Calls(loop, self.state, self.executor, self.flush, self._flush_soon)
@@ -279,12 +278,12 @@ class Runtime:
             self.flush()
 
     def _flush_soon(self) -> None:
-        if not self._round_ends:
-            self._round_ends = True
+        if not self.calls.round_ends:
+            self.calls.round_ends = True
             self.loop.call_soon(self._end_round)
 
     def _end_round(self) -> None:
-        self._round_ends = False
+        self.calls.round_ends = False
         self.calls.end_round()
         self.flush()
 

@@ -93,6 +93,8 @@ class Calls:
         self._batcher = Batcher(state, executor.request, self._answer, self._queue_timer.within)
         # Called at the end of a round: sends the open batches.
         self.end_round = self._batcher.flush
+        # Whether ``flush_soon`` has scheduled that.
+        self.round_ends = False
         self.queue = CallQueue(
             state,
             self._waiters,
@@ -130,7 +132,8 @@ class Calls:
             if self._batcher.add(ticket, request):
                 self._executor.flush()
             # Needed also if the request was sent: its deadline has to be scheduled.
-            self._flush_soon()
+            if not self.round_ends:
+                self._flush_soon()
         return ticket
 
     def manage(self, request: ManageRequest, waiter: ReplyFuture) -> int:
