@@ -123,8 +123,8 @@ class CommitQueue:
         self.quarantined: Callable[[], Sequence[Range]] = (
             self._quarantine.quarantined if self._quarantine is not None else tuple
         )
-        # Not for a subclass of the engine: streams would bypass its ``apply`` and its ``scan``.
-        self.stream_jobs = StreamJobs(self, engine.streams) if type(engine) is LSMEngine else None
+        streams = engine.streams if isinstance(engine, LSMEngine) and engine.can_stream else None
+        self.stream_jobs = None if streams is None else StreamJobs(self, streams)
         self.can_stream = self.stream_jobs is not None
         self._ingesting: Sequence[Range] = ()
         self._dropping: list[Range] = []

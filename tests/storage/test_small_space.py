@@ -11,6 +11,7 @@ from dynamokv.limits import MiB
 from dynamokv.storage.lsm import space
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.small_space import SmallSpaceEngine
+from dynamokv.storage.lsm.sstable.file import TableFile
 from dynamokv.testing.disk import SimulatedDisk
 from tests.storage.lsm.stores import NoLock, salts
 from tests.storage.lsm.workload import STORE
@@ -76,6 +77,43 @@ def test_a_store_at_its_limit_takes_overwrites_and_stays_within_its_bound():
         assert engine.stats()["job_failures"] == 0
 
 
+def test_a_full_cache_rewrites_less_than_it_is_given():
+    with opened(SimulatedDisk(tracing=False)) as engine:
+        for number in range(600):
+            put(engine, number)
+            if number >= 120:
+                engine.apply([(key_of(number - 120), b"tombstone")], sync=False)
+        stats = engine.stats()
+        assert stats["merge_bytes"] < stats["user_bytes"] / 2
+        assert stats["flushes"] + stats["merges"] < 600 / 2
+        assert stats["job_failures"] == 0
+        evicted = dict.fromkeys(map(key_of, range(480)), b"tombstone")
+        assert dict(engine.scan(b"", b"\xff" * 9)) == evicted | rows(range(480, 600))
+
+
+def test_small_rows_are_compacted_early():
+    with opened(SimulatedDisk(tracing=False)) as engine:
+        for number in range(4000):
+            engine.apply([(key_of(number), b"small")], sync=False)
+        assert engine.stats()["flushes"] > 2 > engine.stats()["level_0_tables"]
+
+
+def test_rows_that_stay_in_level_0_are_compressed():
+    with opened(SimulatedDisk(tracing=False)) as engine:
+        for number in range(50):
+            engine.apply([(key_of(number), Random(number).randbytes(2000) * 10)], sync=False)
+        assert engine.storage_bytes < 50 * VALUE_BYTES / 3
+
+
+def test_a_repeated_short_scan_reads_no_block_in_vain(monkeypatch):
+    with opened(SimulatedDisk(tracing=False)) as engine:
+        fill(engine, 0)
+        between_rows = key_of(0) + b"a", key_of(0) + b"b"
+        assert not list(engine.scan(*between_rows))
+        monkeypatch.delattr(TableFile, "read_blocks")
+        assert not list(engine.scan(*between_rows))
+
+
 def test_deletions_make_room_at_once_also_after_a_restart():
     disk = SimulatedDisk(tracing=False)
     with opened(disk) as engine:
@@ -106,6 +144,16 @@ def test_beyond_its_reserve_a_store_refuses_only_batches_that_add_data():
         ]
         engine.apply(passing, sync=False)
         assert [(key, engine.get(key)) for key, _ in passing] == passing
+
+
+@pytest.mark.parametrize(
+    ("disk_mib", "bound", "can_stream"),
+    [(1024, None, True), (1024, 512 * MiB, False), (64, None, False)],
+)
+def test_streams_need_a_whole_disk_with_room(monkeypatch, tmp_path, disk_mib, bound, can_stream):
+    monkeypatch.setattr(space, "volume_of", lambda _: (disk_mib * MiB,) * 2)
+    with closing(SmallSpaceEngine(tmp_path, LSMOptions(), bool, bound, in_memory=False)) as engine:
+        assert engine.can_stream is can_stream
 
 
 def test_a_shared_member_in_memory_names_the_cure_when_it_is_full(monkeypatch):

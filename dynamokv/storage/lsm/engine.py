@@ -26,7 +26,7 @@ from dynamokv.ports import Bound, CacheBound, FileSystem, Row, Stat
 from dynamokv.storage.files import DirectoryLock, RealFiles, resolved
 from dynamokv.storage.lsm.checkpoint import write_checkpoint
 from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs, JobThreads
-from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Outcome, job_bytes
+from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Outcome, Purge, job_bytes
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
 from dynamokv.storage.lsm.compaction.supervisor import CompactionWorker
 from dynamokv.storage.lsm.file_names import FileType, file_name
@@ -214,7 +214,9 @@ class LSMEngine:
         def perform(task: CompactionTask) -> Outcome:
             if worker is not None and job_bytes(task.job) >= CHILD_BYTES_MIN:
                 return worker.run(task)
-            return run(task, self._files, self.directory, self._salt)
+            # Other jobs would only keep the files of replaced tables from being freed.
+            tables = self.store.view.tables if isinstance(task.job, Purge) else None
+            return run(task, self._files, self.directory, self._salt, open_tables=tables)
 
         return perform
 
@@ -288,6 +290,11 @@ class LSMEngine:
     def quarantined(self) -> list[Range]:
         """Return the key ranges that cannot be read because their SSTable blocks are damaged."""
         return [(lost.start, lost.end) for lost in self.store.view.lost]
+
+    @property
+    def can_stream(self) -> bool:
+        """False for a subclass, because streams would bypass its ``apply`` and its ``scan``."""
+        return type(self) is LSMEngine
 
     @property
     def storage_bytes(self) -> int:

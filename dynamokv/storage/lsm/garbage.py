@@ -85,7 +85,6 @@ def _share(
     found = 0
     for at, count in _spread(tables, samples).items():
         table = tables[at]
-        _, newer, older = _around(view.tree, table)
         read = opened(table).key_at if also is None else opened(table).row_at
         # Any number of such steps is spread evenly. Equal ones could fall on every second row only.
         for step in range(table.number, table.number + count):
@@ -94,7 +93,8 @@ def _share(
                 (also is not None and also(row))
                 or any(start <= row[0] < end for start, end in table.dropped)
                 or any(row[0] in memtable.rows for memtable in memtables)
-                or is_garbage(row, newer, older, opened)
+                or view.hides(row[0], key_hash(row[0]), opened(table))
+                or (row[1] is None and not _holds(_around(view.tree, table)[2], row[0], opened))
             )
     return found / samples
 

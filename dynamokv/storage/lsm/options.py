@@ -115,16 +115,28 @@ class LSMOptions:
             raise ConfigError(f"scrub_seconds must be 0 or more, not {self.scrub_seconds}")
 
 
+class LazyOptions(LSMOptions):
+    """The options of a store whose tables of large rows stay in level 0, in the order of their age.
+
+    A cache evicts mostly old rows. So its garbage gathers in the oldest tables, and a purge frees
+    them almost without writing. Compactions would spread it over all tables.
+    """
+
+    __slots__ = ()
+
+
 def scaled(options: LSMOptions, space_bytes: int) -> LSMOptions:
     """These options, with logs, tables and levels in proportion to a space of this many bytes."""
+    is_lazy = isinstance(options, LazyOptions)
+    memtable_bytes = space_bytes // (32 if is_lazy else 128)
     return replace(
         options,
-        memtable_bytes=min(options.memtable_bytes, max(space_bytes // 128, 64 * KiB)),
+        memtable_bytes=min(options.memtable_bytes, max(memtable_bytes, 64 * KiB)),
         table_bytes=min(options.table_bytes, max(space_bytes // 64, 32 * KiB)),
         level_bytes=min(options.level_bytes, max(space_bytes // 16, 256 * KiB)),
         merge_tables=2,
-        slow_tables=3,
-        stop_tables=4,
+        slow_tables=56 if is_lazy else 3,
+        stop_tables=64 if is_lazy else 4,
     )
 
 

@@ -77,6 +77,9 @@ reads, which a large store with a few deletions would otherwise make every secon
 TABLE_SHARE: Final = 1 / 16
 """A purge rewrites the tables with this share of garbage; with less if the store has little."""
 
+QUICK_SHARE: Final = 1 / 4
+"""The same in a small space, where purges are frequent, while no write waits for room."""
+
 _OURS: Final = ("wal-", "table-", "manifest-", "build-")
 
 DISK: Final = Bound(
@@ -263,7 +266,9 @@ class Space:
                 self._measured = (state, data)
                 purge_at = cache_bytes if files - data >= files * TABLE_SHARE else limit
                 if min(files - data, files + needed_bytes - purge_at) >= headroom / 4:
-                    self._want_purge(data, files)
+                    self._want_purge(
+                        data, files, is_quick=self._room.is_enforced and not needed_bytes
+                    )
             used = data if self._room.is_enforced else max(data, files - headroom / 2)
             self._written_bytes, self._replaced_bytes = written, 0
             self._files_offset, self._used_offset = files - written, used - written
@@ -310,9 +315,10 @@ class Space:
         if any(deletions) and files >= least and files - (data := self._data_bytes()) >= least:
             self._want_purge(data, files)
 
-    def _want_purge(self, data_bytes: float, files_bytes: int) -> None:
+    def _want_purge(self, data_bytes: float, files_bytes: int, *, is_quick: bool = False) -> None:
         if not self._jobs.is_purging:
-            self.purge_share = min(TABLE_SHARE, (1 - data_bytes / files_bytes) / 2)
+            share = 1 - data_bytes / files_bytes
+            self.purge_share = min(QUICK_SHARE, share) if is_quick else min(TABLE_SHARE, share / 2)
 
     def _data_bytes(self) -> float:
         """About the size of the files after a flush and a purge."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Final, TypeAlias
 
 from dynamokv.errors import CorruptionError
@@ -94,6 +95,18 @@ class View:
                 if value is not MISSING:
                     return value
         return MISSING
+
+    def hides(self, key: bytes, hash: int, holder: Table) -> bool:
+        """Whether a newer table than ``holder`` has a row of its key. Raises as ``find`` does."""
+        mask = _MASKS[hash >> MASK_SHIFT]
+        deeper = (run[bisect_left(ends, key)] for ends, run in self._levels if key <= ends[-1])
+        for table in chain(self._level0, deeper):
+            if table is holder:
+                break
+            words = table.words or OPEN
+            if not words[hash % len(words)] & mask and table.get(key, hash) is not MISSING:
+                return True
+        return False
 
     def check_lost(self, start: bytes, end: bytes) -> None:
         """Raise ``CorruptionError`` if this range overlaps a quarantined one."""

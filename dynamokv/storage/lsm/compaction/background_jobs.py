@@ -44,6 +44,7 @@ from dynamokv.storage.lsm.compaction.picker import pick
 from dynamokv.storage.lsm.compaction.run_job import write_memtable
 from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.memtable import Memtable
+from dynamokv.storage.lsm.options import LazyOptions
 from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.tree import LevelTree, LostRange, TableMeta, TreeEdit
 from dynamokv.storage.lsm.view import View
@@ -195,6 +196,9 @@ class BackgroundJobs:
             if meta is not None:
                 return Salvage(meta)
             self._damaged.pop(number, None)
+        # A purge frees the space for a compaction, which then copies no garbage.
+        if isinstance(self._store.options, LazyOptions) and (job := self._next_purge(view, purge)):
+            return job
         return (
             pick(tree, self._store.options, frozenset(self._damaged))
             or self._next_purge(view, purge)

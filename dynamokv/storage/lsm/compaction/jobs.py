@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from dynamokv.storage.lsm.options import Compression, LSMOptions
+from dynamokv.storage.lsm.options import Compression, LazyOptions, LSMOptions
 from dynamokv.storage.lsm.tree import LostRange, TableMeta
 from dynamokv.wire.blocks import Block, BlockSummary
 
@@ -116,9 +116,10 @@ INGESTED: Final = 0
 
 
 def format_for(job: Job, options: LSMOptions) -> Format:
-    """The format of a job's output. Flushed tables are not compressed: they are compacted soon, and
-    writers may be waiting for the flush."""
-    compression = Compression.NONE if isinstance(job, Flush) else options.compression
+    """The format of a job's output. Flushed tables are not compressed if they are compacted soon,
+    because writers may be waiting for the flush."""
+    is_short_lived = isinstance(job, Flush) and not isinstance(options, LazyOptions)
+    compression = Compression.NONE if is_short_lived else options.compression
     return Format(options.block_bytes, compression, options.bloom_bits)
 
 

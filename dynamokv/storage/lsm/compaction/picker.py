@@ -20,16 +20,21 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, takewhile
+from itertools import accumulate, chain, takewhile
 from typing import Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
 from dynamokv.storage.lsm.compaction.jobs import INGESTED, Merge
-from dynamokv.storage.lsm.options import Compaction, LSMOptions
+from dynamokv.storage.lsm.options import Compaction, LazyOptions, LSMOptions
 from dynamokv.storage.lsm.tree import LEVELS, LevelTree, TableMeta, TreeEdit, key_range, overlapping
 
 LIKE_SIZE: Final = 2
 """Tables are of similar size if the largest is at most this many times the smallest."""
+
+LAZY_TABLES: Final = 40
+LAZY_ROW_BYTES: Final = 1024
+"""With ``LazyOptions``, level 0 is compacted when it has this many tables, or smaller rows on
+average. For those, a lookup in every table would cost a purge more than compactions do."""
 
 Tables: TypeAlias = tuple[TableMeta, ...]
 
@@ -60,13 +65,22 @@ def pick(
 def _full_levels(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> list[int]:
     """Levels above their size, highest score first. Busy tables do not count, because they are
     already leaving. The last level has no limit."""
-    scores = [len(_oldest(tree, options, busy)) / options.merge_tables]
+    scores = [_level_0_score(_oldest(tree, options, busy), options)]
     allowed = options.level_bytes
     for level in tree.levels[1 : LEVELS - 1]:
         scores.append(_size(t for t in level if t.number not in busy) / allowed)
         allowed *= options.level_ratio
     full = [level for level, score in enumerate(scores) if score >= 1]
     return sorted(full, key=lambda level: -scores[level])
+
+
+def _level_0_score(tables: Tables, options: LSMOptions) -> float:
+    score = len(tables) / options.merge_tables
+    if not isinstance(options, LazyOptions):
+        return score
+    has_small_rows = _size(tables) < LAZY_ROW_BYTES * sum(table.rows for table in tables)
+    # Other levels come first: there is no space to rewrite a level 1 that has outgrown its size.
+    return min(score, 1) if has_small_rows or len(tables) >= LAZY_TABLES else 0
 
 
 def _oldest(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> Tables:
@@ -89,6 +103,9 @@ def _leave_level_0(
     ]
     if alone:
         return _move(1, alone)
+    if isinstance(options, LazyOptions):
+        totals = list(accumulate(table.size_bytes for table in leaving))
+        leaving = leaving[: max(1, bisect_right(totals, options.level_bytes))]
     below = _overlapping_sorted(tree.levels[1], *key_range(leaving))
     if any(table.number in busy for table in below):
         return None

@@ -15,7 +15,7 @@ The output of a flush or compaction is a sequence of new SSTables, split by size
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import chain, islice
@@ -85,10 +85,15 @@ def run(
     salt: Callable[[], bytes] = random_salt,
     throttle: Throttle = UNLIMITED,
     indexes: block_jobs.Indexes | None = None,
+    *,
+    open_tables: Mapping[int, Table] | None = None,
 ) -> Outcome:
-    """Run a job. File errors and damage become an ``Outcome``, not an exception."""
+    """Run a job. File errors and damage become an ``Outcome``, not an exception. A purge looks keys
+    up in ``open_tables``, by their numbers, instead of opening them again."""
     job_run = _JobRun(task, files, directory, salt, throttle)
-    return job_run.outcome(lambda: job_run.run({} if indexes is None else indexes))
+    return job_run.outcome(
+        lambda: job_run.run({} if indexes is None else indexes, open_tables or {})
+    )
 
 
 def write_memtable(
@@ -153,14 +158,14 @@ class _JobRun:
         self._abandon()
         return found
 
-    def run(self, indexes: block_jobs.Indexes) -> None:
+    def run(self, indexes: block_jobs.Indexes, open_tables: Mapping[int, Table]) -> None:
         match self._task.job:
             case Flush(logs):
                 self._flush(logs)
             case Merge() as job:
                 self._merge(job)
             case Purge() as job:
-                self._purge(job)
+                self._purge(job, open_tables)
             case Scrub(table):
                 self._scrub(table)
             case Salvage(table):
@@ -221,10 +226,12 @@ class _JobRun:
         for rows in merge(runs, slice_bytes):
             new.add(rows if job.keep_deletions else [x for x in rows if x[1] is not None])
 
-    def _purge(self, job: Purge) -> None:
+    def _purge(self, job: Purge, open_tables: Mapping[int, Table]) -> None:
         others: dict[int, Table] = {}
 
         def opened(meta: TableMeta) -> Table:
+            if (known := open_tables.get(meta.number)) is not None and known.meta is meta:
+                return known
             if meta.number not in others:
                 # Keys come in order, and a table of level 0 may overlap thousands of others.
                 for passed in [it for it in others.values() if it.meta.last_key < meta.first_key]:

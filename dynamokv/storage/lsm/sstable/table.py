@@ -32,6 +32,10 @@ from dynamokv.storage.lsm.tree import LostRange, Range, TableMeta
 
 __all__ = ["MISSING", "BadPiece", "Found", "Table", "TableDamaged"]
 
+FEW_BLOCKS: Final = 256
+"""A table of this size remembers the first keys of the blocks that scans have read. The index has
+only last keys, so a short scan would read a block of every table, mostly in vain."""
+
 REBUILT_BITS: Final = 12
 """Bits per key of a rebuilt Bloom filter. It is kept in memory only, so it need not equal the
 damaged one."""
@@ -65,6 +69,7 @@ class Table:
     __slots__ = (
         "_blocks",
         "_file",
+        "_first_keys",
         "_index",
         "_keys_at",
         "_masks",
@@ -94,6 +99,7 @@ class Table:
         self.filter_rebuilt = False
         self._blocks = blocks
         self._keys_at: dict[float, Row] = {}
+        self._first_keys: dict[int, bytes] = {}
         self._index: Index | None = None
         self.words: array[int] | None = None
         self._masks = bloom_filter.masks()
@@ -146,13 +152,15 @@ class Table:
             stop = min(stop, bisect_left(last_keys, end) + 1)
         while block < stop:
             low, high = self._file.block_keys(index, block)
-            if end is not None and low >= end:
+            if end is not None and self._first_keys.get(block, low) >= end:
                 return
             if dropped and any(a <= low and high <= b for a, b in dropped):
                 block += 1
                 continue
             blocks = self._file.read_blocks(index, block, stop)
             rows = decode_blocks(blocks)
+            if len(last_keys) <= FEW_BLOCKS:
+                self._first_keys[block] = rows[0][0]
             block += len(blocks)
             high = last_keys[block - 1] + b"\0"
             if low < start:
