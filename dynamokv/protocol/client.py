@@ -110,8 +110,8 @@ class ClientNode:
     def __init__(self, state: ProcessState) -> None:
         self.state = state
         self.pending = PendingRequests(state)
-        relay = PollRelay(state, self.pending.new_id, self._members_for, self.why_not_ready)
-        self.feeds = FeedClient(state, relay, ChannelPublisher(state, self.pending.new_id))
+        relay = PollRelay(state, self._members_for, self.why_not_ready)
+        self.feeds = FeedClient(state, relay, ChannelPublisher(state))
         self.ready = False
         self._seeds = seeds.addresses(state)
         self._next_topology_request = 0.0
@@ -126,7 +126,7 @@ class ClientNode:
         self._moved: set[NodeId] = set()
         # The state with a topology that never changes, for other threads.
         self._snapshot = copy(state)
-        self._attempt_ids = count(self.pending.last_id + _ATTEMPT_IDS)
+        self._attempt_ids = count(state.last_id + _ATTEMPT_IDS)
         self._handlers: dict[type[Any], Callable[[Any], list[Effect]]] = {
             e.Manage: lambda event: self.request(*event),
             e.Forget: lambda event: (
@@ -176,7 +176,7 @@ class ClientNode:
         deadline = now + message.budget_ms / 1000
         origin = Origin(e.LOCAL, ticket)
         kind = ClearForward if type(message) is ClearRequest else PageForward
-        return self.pending.start(kind(self.pending.new_id(), origin, message, deadline), now)
+        return self.pending.start(kind(self.state.new_id(), origin, message, deadline), now)
 
     def attempt(self, request: Any) -> Attempt | None:
         """The first attempt of a request for one key, or None if the case is not plain.

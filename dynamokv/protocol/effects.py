@@ -248,15 +248,8 @@ class WriteCleanShutdown(NamedTuple):
     written next."""
 
 
-Event: TypeAlias = (
-    Request
-    | Manage
-    | Forget
-    | Received
-    | PeerUp
-    | PeerDown
-    | Undelivered
-    | Written
+Completion: TypeAlias = (
+    Written
     | WriteFailed
     | Changed
     | TopologyStored
@@ -274,10 +267,22 @@ Event: TypeAlias = (
     | HorizonsGone
     | OwnRowsStored
     | WriteBarrier
+    | WriteCleanShutdown
+)
+"""The events that an effect names, and that come back when it has ended."""
+
+Event: TypeAlias = (
+    Request
+    | Manage
+    | Forget
+    | Received
+    | PeerUp
+    | PeerDown
+    | Undelivered
+    | Completion
     | SeedResolved
     | Tick
     | Stop
-    | WriteCleanShutdown
 )
 
 
@@ -291,28 +296,7 @@ class Send(NamedTuple):
     message: Message
 
 
-After: TypeAlias = (
-    Send
-    | Written
-    | WriteFailed
-    | Changed
-    | TopologyStored
-    | BallotStored
-    | Voted
-    | IdentityStored
-    | CopiesStored
-    | ExchangeStored
-    | BlockRead
-    | TableBuilt
-    | TableInstalled
-    | ChangesStored
-    | HintsRefused
-    | ClaimStored
-    | HorizonsGone
-    | OwnRowsStored
-    | WriteBarrier
-    | WriteCleanShutdown
-)
+After: TypeAlias = Send | Completion
 
 
 NO_ROWS: Final = Staged()

@@ -45,16 +45,14 @@ class FeedServer:
         due: when it certainly has, in the clock's monotonic seconds.
     """
 
-    def __init__(
-        self, state: NodeState, new_id: Callable[[], int], why_not: Callable[[], str]
-    ) -> None:
+    def __init__(self, state: NodeState, why_not: Callable[[], str]) -> None:
         self.active = False
         self.due = inf
         self.replicas = WatchedReplicas(state)
-        self.keys = KeySessions(state, new_id)
-        self.channels = SubscribedChannels(state, new_id)
+        self.keys = KeySessions(state)
+        self.channels = SubscribedChannels(state)
         owned = OwnedChannels(state)
-        self.publisher = MemberPublisher(state, new_id, self._outdated, owned.fan_out)
+        self.publisher = MemberPublisher(state, self._outdated, owned.fan_out)
         self._state = state
         self._why_not = why_not
         self._for_members: dict[int, FeedSessions[Any]] = {

@@ -115,29 +115,25 @@ class MemberNode:
         }
         self._served: dict[type[Any], FastHandler] = {}
         self.fast_path.messages |= self.atomic.fast_handlers(self.fast_path.answer)
-        new_id = pending.new_id
         self.reach = reach = Reachability(state)
-        self.collector = collector = TombstoneCollector(
-            state, state.trees, state.hints, pending, new_id
-        )
+        self.collector = collector = TombstoneCollector(state, state.trees, state.hints, pending)
         greet = collector.gossip.greet
-        self.life = life = Lifecycle(state, stored_topology, votes, new_id, reach, greet)
+        self.life = life = Lifecycle(state, stored_topology, votes, reach, greet)
         self.why_not_ready: Callable[[], str] = lambda: readiness.why_not_ready(life)
         self.health_log = HealthLog(life)
         self.builder = TreeBuilder(state)
-        self.scans = Scans(state, new_id)
+        self.scans = Scans(state)
         self.anti_entropy = anti_entropy = AntiEntropyScheduler(
-            state, new_id, life.copies.on_equal, life.copies.on_step, self._is_streamed
+            state, life.copies.on_equal, life.copies.on_step, self._is_streamed
         )
-        self.hint_delivery = hint_delivery = HintDelivery(state, new_id)
+        self.hint_delivery = hint_delivery = HintDelivery(state)
         reach.on_return += [anti_entropy.on_return, hint_delivery.on_return]
         self.gate = RequestGate(state, lambda: life.replaced or life.yielding.seal)
         life.yielding.is_writing = self._is_writing
-        self.feeds = FeedServer(state, new_id, self._why_no_feeds)
+        self.feeds = FeedServer(state, self._why_no_feeds)
         self.stream_source = StreamSource(state, life.copies)
         self.streams = streams = StreamReceiver(
             state,
-            new_id,
             life.copies,
             on_ended=anti_entropy.on_stream_ended,
             on_caught_up=anti_entropy.wake,
@@ -224,7 +220,7 @@ class MemberNode:
             m.Replicate: serve(serve_replicate),
             m.Fetch: serve(serve_fetch),
             m.Hint: serve(serve_hint),
-            Invalidate: serve(lambda _, *it: state.answers.invalidate(self.pending.new_id(), *it)),
+            Invalidate: serve(lambda _, *it: state.answers.invalidate(state.new_id(), *it)),
             m.CopyReport: serve(lambda _, *received: life.changes.on_report(*received)),
             m.SlowDown: partial(on_slow_down, state),
             m.ChangeRequest: lambda peer, message: life.join_server.on_change_request(
@@ -473,7 +469,7 @@ class MemberNode:
             serves_soon = (is_rejoining or self.life.yielding.seal) and not state.closing
             if serves_soon and origin.peer == e.LOCAL and type(request) not in _OF_FEEDS:
                 deadline = state.clock.monotonic() + request.budget_ms / 1000
-                call = FailedCall(self.pending.new_id(), request, deadline, failed)
+                call = FailedCall(state.new_id(), request, deadline, failed)
                 return self.pending.retries.on_failed(origin.id, call)
             return [e.answer(origin, failed)]
         if type(request) in REQUESTS:
@@ -493,7 +489,7 @@ class MemberNode:
                 f"n={state.topology.n} copies of each key: use a lower level"
             )
             return [e.answer(origin, m.Failed.because(origin.id, m.FailedCode.USAGE, text))]
-        now, new_id = state.clock.monotonic(), self.pending.new_id
+        now = state.clock.monotonic()
         kind: Any = _OPERATIONS[type(request)]
         if kind is TouchOp and not state.owns(request.name):
             # Only an owner knows who holds read leases.
@@ -502,7 +498,7 @@ class MemberNode:
             if (effects := admit(self.pending, origin, request)) is not None:
                 return effects
             self.witnesses.distrust_actor()
-        return self.pending.start(kind(new_id(), origin, request, now, new_id), now)
+        return self.pending.start(kind(state.new_id(), origin, request, now), now)
 
     def _is_writing(self) -> bool:
         """Whether a write may be under way without a row yet. A fast put has its row."""

@@ -97,6 +97,7 @@ class ProcessState(Ownership):
         seen_up: members that have been up before.
         greeted_by: members whose own connection to this process has worked.
         features: what is known of the members' releases.
+        last_id: the request id that was given out last.
         read_turn: counts the reads of replicas, which rotate by it. Request ids would not do: if
             gets and puts alternate, all gets have even ids.
         idle_until: no ``Tick`` is due before this, so a runtime whose timer comes earlier need not
@@ -125,7 +126,7 @@ class ProcessState(Ownership):
         self.seen_up: set[NodeId] = set()
         self.greeted_by: set[NodeId] = set()
         self.features = PeerFeatures(settings.cluster)
-        self.read_turn = 0
+        self.last_id = self.read_turn = 0
         self.idle_until = -inf
         self.writable = True
         self.memory_full: Refusal | None = None
@@ -138,6 +139,11 @@ class ProcessState(Ownership):
             hedge_after=settings.hedge_after,
             background_bytes_per_second=settings.background_bytes_per_second,
         )
+
+    def new_id(self) -> int:
+        """A request id that this process has not used."""
+        self.last_id += 1
+        return self.last_id
 
     def set_topology(self, topology: RingRecord) -> frozenset[int]:
         zone = self.settings.zone

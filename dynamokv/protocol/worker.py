@@ -128,7 +128,6 @@ class WorkerNode:
         self._address = address
         self.linked = False
         self._unlinked_at = inf
-        self._last_id = 0
         # The member may not have read the requests up to this id, and nobody waits for some.
         self._unread_id = 0
         self._calls: dict[int, _Call] = {}
@@ -136,8 +135,8 @@ class WorkerNode:
         self._receipts: deque[tuple[float, bytes]] = deque(maxlen=RECEIPTS_MAX)
         self._feeds = FeedClient(
             state,
-            PollRelay(state, self._new_id, lambda _: [MEMBER] * self.linked, why_absent),
-            WorkerPublisher(state, self._new_id, lambda: MEMBER * self.linked, why_absent),
+            PollRelay(state, lambda _: [MEMBER] * self.linked, why_absent),
+            WorkerPublisher(state, lambda: MEMBER * self.linked, why_absent),
         )
 
     @property
@@ -165,7 +164,7 @@ class WorkerNode:
         if type(event) is e.Undelivered:
             return self._on_undelivered(event.message)
         if type(event) is e.Forget:
-            self._unread_id = self._last_id
+            self._unread_id = self.state.last_id
             self._calls = {id: it for id, it in self._calls.items() if it.ticket != event.ticket}
             return self._feeds.forget(event.ticket)
         return self._expire() + self._feeds.flush() if kind is e.Tick else []
@@ -189,7 +188,7 @@ class WorkerNode:
         is_lost, now = type(message) is LostRequest, self._now()
         request, began, at_ms = message if is_lost else (message, now, self.state.clock.wall_ms())
         deadline = now + request.budget_ms / 1000
-        self._last_id = id = self._last_id + 1
+        self.state.last_id = id = self.state.last_id + 1
         self._calls[id] = call = _Call(ticket, request, began, at_ms, deadline)
         self._next_deadline = min(self._next_deadline, deadline)
         if is_lost:
@@ -218,10 +217,6 @@ class WorkerNode:
             self._on_lost()
             return self._feeds.on_peer_down(MEMBER)
         return []
-
-    def _new_id(self) -> int:
-        self._last_id += 1
-        return self._last_id
 
     def _send(self, id: int, call: _Call) -> list[Effect]:
         """Send a request, or find out first whether it was applied."""
@@ -359,7 +354,7 @@ class WorkerNode:
             if call.deadline <= now:
                 code = code_without_answer(call.request)
                 if call.sent:
-                    self._unread_id = self._last_id
+                    self._unread_id = self.state.last_id
                 if not call.sent and not call.lost:
                     code = m.FailedCode.UNAVAILABLE
                 text = _LATE if self.linked else self._why_absent()

@@ -21,7 +21,7 @@ Rules:
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
@@ -124,7 +124,6 @@ class ExchangeSession:
         peer: NodeId,
         partition: int,
         tree: Sums,
-        new_id: Callable[[], int],
         asked: dict[int, ExchangeSession],
         on_answer: Answered,
         *,
@@ -141,11 +140,10 @@ class ExchangeSession:
         self.skipped = self.unpushed = 0
         self.damage = damage
         self._state = state
-        self._new_id = new_id
         self._asked = asked
         self._on_answer = on_answer
         self._exchange = Exchange(
-            *(tree, partition, self.version, new_id, records.digest),
+            *(tree, partition, self.version, state.new_id, records.digest),
             settles=damage is not None
             or (state.trees.rows(partition) > 0 and not state.is_moving(partition)),
         )
@@ -335,10 +333,12 @@ class ExchangeSession:
             keys = keys[: self._hurried_keys] if background_rate.has_deadline else keys
             self._taken = len(keys)
             background_rate.spend(now, 0, len(keys))
-            return self._send(Fetch(self._new_id(), version, BUDGET_MS, keys, [], REPAIR), now)
+            return self._send(
+                Fetch(self._state.new_id(), version, BUDGET_MS, keys, [], REPAIR), now
+            )
         keys, shown = self._to_push()
         if keys:
-            message = Replicate(self._new_id(), version, BUDGET_MS, keys, shown, REPAIR)
+            message = Replicate(self._state.new_id(), version, BUDGET_MS, keys, shown, REPAIR)
             background_rate.spend(now, message_bytes(message), len(message.keys))
             return self._send(message, now)
         self._exchange.on_repaired()

@@ -41,12 +41,10 @@ class RootComparison:
     def __init__(
         self,
         state: NodeState,
-        new_id: Callable[[], int],
         on_equal: Callable[[NodeId, int], None],
         on_answered: Callable[[], None],
     ) -> None:
         self._state = state
-        self._new_id = new_id
         self._on_equal = on_equal
         self._on_answered = on_answered
         self._open: dict[NodeId, _RootQuestion] = {}
@@ -69,7 +67,7 @@ class RootComparison:
             return []
         asked = dict.fromkeys(islice(new, ROOTS_MAX))
         roots = [trees.by_partition[partition].root() for partition in asked]
-        id = self._new_id()
+        id = self._state.new_id()
         self._open[peer] = _RootQuestion(id, asked, now + limits.EXCHANGE_RETRY_SECONDS)
         self._state.calls[id] = self._on_reply
         return [Send(peer, CompareRoots(id, self._state.version, list(asked), roots))]

@@ -125,7 +125,6 @@ class AntiEntropyScheduler:
     def __init__(
         self,
         state: NodeState,
-        new_id: Callable[[], int],
         on_equal: Callable[[NodeId, int], bool],
         on_step: Callable[[NodeId, int, bool, bool], None],
         is_held_back: Callable[[int], bool],
@@ -135,7 +134,6 @@ class AntiEntropyScheduler:
         self.responder = ExchangeResponder(state)
         self.asked: dict[int, ExchangeSession] = {}
         self.sessions: dict[tuple[NodeId, int], ExchangeSession] = {}
-        self._new_id = new_id
         self._scheduled: dict[NodeId, dict[int, None]] = {}
         self._startable = False
         self._later: dict[tuple[NodeId, int], float] = {}
@@ -146,7 +144,7 @@ class AntiEntropyScheduler:
         self._new_rounds = False
         self._step_at = 0.0
         self._start_at = 0.0
-        self._roots = RootComparison(state, new_id, self._on_equal_root, self.wake)
+        self._roots = RootComparison(state, self._on_equal_root, self.wake)
 
     # --- what to compare --------------------------------------------------------------------------
 
@@ -326,7 +324,7 @@ class AntiEntropyScheduler:
                 if tree is None:
                     # ``trees.fresh`` schedules the partition again once its tree is built.
                     continue
-                fields = (state, peer, partition, tree, self._new_id, self.asked, self.on_reply)
+                fields = (state, peer, partition, tree, self.asked, self.on_reply)
                 session = ExchangeSession(*fields, damage=damage)
                 self.sessions[peer, partition] = session
                 busy.add(partition)

@@ -68,7 +68,7 @@ class AtomicCoordinator:
 
     def __init__(self, fast_path: FastPath) -> None:
         self._state, self._pending = fast_path.state, fast_path.pending
-        self._surveys = Surveys(self._state, self._pending.new_id)
+        self._surveys = Surveys(self._state)
         self.fast_path = AtomicFastPath(fast_path, self._surveys)
         # By sender, id and epoch. When the first set is full, it takes the place of the second.
         self._seen: tuple[set[tuple[bytes, int, int]], ...] = (set(), set())
@@ -100,8 +100,8 @@ class AtomicCoordinator:
                 request = request._replace(confirmed=marks(state, request.names))
             if (effects := admit(pending, origin, request, is_first=leads)) is not None:
                 return effects
-        now, new_id = state.clock.monotonic(), pending.new_id
-        return pending.start(kind(new_id(), origin, request, now, new_id, self._surveys), now)
+        now = state.clock.monotonic()
+        return pending.start(kind(state.new_id(), origin, request, now, self._surveys), now)
 
     def _is_new(self, request: tuple[bytes, int, int]) -> bool:
         """Whether a request comes for the first time. If one that did nothing came again later, it

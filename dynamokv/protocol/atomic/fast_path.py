@@ -6,7 +6,6 @@ and has to change it. A read needs a value of the promised term, which has not e
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, Final
 
 from dynamokv.errors import StorageError
@@ -46,7 +45,7 @@ class FastForward(FastOperation):
         _, ticket = self.origin
         return [_new(Reply, (ticket, _new(AtomicDone, (ticket, *message[1:]))))]
 
-    def full(self, state: NodeState, new_id: Callable[[], int]) -> ForwardOp:
+    def full(self, state: NodeState) -> ForwardOp:
         operation = ForwardOp(self.id, self.origin, self.request, self.deadline)
         operation.epoch, operation.version, operation.starts = self.epoch, self.version, 1
         at = self.owners.index(self.asked[0])
@@ -68,8 +67,8 @@ class FastProposal(FastOperation):
         shown = _new(Shown, (keys, self.proposal.records, self.yes, self.owners, False, True))
         return acknowledge(state, self, _new(AtomicDone, (self.origin.id, *self.outcome)), shown)
 
-    def full(self, state: NodeState, new_id: Callable[[], int]) -> AtomicOp:
-        it = AtomicOp(self.id, self.origin, self.request, self.began, new_id, self.surveys)
+    def full(self, state: NodeState) -> AtomicOp:
+        it = AtomicOp(self.id, self.origin, self.request, self.began, self.surveys)
         it.key, it.term, [it.record] = self.key, self.proposal.term, self.proposal.records
         it.epoch, it.quorum = self.epoch, quorum_so_far(self)
         it.outcome, it.proposed = self.outcome, True
@@ -94,8 +93,8 @@ class FastRead(FastOperation):
         shown = _new(Shown, ([self.key], [record], self.yes, self.asked, True, False))
         return acknowledge(state, self, _new(AtomicDone, (self.origin.id, *outcome)), shown)
 
-    def full(self, state: NodeState, new_id: Callable[[], int]) -> AtomicOp | AtomicReadsOp:
-        fields = self.id, self.origin, self.request, self.began, new_id, self.surveys
+    def full(self, state: NodeState) -> AtomicOp | AtomicReadsOp:
+        fields = self.id, self.origin, self.request, self.began, self.surveys
         it = AtomicOp(*fields) if self.origin.peer else AtomicReadsOp(*fields)
         if isinstance(it, AtomicOp):
             it.key, (it.term, it.record, _) = self.key, self.found
@@ -184,7 +183,7 @@ class AtomicFastPath:
         return replicate(state, id, [(key, record)], proposal, others)
 
     def _read(self, operation: FastRead, others: tuple[NodeId, ...]) -> list[Effect] | None:
-        state, key, id = self._state, operation.key, self._pending.last_id + 1
+        state, key, id = self._state, operation.key, self._state.last_id + 1
         found = may_be_decided(state, key)
         if found is None or found[0] != promised_for(state, key) or is_lease_row(key):
             return None

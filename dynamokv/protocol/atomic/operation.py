@@ -6,7 +6,6 @@ answers; batches (``batch.py``) use it too.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from itertools import filterfalse
 from typing import Any, Final
 
@@ -68,17 +67,8 @@ class AtomicSteps:
     is_light = True
     has_failed = no_room = False
 
-    def __init__(
-        self,
-        id: int,
-        origin: Origin,
-        request: Any,
-        now: float,
-        new_id: Callable[[], int],
-        surveys: Surveys,
-    ) -> None:
+    def __init__(self, id: int, origin: Origin, request: Any, now: float, surveys: Surveys) -> None:
         self.id = id
-        self._new_id = new_id
         self._surveys = surveys
         self.origin = origin
         self.request = request
@@ -98,7 +88,7 @@ class AtomicSteps:
         """Begin a step: no earlier answer counts for it. Returns the other owners that can be
         asked."""
         if self.quorum.owners:
-            self.id = self._new_id()
+            self.id = state.new_id()
         self.spare = []
         self.quorum = quorum = quorum_of(Consistency.QUORUM, owners)
         others = []
@@ -416,7 +406,7 @@ class AtomicOp(AtomicSteps):
         if first_up(state, self.request.names[0]) != state.node_id:
             return self._end(FailedCode.REGROUP, "another owner coordinates the key now")
         self.quorum = _NOBODY
-        self.waits, self.id = True, self._new_id()
+        self.waits, self.id = True, state.new_id()
         self.turn = state.clock.monotonic() + state.rng.random() * RIVAL_SECONDS
         return []
 

@@ -103,9 +103,8 @@ class _Survey:
 class Surveys:
     """The latest survey of each partition that this node has coordinated."""
 
-    def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
+    def __init__(self, state: NodeState) -> None:
         self._state = state
-        self._new_id = new_id
         self._latest: dict[int, _Survey] = {}
         # Those whose next page waits for the background rate, by partition, oldest first.
         self._queued: dict[int, _Survey] = {}
@@ -154,7 +153,7 @@ class Surveys:
     ) -> tuple[int, int, int]:
         """Register the handler of the next answer. Returns the first fields of the question."""
         state = self._state
-        survey.id, survey.retry_at = self._new_id(), state.clock.monotonic() + RETRY_SECONDS
+        survey.id, survey.retry_at = state.new_id(), state.clock.monotonic() + RETRY_SECONDS
         state.calls[survey.id] = partial(self._on_answer, survey, handler)
         return survey.id, state.version, _BUDGET_MS
 

@@ -80,11 +80,10 @@ class ChannelPublisher:
         due: when ``flush`` has something to do, in the clock's monotonic seconds.
     """
 
-    def __init__(self, state: ProcessState, new_id: Callable[[], int]) -> None:
+    def __init__(self, state: ProcessState) -> None:
         self.calls: dict[int, PendingPublish] = {}
         self.due = inf
         self._state = state
-        self._new_id = new_id
         self._identity = self._bytes = 0
         self._last: OrderedDict[bytes, int] = OrderedDict()
         self._unsent: set[int] = set()
@@ -94,7 +93,7 @@ class ChannelPublisher:
         if len(self.calls) >= CALLS_MAX or self._bytes >= CALLS_BYTES_MAX:
             text = f"{len(self.calls):,} messages wait to be published, in {self._bytes:,} bytes"
             return [answer(origin, m.Failed.because(origin.id, m.FailedCode.OVERLOADED, text))]
-        id, now = self._new_id(), self._state.clock.monotonic()
+        id, now = self._state.new_id(), self._state.clock.monotonic()
         if not request.publisher:
             request = self._numbered(request, id)
         self.calls[id] = PendingPublish(id, origin, request, now)
@@ -246,13 +245,9 @@ class WorkerPublisher(ChannelPublisher):
     """
 
     def __init__(
-        self,
-        state: ProcessState,
-        new_id: Callable[[], int],
-        member: Callable[[], bytes],
-        why_absent: Callable[[], str],
+        self, state: ProcessState, member: Callable[[], bytes], why_absent: Callable[[], str]
     ) -> None:
-        super().__init__(state, new_id)
+        super().__init__(state)
         self._member = member
         self._why_absent = why_absent
 
@@ -284,11 +279,10 @@ class MemberPublisher(ChannelPublisher):
     def __init__(
         self,
         state: ProcessState,
-        new_id: Callable[[], int],
         outdated: Callable[[], m.Failed | None],
         fan_out: Callable[[m.Publish], m.Published | m.Failed],
     ) -> None:
-        super().__init__(state, new_id)
+        super().__init__(state)
         self._outdated = outdated
         self._fan_out = fan_out
 

@@ -14,7 +14,6 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from math import inf
 from typing import Final
 
@@ -62,10 +61,9 @@ class SubscribedChannel:
 class SubscribedChannels(QueuedSessions[SubscribedChannel]):
     """The sessions of ``Feed.CHANNELS``."""
 
-    def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
+    def __init__(self, state: NodeState) -> None:
         super().__init__(state)
-        self.polls = OwnerPolls(state, Feed.OWNED_CHANNELS, new_id, self)
-        self._new_id = new_id
+        self.polls = OwnerPolls(state, Feed.OWNED_CHANNELS, self)
         self._epoch = state.epoch
         self._by_name: dict[bytes, SubscribedChannel] = {}
         self._by_handle: dict[int, SubscribedChannel] = {}
@@ -102,7 +100,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
     ) -> SubscribedChannel:
         channel = self._by_name.get(name)
         if channel is None:
-            channel = SubscribedChannel(self._new_id(), name)
+            channel = SubscribedChannel(self.state.new_id(), name)
             self._by_name[name] = self._by_handle[channel.handle] = channel
             self._place(channel)
         channel.newcomers[session, handle] = self.state.clock.monotonic()

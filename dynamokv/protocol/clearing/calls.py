@@ -65,20 +65,17 @@ class ClearCalls:
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
-    def __init__(
-        self,
-        state: NodeState,
-        new_id: Callable[[], int],
-        tell_leader: Callable[[Message], list[Effect]],
-    ) -> None:
+    def __init__(self, state: NodeState, tell_leader: Callable[[Message], list[Effect]]) -> None:
         self.due = inf
-        self._state, self._new_id, self._tell_leader = state, new_id, tell_leader
+        self._state, self._tell_leader = state, tell_leader
         self._calls: dict[int, _ClearCall] = {}
         self._silent: set[NodeId] = set()
 
     def begin(self, origin: Origin, request: ClearRequest) -> list[Effect]:
         self.due = now = self._state.clock.monotonic()
-        self._calls[self._new_id()] = _ClearCall(origin, request, now + request.budget_ms / 1000)
+        self._calls[self._state.new_id()] = _ClearCall(
+            origin, request, now + request.budget_ms / 1000
+        )
         return self.tick(now)
 
     def on_version(self, peer: bytes, message: StoredVersion) -> list[Effect]:

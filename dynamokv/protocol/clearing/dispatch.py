@@ -40,7 +40,7 @@ class Clearing:
         may_write: Callable[[], bool],
     ) -> None:
         self._state, self._may_write = state, may_write
-        self.calls = ClearCalls(state, pending.new_id, self._tell_leader)
+        self.calls = ClearCalls(state, self._tell_leader)
         self._sweep = ClearSweep(state, pending, coordinate, self._tell_leader)
         self._proposals = ClearProposals(state, changes.wake)
         changes.when_idle = self._proposals.next_record

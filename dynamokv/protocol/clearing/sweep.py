@@ -192,7 +192,7 @@ class ClearSweep:
         return self._send(requests)
 
     def _send(self, requests: list[Any]) -> list[Effect]:
-        self._tickets = [BACKGROUND_TICKETS - self._pending.new_id() for _ in requests]
+        self._tickets = [BACKGROUND_TICKETS - self._state.new_id() for _ in requests]
         effects: list[Effect] = []
         for ticket, request in zip(self._tickets, requests, strict=True):
             effects += self._coordinate(Origin(LOCAL, ticket), request)

@@ -83,8 +83,8 @@ class FastGet(FastOperation):
         fields = (self.origin.id, self.epoch, MAJORITY, self.yes, [self.record], seals)
         return [e.answer(self.origin, _new(m.GetDone, fields))]
 
-    def full(self, state: NodeState, new_id: Callable[[], int]) -> GetOp:
-        get = GetOp(self.id, self.origin, self.request, self.began, new_id)
+    def full(self, state: NodeState) -> GetOp:
+        get = GetOp(self.id, self.origin, self.request, self.began)
         get.epoch, get.version, get.raised = self.epoch, self.version, self.raised
         get.keys, get.quorum, get.waiting = [self.key], quorum_so_far(self), [*self.asked]
         get.local = get.answers[state.node_id] = [self.record]
@@ -105,8 +105,8 @@ class FastPut(FastOperation):
         shown = _new(Shown, ([self.key], [record], yes, self.owners, False, True))
         return acknowledge(state, self, done, shown)
 
-    def full(self, state: NodeState, new_id: Callable[[], int]) -> PutOp:
-        fields = self.id, self.origin, self.request, self.began, new_id
+    def full(self, state: NodeState) -> PutOp:
+        fields = self.id, self.origin, self.request, self.began
         put = PutOp.resumed(*fields, key=self.key, made=self.made, may_reissue=True)
         put.epoch, put.quorum, put.owner_sets = self.epoch, quorum_so_far(self), (self.owners,)
         put.stored = state.node_id in self.yes
@@ -206,7 +206,7 @@ class FastPath:
         id = pending.enter(put, others, MESSAGE_BYTES + len(key) + len(record))
         if state.amnesia and standing.why_not(state, standing.COUNT, (partition_of(key),)):
             # The record that it replaces was damaged.
-            full = pending.operations[id] = put.full(state, pending.new_id)
+            full = pending.operations[id] = put.full(state)
             full.abstain(state)
         message = _new(m.Replicate, (id, state.version, request.budget_ms, [key], [record], m.CALL))
         return replicate(state, id, [(key, record)], message, others)

@@ -102,14 +102,13 @@ class ForwardOp:
 
     refusal: Failed | None = None
     starts = 0
-    waits_for_link = has_lost_attempt = has_failed = no_room = False
+    waits_for_link = has_lost_attempt = replied = done = has_failed = no_room = False
 
     def __init__(self, id: int, origin: Origin, request: CallRequest, deadline: float) -> None:
         self.id = id
         self.origin = origin
         self.request = request
         self.deadline = self.turn = deadline
-        self.replied = self.done = False
         self.epoch = self.version = 0
         self.asked: list[NodeId] = []
         self.untried: list[NodeId] = []

@@ -28,7 +28,6 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from dynamokv import limits
@@ -74,16 +73,8 @@ class GetOp:
 
     is_light = is_early = has_failed = no_room = False
 
-    def __init__(
-        self,
-        id: int,
-        origin: Origin,
-        request: GetRequest,
-        now: float,
-        new_id: Callable[[], int],
-    ) -> None:
+    def __init__(self, id: int, origin: Origin, request: GetRequest, now: float) -> None:
         self.id = id
-        self._new_id = new_id
         self.origin = origin
         self.request = request
         self.began = now
@@ -110,7 +101,7 @@ class GetOp:
             return []
         if self.epoch:
             # A restart under other owners. Earlier answers must not count for it.
-            self.id = self._new_id()
+            self.id = state.new_id()
         self.epoch, self.version = state.epoch, state.version
         self.keys, owners = state.locate_all(self.request.names)
         owner_sets = state.owner_sets(self.keys) if owners is None else (owners,)

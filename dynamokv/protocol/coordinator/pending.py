@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import heapq
 from abc import abstractmethod
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from math import inf
 from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
@@ -127,7 +127,7 @@ class FastOperation:
         """Handle the last answer; ``None`` if the full operation has to."""
 
     @abstractmethod
-    def full(self, state: Any, new_id: Callable[[], int]) -> PendingOperation[Any]:
+    def full(self, state: Any) -> PendingOperation[Any]:
         """Convert it into the full operation, in its current state."""
 
 
@@ -144,7 +144,6 @@ class PendingRequests(Generic[State]):
         operations: by request id, in the order in which they began.
         by_ticket: the request ids of the application's own requests.
         timers: a heap of times and request ids, never empty. The first one is still needed.
-        last_id: the request id that was given out last.
         outdated: requests that a peer refused, and the epoch that this node has to know for a
             restart.
     """
@@ -159,14 +158,9 @@ class PendingRequests(Generic[State]):
         self._members: frozenset[NodeId] = frozenset()
         # Ids start at a random number, so that late replies to an earlier run of this process match
         # no request.
-        self.last_id = state.load.queue_delay.life = int.from_bytes(state.rng.randbytes(6)) + 1
+        state.last_id = state.load.queue_delay.life = int.from_bytes(state.rng.randbytes(6)) + 1
         # So do the turns of reads, so that members do not rotate in step.
-        state.read_turn = self.last_id
-
-    def new_id(self) -> int:
-        """A request id that this process has not used."""
-        self.last_id += 1
-        return self.last_id
+        state.read_turn = state.last_id
 
     def pass_on(self, origin: Origin, request: Any, why: Refusal) -> list[Effect]:
         """Refuse a write for lack of room. The application's own goes to the other owners."""
@@ -181,8 +175,9 @@ class PendingRequests(Generic[State]):
         self, origin: Origin, request: Any, refusal: m.Failed | None = None
     ) -> list[Effect]:
         """Let an owner coordinate a request. ``refusal``: the answer if none does."""
-        now = self.state.clock.monotonic()
-        self.last_id = id = self.last_id + 1
+        state = self.state
+        now = state.clock.monotonic()
+        state.last_id = id = state.last_id + 1
         operation = ForwardOp(id, origin, request, now + request.budget_ms / 1000)
         operation.refusal = refusal
         return self.start(operation, now)
@@ -227,13 +222,15 @@ class PendingRequests(Generic[State]):
     def enter(self, operation: FastOperation, asked: Sequence[NodeId], size: int) -> int:
         """Register a fast operation that sends these peers a message of this size. Returns its
         id."""
-        self.last_id = operation.id = id = self.last_id + 1
-        self.operations[id], operation.asked = operation, asked
+        state = self.state
+        state.last_id = operation.id = id = state.last_id + 1
+        self.operations[id] = operation
+        operation.asked = asked
         if not operation.origin.peer:
             self.by_ticket[operation.origin.id] = id
-        if operation.turn < self.state.idle_until:
-            self.state.idle_until = operation.turn
-        load, now, reads = self.state.load, operation.began, operation.reads
+        if operation.turn < state.idle_until:
+            state.idle_until = operation.turn
+        load, now, reads = state.load, operation.began, operation.reads
         load.admission.enter(id, now, operation.size, reads=reads)
         load.credit.take_from(asked, id, (size, now, operation.deadline), fetches=reads)
         heapq.heappush(self.timers, (operation.turn, id))
@@ -453,7 +450,7 @@ class PendingRequests(Generic[State]):
         """The operation with this id; a fast one is first converted into the full one."""
         operation = self.operations.get(id)
         if isinstance(operation, FastOperation):
-            operation = self.operations[id] = operation.full(self.state, self.new_id)
+            operation = self.operations[id] = operation.full(self.state)
         return operation
 
     def _shed(self, now: float) -> None:

@@ -44,7 +44,7 @@ acknowledge this put has the write and shows its context (``Siblings``). The put
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import chain
 
 from dynamokv.causality.vector_clock import (
@@ -113,16 +113,8 @@ class PutOp:
     must_invalidate = no_room = False
     owner_sets: tuple[tuple[NodeId, ...], ...]
 
-    def __init__(
-        self,
-        id: int,
-        origin: Origin,
-        request: PutRequest,
-        now: float,
-        new_id: Callable[[], int],
-    ) -> None:
+    def __init__(self, id: int, origin: Origin, request: PutRequest, now: float) -> None:
         self.id = id
-        self._new_id = new_id
         self.origin = origin
         self.request = request
         self.began = now
@@ -153,14 +145,13 @@ class PutOp:
         origin: Origin,
         request: PutRequest,
         began: float,
-        new_id: Callable[[], int],
         *,
         key: bytes,
         made: NewVersion,
         may_reissue: bool,
     ) -> PutOp:
         """The put of one key whose version exists already. ``start`` replicates that version."""
-        put = cls(id, origin, request, began, new_id)
+        put = cls(id, origin, request, began)
         put.keys, put.indexes = [key], [0]
         put.records, put.contexts = [made.record], [made.token]
         put.starts, put.made_again = 1, not may_reissue
@@ -198,7 +189,7 @@ class PutOp:
 
     def _begin_again(self, state: NodeState, rows: list[Row]) -> list[Effect]:
         """A new attempt, for which no earlier answer counts."""
-        self.id, self.stored = self._new_id(), False
+        self.id, self.stored = state.new_id(), False
         self.is_paused = self.must_invalidate = False
         self.hinted.clear()
         effects = self._replicate(state, self.keys, state.owner_sets(self.keys), rows)
@@ -451,7 +442,7 @@ class PutOp:
 
     def _invalidate(self, state: NodeState) -> list[Effect]:
         """Reach the level once more, among the owners that have the records."""
-        self.id, quorum = self._new_id(), self.quorum
+        self.id, quorum = state.new_id(), self.quorum
         self.is_paused = self.must_invalidate = False
         self.spare = []
         for owner in quorum.owners:

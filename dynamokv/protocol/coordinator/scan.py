@@ -23,7 +23,6 @@ Rules:
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -100,9 +99,8 @@ class _Page:
 
 
 class Scans:
-    def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
+    def __init__(self, state: NodeState) -> None:
         self._state = state
-        self._new_id = new_id
         self._pages: list[_Page] = []
 
     def __len__(self) -> int:
@@ -166,7 +164,7 @@ class Scans:
             page.due = min(now + pause, page.deadline)
             return []
         firsts = [partition_range(partition)[0] for partition in scan.partitions]
-        page.id, page.version = self._new_id(), state.version
+        page.id, page.version = state.new_id(), state.version
         page.quorum = quorum = quorum_of(Consistency.QUORUM, *state.owner_sets(firsts))
         reachable = self._reachable(page)
         if quorum.verdict is Verdict.LOST:

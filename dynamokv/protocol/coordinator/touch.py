@@ -13,7 +13,6 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from dynamokv.protocol.coordinator.get import GetOp
@@ -42,14 +41,11 @@ class TouchOp:
 
     is_light = replied = done = has_failed = no_room = False
 
-    def __init__(
-        self, id: int, origin: Origin, request: Touch, now: float, new_id: Callable[[], int]
-    ) -> None:
+    def __init__(self, id: int, origin: Origin, request: Touch, now: float) -> None:
         self.origin = origin
         self.request = request
-        self._new_id = new_id
         get = GetRequest(0, 0, request.budget_ms, request.level, False, [request.name])
-        self._part: GetOp | PutOp = GetOp(id, _HERE, get, now, new_id)
+        self._part: GetOp | PutOp = GetOp(id, _HERE, get, now)
         self.deadline = self._part.deadline
         self.id, self.turn, self.epoch = id, self._part.turn, 0
 
@@ -102,7 +98,7 @@ class TouchOp:
         write = PutRequest(0, 0, budget_ms, level, False, False, 0, names, [b""], [])
         key, made = state.locate(request.name)[0], NewVersion(touched, b"")
         put = TouchWrite.resumed(
-            self.id, self.origin, write, now, self._new_id, key=key, made=made, may_reissue=False
+            self.id, self.origin, write, now, key=key, made=made, may_reissue=False
         )
         # The budget was rounded. With a later deadline than this request's, the put's last timer
         # would fire forever.

@@ -87,8 +87,7 @@ class Eviction:
             max(store.used_share, budget.used_share) >= NEAR_SHARE
             or store.limit_bytes * (1 - store.used_share) < NEAR_BYTES
         ):
-            uses, new_id = self._uses(store.limit_bytes), self._pending.new_id
-            evictor = Evictor(state, budget, uses, self._remover(), new_id)
+            evictor = Evictor(state, budget, self._uses(store.limit_bytes), self._remover())
             self._near = evictor, WaitingWrites(state, store, evictor, self._pending)
 
     def upkeep(self, now: float) -> list[Effect]:

@@ -20,7 +20,6 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from math import inf
 from typing import Final
 
@@ -77,18 +76,11 @@ class Evictor:
         has_hope: False from a search in vain until the store has taken new data.
     """
 
-    def __init__(
-        self,
-        state: NodeState,
-        store: Bounded,
-        uses: UseTimes,
-        remover: Remover,
-        new_id: Callable[[], int],
-    ) -> None:
+    def __init__(self, state: NodeState, store: Bounded, uses: UseTimes, remover: Remover) -> None:
         self.due = inf
         self.has_hope = True
         self._state, self._store, self._uses = state, store, uses
-        self._remover, self._new_id = remover, new_id
+        self._remover = remover
         self.start_share = self._draw_start()
         self._scanner = RowScanner(state)
         self._sample: Sample | None = None
@@ -178,7 +170,7 @@ class Evictor:
 
     def _ask(self, victims: list[Candidate], sample: Sample, now: float) -> list[Effect]:
         state = self._state
-        question = _Question(self._new_id(), victims, sample, now)
+        question = _Question(state.new_id(), victims, sample, now)
         wall_ms = state.clock.wall_ms()
         for victim in victims:
             if self._spares and victim.is_marked and not victim.has_expired(wall_ms):

@@ -124,7 +124,7 @@ class Remover:
 
     def _origin(self, now: float) -> Origin:
         self._deadline = now + BUDGET_MS / 1000
-        self._tickets.append(BACKGROUND_TICKETS - self._pending.new_id())
+        self._tickets.append(BACKGROUND_TICKETS - self._state.new_id())
         return Origin(LOCAL, self._tickets[-1])
 
     def _delete(self, victim: Candidate) -> AtomicRequest:
@@ -142,8 +142,7 @@ class Remover:
         has_majority = 2 * len(state.up.intersection(owners)) > len(owners)
         level = Consistency.QUORUM if has_majority else Consistency.ONE
         request = PutRequest(0, 0, BUDGET_MS, level, True, True, 0, names, [b""] * len(names), [])
-        new_id = self._pending.new_id
-        operation = FreeOp(new_id(), self._origin(now), request, now, new_id)
+        operation = FreeOp(state.new_id(), self._origin(now), request, now)
         operation.victims, operation.made_again = victims, True
         return self._pending.start(operation, now)
 

@@ -12,7 +12,6 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from math import inf
 from typing import Any, Final, Protocol
@@ -62,13 +61,10 @@ class OwnerPolls:
         due: when ``flush`` has something to do, in the clock's monotonic seconds.
     """
 
-    def __init__(
-        self, state: NodeState, feed: Feed, new_id: Callable[[], int], listener: PollListener
-    ) -> None:
+    def __init__(self, state: NodeState, feed: Feed, listener: PollListener) -> None:
         self.due = inf
         self._state = state
         self._feed = feed
-        self._new_id = new_id
         self._listener = listener
         self._links: dict[NodeId, _Link] = {}
         # Whether each link has a poll under way, and nothing has happened to any since ``flush``.
@@ -126,7 +122,7 @@ class OwnerPolls:
         return effects
 
     def _send(self, owner: NodeId, link: _Link, poll: Poll, now: float) -> Send:
-        poll = poll._replace(id=self._new_id(), epoch=self._state.version)
+        poll = poll._replace(id=self._state.new_id(), epoch=self._state.version)
         link.deadlines[poll.id] = now + poll.budget_ms / 1000
         self._state.calls[poll.id] = partial(self._on_answer, owner, poll)
         return Send(owner, poll)

@@ -65,14 +65,12 @@ class PollRelay:
     def __init__(
         self,
         state: ProcessState,
-        new_id: Callable[[], int],
         members: Callable[[bytes], Sequence[bytes]],
         why_absent: Callable[[], str],
     ) -> None:
         self.polls: dict[int, _Relayed] = {}
         self.due = inf
         self._state = state
-        self._new_id = new_id
         self._members = members
         self._why_absent = why_absent
         self._routes: dict[int, _Route] = {}
@@ -89,7 +87,7 @@ class PollRelay:
         if not route.member:
             failed = Failed.because(ticket, FailedCode.UNAVAILABLE, self._why_absent())
             return [Reply(ticket, failed)]
-        id, deadline = self._new_id(), now + poll.budget_ms / 1000
+        id, deadline = self._state.new_id(), now + poll.budget_ms / 1000
         self.polls[id] = _Relayed(ticket, poll, route.member, deadline)
         self._unsent.append(id)
         self.due = min(self.due, deadline)

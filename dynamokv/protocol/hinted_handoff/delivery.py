@@ -17,7 +17,7 @@ Rules:
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Container
+from collections.abc import Container
 from itertools import chain
 from typing import Final
 
@@ -130,13 +130,12 @@ class HintDelivery:
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
-    def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
+    def __init__(self, state: NodeState) -> None:
         self.state = state
         self.progress: dict[NodeId, DeliveryProgress] = {}
         self.under_way: dict[int, NodeId] = {}
         self.due = 0.0
         self._look_again_at = math.inf
-        self._new_id = new_id
 
     def tick(self, now: float) -> list[Effect]:
         """Count the hints if that is needed, then send the pages that are due."""
@@ -195,7 +194,7 @@ class HintDelivery:
         if not page.rows:
             self.recount()
             return effects
-        progress.id, progress.page = self._new_id(), page
+        progress.id, progress.page = state.new_id(), page
         self.under_way[progress.id] = target
         state.calls[progress.id] = self.on_reply
         message = m.Replicate(progress.id, state.version, 0, page.keys, page.records)

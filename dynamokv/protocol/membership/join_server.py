@@ -26,7 +26,6 @@ Rules:
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 from typing import Final
 
 from dynamokv import limits
@@ -83,12 +82,11 @@ class JoinServer:
         moved: members that are connected to at other addresses than the topology has.
     """
 
-    def __init__(self, state: NodeState, changes: Changes, new_id: Callable[[], int]) -> None:
+    def __init__(self, state: NodeState, changes: Changes) -> None:
         self.state = state
         self.changes = changes
         self.checks = AddressChecks(state)
         self.moved: dict[NodeId, str] = {}
-        self._new_id = new_id
         self._moved_at: dict[NodeId, float] = {}
         self._successor = b""
         # The members whose places were granted, with their successors, until the voters agree.
@@ -363,6 +361,6 @@ class JoinServer:
         asked_at = self._questions.get(at, (0, -math.inf))[1]
         if claim.found or now - asked_at < ASK_SECONDS:
             return claim, []
-        id = self._new_id()
+        id = self.state.new_id()
         self._questions[at] = id, now
         return claim, [Send(member.node_id, Identify(id))]

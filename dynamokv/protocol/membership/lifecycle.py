@@ -157,7 +157,6 @@ class Lifecycle:
         state: NodeState,
         stored_topology: RingRecord | None,
         votes: AcceptorState | None,
-        new_id: Callable[[], int],
         reach: Reachability,
         greet: Callable[[NodeId], list[Effect]],
     ) -> None:
@@ -168,14 +167,14 @@ class Lifecycle:
         self.move_rate = MoveRate(state)
         self.ballots = Ballots(state, votes)
         self.changes = Changes(state, self.ballots)
-        self.join_server = JoinServer(state, self.changes, new_id)
-        self.recovery = Recovery(state, self.changes, new_id, self.decided)
-        self.manager = Manager(state, self.join_server, self.recovery, self.copies, new_id)
+        self.join_server = JoinServer(state, self.changes)
+        self.recovery = Recovery(state, self.changes, self.decided)
+        self.manager = Manager(state, self.join_server, self.recovery, self.copies)
         self.hand_over = self.manager.hand_over
         self.move = AddressChange(state, self.changes)
         self.former = FormerMembers(state)
         self.gossip = TopologyGossip(state, greet)
-        self.yielding = Yielding(state, new_id, self._on_yielded)
+        self.yielding = Yielding(state, self._on_yielded)
         self.seed_check = SeedCheck(state, self.gossip.topology_for, self.yielding)
         self.identity = IdentityRows(state)
         self.own_rows = OwnRowRepair(

@@ -15,7 +15,7 @@ Rules:
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -70,12 +70,7 @@ class Manager:
     """
 
     def __init__(
-        self,
-        state: NodeState,
-        join_server: JoinServer,
-        recovery: Recovery,
-        copies: PartitionCopies,
-        new_id: Callable[[], int],
+        self, state: NodeState, join_server: JoinServer, recovery: Recovery, copies: PartitionCopies
     ) -> None:
         self.state = state
         self.due = math.inf
@@ -83,7 +78,6 @@ class Manager:
         self._restarted_at = -math.inf
         self._join_server = join_server
         self._recovery = recovery
-        self._new_id = new_id
         self._waiting: dict[Origin, ChangeRequest] = {}
         # Requests that no caller waits for, by the member that they are about.
         self._background: dict[bytes, ChangeRequest] = {}
@@ -185,7 +179,7 @@ class Manager:
             self.due = now
 
     def _new_request(self, node_id: NodeId, state: int) -> ChangeRequest:
-        request = ChangeRequest(self._new_id(), node_id, state)
+        request = ChangeRequest(self.state.new_id(), node_id, state)
         self.state.calls[request.id] = self._on_answer
         return request
 

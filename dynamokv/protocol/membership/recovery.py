@@ -72,10 +72,9 @@ class _WaitingCall(NamedTuple):
 class VotedRecovery:
     """The recovery of one node that waits for the voters."""
 
-    def __init__(self, state: NodeState, changes: Changes, new_id: Callable[[], int]) -> None:
+    def __init__(self, state: NodeState, changes: Changes) -> None:
         self.state = state
         self._changes = changes
-        self._new_id = new_id
         self._call: _WaitingCall | None = None
 
     def begin(
@@ -89,7 +88,7 @@ class VotedRecovery:
             )
         now = self.state.clock.monotonic()
         until = now + CHOICE_SECONDS
-        self._call = _WaitingCall(self._new_id(), origin, request, lost, until)
+        self._call = _WaitingCall(self.state.new_id(), origin, request, lost, until)
         self.state.calls[self._call.id] = self._on_answer
         return effects + self.tick(now)
 
@@ -167,19 +166,14 @@ class Recovery:
     """
 
     def __init__(
-        self,
-        state: NodeState,
-        changes: Changes,
-        new_id: Callable[[], int],
-        adopt: Callable[[list[Any]], list[Effect]],
+        self, state: NodeState, changes: Changes, adopt: Callable[[list[Any]], list[Effect]]
     ) -> None:
         self.state = state
         self.due = 0.0
         self._ballots = changes.ballots
-        self._new_id = new_id
         self._adopt = adopt
         self._departures = changes.departures
-        self._voted = VotedRecovery(state, changes, new_id)
+        self._voted = VotedRecovery(state, changes)
         self._attempt: _Attempt | None = None
         self._majority_at = state.clock.monotonic()
         self._warned = False
@@ -295,7 +289,7 @@ class Recovery:
             else []
         )
         self._attempt = attempt = _Attempt(
-            self._new_id(), origin, lost, accept_loss, {state.node_id: mine}, until
+            state.new_id(), origin, lost, accept_loss, {state.node_id: mine}, until
         )
         others = self._asked(lost) - {state.node_id}
         if not others:

@@ -63,14 +63,11 @@ class Yielding:
         defectors: members at whose addresses another ring answers.
     """
 
-    def __init__(
-        self, state: NodeState, new_id: Callable[[], int], on_yielded: Callable[[], list[Effect]]
-    ) -> None:
+    def __init__(self, state: NodeState, on_yielded: Callable[[], list[Effect]]) -> None:
         self.state = state
         self.is_writing: Callable[[], bool] = bool
         self.seal = self.successor = ""
         self.defectors: set[bytes] = set()
-        self._new_id = new_id
         self._on_yielded = on_yielded
         self._is_vetoed = False
         self._sealed_until = self._attempt_ends = -inf
@@ -137,7 +134,7 @@ class Yielding:
             return []
         if not all(state.features.supports(peer, Feature.YIELDING) for peer in others):
             return state.features.ask(sorted(others), now)
-        self._attempt, self._attempt_ends = self._new_id(), now + ATTEMPT_SECONDS
+        self._attempt, self._attempt_ends = state.new_id(), now + ATTEMPT_SECONDS
         self._prepared = set()
         self._seal()
         message = Yield(self._attempt, YieldStep.PREPARE, address)

@@ -46,18 +46,13 @@ class CatchUp:
     """
 
     def __init__(
-        self,
-        state: NodeState,
-        new_id: Callable[[], int],
-        copies: PartitionCopies,
-        on_ended: Callable[[], None],
+        self, state: NodeState, copies: PartitionCopies, on_ended: Callable[[], None]
     ) -> None:
         self.state = state
         self.sources: dict[int, NodeId] = {}
         self.behind: dict[int, NodeId] = {}
         self.due = math.inf
         self._on_ended = on_ended
-        self._new_id = new_id
         self._copies = copies
         self._page: _AskedPage | None = None
         # Where the last page has ended, for the partition that it has ended in.
@@ -89,7 +84,7 @@ class CatchUp:
         source = next(iter(self.behind.values()))
         partitions = sorted(p for p, its in self.behind.items() if its == source)
         start = self._start if self._start[:2] == partitions[0].to_bytes(2) else b""
-        request = FetchChanges(self._new_id(), state.version, partitions, start)
+        request = FetchChanges(state.new_id(), state.version, partitions, start)
         self.due = now + limits.EXCHANGE_RETRY_SECONDS
         self._page = _AskedPage(source, request, self.due)
         state.calls[request.id] = self._on_reply

@@ -6,7 +6,7 @@ not answer in time: the exchange can wait for it as well as a stream can.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Container, Sequence
 from typing import Any, Final
 
 from dynamokv import limits
@@ -26,9 +26,8 @@ PATIENCE_SECONDS: Final = limits.EXCHANGE_RETRY_SECONDS * limits.EXCHANGE_TRIES
 class Offers:
     """Which owners can stream which partitions, and the unanswered ``AskStreams`` requests."""
 
-    def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
+    def __init__(self, state: NodeState) -> None:
         self._state = state
-        self._new_id = new_id
         self._offered: dict[bytes, Container[int]] = {}
         self._since: dict[bytes, float] = {}
         # The open question to each owner: its id, and when it was sent.
@@ -56,7 +55,7 @@ class Offers:
                 self._offered[owner] = ()
             elif is_due and features.supports(owner, Feature.STREAMS):
                 # With the same id, a slow answer to the first question still counts.
-                id = question[0] if question is not None else self._new_id()
+                id = question[0] if question is not None else self._state.new_id()
                 self._open[owner] = id, now
                 self._state.calls[id] = self._on_reply
                 effects.append(Send(owner, AskStreams(id, self._state.version)))

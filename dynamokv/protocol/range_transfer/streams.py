@@ -119,7 +119,6 @@ class StreamReceiver:
     def __init__(
         self,
         state: NodeState,
-        new_id: Callable[[], int],
         copies: PartitionCopies,
         on_ended: Callable[[int, NodeId | None], None],
         on_caught_up: Callable[[], None],
@@ -127,12 +126,11 @@ class StreamReceiver:
     ) -> None:
         self.state = state
         self.by_partition: dict[int, PartitionStream] = {}
-        self.catch_up = CatchUp(state, new_id, copies, on_caught_up)
+        self.catch_up = CatchUp(state, copies, on_caught_up)
         self.due = math.inf
         self._on_ended, self._may_write = on_ended, may_write
-        self._new_id = new_id
         self._copies = copies
-        self._offers = Offers(state, new_id)
+        self._offers = Offers(state)
         self._request: _Request | None = None
         self._fetch_at = 0.0
         self._pieces: list[_Piece] = []
@@ -260,7 +258,7 @@ class StreamReceiver:
             stream.start = last + b"\0" if last else first
         full = state.settings.stream_block_bytes
         size = max(round(full * SMALLEST_BLOCK), rate.part_of(full))
-        message = FetchBlock(self._new_id(), state.version, stream.partition, stream.start, size)
+        message = FetchBlock(state.new_id(), state.version, stream.partition, stream.start, size)
         until = now + limits.EXCHANGE_RETRY_SECONDS + size / limits.LINK_BYTES_PER_SECOND
         self._request = _Request(stream, source, message, until)
         state.calls[message.id] = self._on_reply

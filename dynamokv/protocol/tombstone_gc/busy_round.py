@@ -61,13 +61,12 @@ class BusyRoundDriver(RoundDriver):
     def __init__(
         self,
         state: NodeState,
-        new_id: Callable[[], int],
         notes: ChangeNotes,
         serve: Serve,
         time: int,
         partitions: Iterable[int],
     ) -> None:
-        super().__init__(state, new_id, state.trees, serve, time, partitions)
+        super().__init__(state, state.trees, serve, time, partitions)
         self._notes = notes
         self._keys: list[bytes] = []
         self._after_pause: Callable[[], list[Effect]] | None = None

@@ -48,24 +48,18 @@ class TombstoneCollector:
     """
 
     def __init__(
-        self,
-        state: NodeState,
-        trees: Trees,
-        hints: PendingHints,
-        reads: PendingReads,
-        new_id: Callable[[], int],
+        self, state: NodeState, trees: Trees, hints: PendingHints, reads: PendingReads
     ) -> None:
         self.state = state
         self.trees = trees
         self.hints = hints
         self.sweeper = TombstoneSweeper(state, trees)
-        self.resync = Resync(state, new_id)
+        self.resync = Resync(state)
         self.gossip = HorizonGossip(state, trees, self.sweeper, self.resync)
         self._notes = ChangeNotes(state)
         # The partitions that have left a plain round, with their roots at its end.
         self._dropped: dict[int, bytes | None] = {}
-        self._barrier = ReadBarrier(reads, new_id)
-        self._new_id = new_id
+        self._barrier = ReadBarrier(reads, state.new_id)
         self._driver: RoundDriver | None = None
         self._round_at = self._show_at = 0.0
 
@@ -116,7 +110,7 @@ class TombstoneCollector:
             return []
         grace_ms = round(state.settings.tombstone_grace * 1000)
         # The id makes the time unique, even if the clock stands still.
-        time = time_at(max(0, state.clock.wall_ms() - grace_ms)) + self._new_id() % time_at(1)
+        time = time_at(max(0, state.clock.wall_ms() - grace_ms)) + state.new_id() % time_at(1)
         partitions = self._collectable(time)[: limits.ROUND_PARTITIONS_MAX]
         all_up = state.up.issuperset(state.member_ids)
         if not partitions or not all_up:
@@ -124,11 +118,10 @@ class TombstoneCollector:
         others = [member for member in state.member_ids if member != state.node_id]
         is_busy, features = self._is_busy(partitions), state.features
         effects = features.ask(others, now) if is_busy else []
-        new_id, serve = self._new_id, self.serve_round
         if is_busy and all(features.supports(member, Feature.BUSY_ROUNDS) for member in others):
-            self._driver = BusyRoundDriver(state, new_id, self._notes, serve, time, partitions)
+            self._driver = BusyRoundDriver(state, self._notes, self.serve_round, time, partitions)
         else:
-            self._driver = RoundDriver(state, new_id, self.trees, serve, time, partitions)
+            self._driver = RoundDriver(state, self.trees, self.serve_round, time, partitions)
         return effects + self._after(self._driver.start())
 
     def _is_busy(self, partitions: list[int]) -> bool:

@@ -22,7 +22,6 @@ Rules:
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 from itertools import islice
 from typing import Any
 
@@ -50,11 +49,10 @@ class Resync:
         asked: id of the outstanding message; 0 for none.
     """
 
-    def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
+    def __init__(self, state: NodeState) -> None:
         self.state = state
         self.due = math.inf
         self.asked = 0
-        self._new_id = new_id
         # The queue: by partition, the peer to ask and its horizon.
         self._waiting: dict[int, tuple[bytes, int]] = {}
         self._peer = b""
@@ -99,7 +97,9 @@ class Resync:
             return [] if self._cursor else self._end()
         self._keys = [key for key, _ in page]
         digests = [records.digest(record) for _, record in page]
-        return self._ask(Fetch(self._new_id(), self.state.version, BUDGET_MS, self._keys, digests))
+        return self._ask(
+            Fetch(self.state.new_id(), self.state.version, BUDGET_MS, self._keys, digests)
+        )
 
     def _page(self) -> list[tuple[bytes, bytes]]:
         """The next rows with versions below the horizon. Advances the cursor, and empties it after
@@ -166,7 +166,7 @@ class Resync:
                 time, partitions = self._horizon, [self._partition]
                 step = RoundStep.HOLD
                 return self._ask(
-                    Round(self._new_id(), self.state.epoch, step, time, partitions, [])
+                    Round(self.state.new_id(), self.state.epoch, step, time, partitions, [])
                 )
             case Agreed(partitions=[_]):
                 self._forget_question()

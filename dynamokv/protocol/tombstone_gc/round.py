@@ -63,13 +63,7 @@ class RoundDriver:
     """
 
     def __init__(
-        self,
-        state: NodeState,
-        new_id: Callable[[], int],
-        trees: Trees,
-        serve: Serve,
-        time: int,
-        partitions: Iterable[int],
+        self, state: NodeState, trees: Trees, serve: Serve, time: int, partitions: Iterable[int]
     ) -> None:
         self.state = state
         self.epoch = state.epoch
@@ -79,7 +73,6 @@ class RoundDriver:
         self.step = RoundStep.SETTLE
         self.deadline = 0.0
         self.done = False
-        self._new_id = new_id
         self._trees = trees
         self._serve = serve
         self._id = 0
@@ -184,7 +177,7 @@ class RoundDriver:
     def _ask(self, step: RoundStep, targets: list[NodeId]) -> list[Effect]:
         """Send a step to each target, with the partitions that concern it."""
         state = self.state
-        self.step, self._id = step, self._new_id()
+        self.step, self._id = step, state.new_id()
         self.deadline = state.clock.monotonic() + limits.ROUND_STEP_SECONDS
         self._asked = {}
         effects: list[Effect] = []

@@ -20,7 +20,7 @@ Rules:
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from itertools import chain
 from math import inf
 from typing import Final
@@ -97,10 +97,9 @@ class KeyWatch:
 class KeySessions(FeedSessions[KeyWatch]):
     """The sessions of ``Feed.KEYS``."""
 
-    def __init__(self, state: NodeState, new_id: Callable[[], int]) -> None:
+    def __init__(self, state: NodeState) -> None:
         super().__init__(state)
-        self.polls = OwnerPolls(state, Feed.REPLICAS, new_id, self)
-        self._new_id = new_id
+        self.polls = OwnerPolls(state, Feed.REPLICAS, self)
         self._version = state.version
         self._bytes = 0
         self._by_name: dict[bytes, KeyWatch] = {}
@@ -141,7 +140,7 @@ class KeySessions(FeedSessions[KeyWatch]):
     def subscribe(self, session: FeedSession[KeyWatch], handle: int, name: bytes) -> KeyWatch:
         watch, now = self._by_name.get(name), self.state.clock.monotonic()
         if watch is None:
-            watch = KeyWatch(self._new_id(), name, self.state.locate(name)[0])
+            watch = KeyWatch(self.state.new_id(), name, self.state.locate(name)[0])
             self._by_name[name] = self._by_handle[watch.handle] = watch
             self._place(watch)
         watch.newcomers[session, handle] = now

@@ -262,7 +262,6 @@ def test_an_asker_that_cannot_read_gives_up(monkeypatch: pytest.MonkeyPatch) -> 
         lone.peers[0],
         3,
         tree,
-        lone.node.pending.new_id,
         {},
         lone.node.anti_entropy.on_reply,
     )

@@ -258,7 +258,7 @@ def test_a_forwarded_batch_whose_coordinator_is_lost() -> None:
 def from_a_peer(one: Together, confirmed: list[int], *requests: AtomicRequest) -> list[Effect]:
     names = [one.name_] * len(requests)
     calls = list(map(encode_call, requests))
-    id = one.node.pending.new_id()
+    id = one.state.new_id()
     batch = AtomicBatch(id, one.state.version, 1_000, names, calls, confirmed)
     return one.receive(one.peers[0], batch)
 

@@ -148,7 +148,12 @@ def phase_of(lone: SingleNode) -> tuple[Any, ...]:
     return (
         *(state.counters, load.figures(), load.counters(), load.admission.requests),
         *([load.credit.outstanding(peer) for peer in lone.peers], load.credit.short),
-        *(list(pending.operations), pending.by_ticket, pending.last_id, lone.node.next_deadline()),
+        *(
+            list(pending.operations),
+            pending.by_ticket,
+            pending.state.last_id,
+            lone.node.next_deadline(),
+        ),
         *(state.hybrid.last, state.actor, lone.store.rows),
     )
 

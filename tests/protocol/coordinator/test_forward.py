@@ -234,7 +234,7 @@ def test_alone_with_a_disk_that_refuses_nothing_can_be_written() -> None:
 def operation(lone: SingleNode, request: m.CallRequest) -> tuple[PendingRequests, list[e.Effect]]:
     pending = PendingRequests(lone.state)
     deadline = lone.state.clock.monotonic() + 5.0
-    made = ForwardOp(pending.new_id(), Origin(e.LOCAL, 1), request, deadline)
+    made = ForwardOp(pending.state.new_id(), Origin(e.LOCAL, 1), request, deadline)
     return pending, pending.start(made, lone.state.clock.monotonic())
 
 

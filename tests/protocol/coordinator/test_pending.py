@@ -80,7 +80,9 @@ class Slow:
 
 def table_with(*deadlines: float) -> tuple[PendingRequests, list[Slow]]:
     pending = PendingRequests(SingleNode().state)
-    made = [Slow(pending.new_id(), Origin(e.LOCAL, at), when) for at, when in enumerate(deadlines)]
+    made = [
+        Slow(pending.state.new_id(), Origin(e.LOCAL, at), when) for at, when in enumerate(deadlines)
+    ]
     for operation in made:
         pending.start(operation, 0.0)
     return pending, made
@@ -146,7 +148,7 @@ def test_timers_of_what_is_done_do_not_pile_up() -> None:
 def test_ids_differ_between_lives() -> None:
     first, second = SingleNode(), SingleNode()
     second.state.rng.random()
-    ids = {PendingRequests(lone.state).new_id() for lone in (first, second)}
+    ids = {PendingRequests(lone.state).state.new_id() for lone in (first, second)}
     assert len(ids) == 2
     assert all(0 < id < 2**63 for id in ids)
 
@@ -235,14 +237,14 @@ def test_partitions_are_read_until_the_reads_end() -> None:
     partition = partition_of(lone.row)
     lone.put(ticket=1)
     asked = sent(m.Fetch, lone.get(ticket=2))
-    before = pending.new_id()
+    before = pending.state.new_id()
     lone.get(ticket=3)
     assert pending.partitions_read(all_of_them, before) == {partition}
     assert pending.partitions_read({partition + 1}, before) == set()
     ((peer, message),) = asked.items()
     lone.receive(peer, m.Same(message.id))
     assert pending.partitions_read(all_of_them, before) == set()
-    assert pending.partitions_read(all_of_them, pending.new_id()) == {partition}
+    assert pending.partitions_read(all_of_them, pending.state.new_id()) == {partition}
 
 
 def test_a_read_that_is_answered_repairs_nothing_after_a_round() -> None:
@@ -256,7 +258,7 @@ def test_a_read_that_is_answered_repairs_nothing_after_a_round() -> None:
     old = record((ELSE, NOW, b"deleted since"))
     assert reply(lone.receive(first, m.Fetched(id, [old]))).records == [old]
     pending = lone.node.pending
-    assert pending.partitions_read(range(8), pending.new_id()) == set()
+    assert pending.partitions_read(range(8), pending.state.new_id()) == set()
     assert lone.receive(last, m.Fetched(id, [b""])) == []
     assert lone.state.counters["repairs_shed"] == 1
 

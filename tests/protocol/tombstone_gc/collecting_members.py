@@ -96,14 +96,10 @@ class Seat:
         self.state.hybrid.pass_by(self.state.horizons.watermark)
         self.state.adopt(council.topology)
         self.state.up = {mb.node_id for mb in council.topology.members}
-        self._ids = number * 1000
+        self.state.last_id = number * 1000
         views = self.trees, self.hints, self.reads
-        self.collector = TombstoneCollector(self.state, *views, self.new_id)
+        self.collector = TombstoneCollector(self.state, *views)
         self.state.topology_listeners.append(self.collector.on_topology_changed)
-
-    def new_id(self) -> int:
-        self._ids += 1
-        return self._ids
 
     def do(self, effects: list[Effect]) -> None:
         for effect in self.state.horizons.before(effects):

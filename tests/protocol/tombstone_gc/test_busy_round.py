@@ -56,9 +56,7 @@ class BusyCouncil(Council):
             for partition in list(state.trees.unknown):
                 state.trees.begin_empty(partition)
             seat.store.change_listener = state.trees
-            seat.collector = TombstoneCollector(
-                state, state.trees, seat.hints, seat.reads, seat.new_id
-            )
+            seat.collector = TombstoneCollector(state, state.trees, seat.hints, seat.reads)
             seat.collector.state.features.levels = dict.fromkeys(self.by_id, level)
         self.tombstone, self.hot, self.key = self.keys_in(self.partition, 3)
         self.owners = [self.by_id[it] for it in self.driver.state.owners[self.partition]]

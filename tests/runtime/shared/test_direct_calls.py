@@ -26,9 +26,9 @@ def runtime_of(kv):
 def passes_the_core(kv, call):
     """Whether the call went through the worker's core."""
     core = runtime_of(kv).core
-    before = core._last_id
+    before = core.state.last_id
     call()
-    return core._last_id != before
+    return core.state.last_id != before
 
 
 def warm_up(kv):

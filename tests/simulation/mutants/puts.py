@@ -54,7 +54,7 @@ PUTS: Final = (
     Mutant(
         "a write that is made again keeps its id",
         "answers to the first write do not count for the second",
-        (Edit(PutOp._begin_again, "= self._new_id(), False", "= self.id, False"),),
+        (Edit(PutOp._begin_again, "= state.new_id(), False", "= self.id, False"),),
     ),
     Mutant(
         "a write that is made again keeps its acknowledgements",

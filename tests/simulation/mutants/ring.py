@@ -162,8 +162,8 @@ REQUESTS: Final = (
         "an attempt counts earlier answers",
         "an attempt counts its own answers",
         (
-            Edit(PutOp._begin_again, "self.id, self.stored = self._new_id(), False", "pass"),
-            Edit(GetOp.start, "self.id = self._new_id()", "pass"),
+            Edit(PutOp._begin_again, "self.id, self.stored = state.new_id(), False", "pass"),
+            Edit(GetOp.start, "self.id = state.new_id()", "pass"),
         ),
     ),
     Mutant(
