@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from benchmarks.micro.samples import NEWER, PLAIN, Benchmark
 from dynamokv.merkle.tree import Tree
-from dynamokv.protocol.anti_entropy.trees import MerkleTrees, PartitionTree
 from dynamokv.protocol.effects import Write
+from dynamokv.protocol.stored.trees import MerkleTrees, PartitionTree
 from dynamokv.runtime.commit_queue import CommitQueue, Job
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability

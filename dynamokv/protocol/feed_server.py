@@ -20,6 +20,7 @@ from dynamokv.protocol.channels.owner import OwnedChannels
 from dynamokv.protocol.channels.publisher import MemberPublisher
 from dynamokv.protocol.channels.subscribers import SubscribedChannels
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.features import unsupported
 from dynamokv.protocol.feeds.sessions import FeedSessions
 from dynamokv.protocol.node_state import NodeState
@@ -45,12 +46,12 @@ class FeedServer:
         due: when it certainly has, in the clock's monotonic seconds.
     """
 
-    def __init__(self, state: NodeState, why_not: Callable[[], str]) -> None:
+    def __init__(self, state: NodeState, reach: Reachability, why_not: Callable[[], str]) -> None:
         self.active = False
         self.due = inf
         self.replicas = WatchedReplicas(state)
         self.keys = KeySessions(state)
-        self.channels = SubscribedChannels(state)
+        self.channels = SubscribedChannels(state, reach)
         owned = OwnedChannels(state)
         self.publisher = MemberPublisher(state, self._outdated, owned.fan_out)
         self._state = state

@@ -21,7 +21,8 @@ from dynamokv.merkle.messages import Answer, CompareRoots, Question, SameRoots
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.anti_entropy.tree_builder import TreeBuilder
-from dynamokv.protocol.atomic.dispatch import QUESTIONS, REQUESTS, AtomicCoordinator
+from dynamokv.protocol.atomic.dispatch import REQUESTS, AtomicCoordinator
+from dynamokv.protocol.atomic.operation import AtomicState
 from dynamokv.protocol.atomic.replica import on_claim_stored
 from dynamokv.protocol.clearing.dispatch import Clearing
 from dynamokv.protocol.coordinator.fast_path import FastHandler, FastPath, FastPut
@@ -34,7 +35,7 @@ from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.touch import TouchOp
 from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.doubt.catching_up import CatchingUp
-from dynamokv.protocol.doubt.partitions import Cause
+from dynamokv.protocol.doubt.marks import MarkTable
 from dynamokv.protocol.doubt.witnesses import Witnesses
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.eviction.dispatch import Eviction
@@ -55,6 +56,7 @@ from dynamokv.protocol.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.range_transfer.streams import StreamReceiver
 from dynamokv.protocol.read_leases.dispatch import ReadLeases
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
+from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
@@ -107,7 +109,7 @@ class MemberNode:
         self.state = state
         self.pending = pending = PendingRequests(state)
         self.fast_path = FastPath(state, pending)
-        self.atomic = AtomicCoordinator(self.fast_path)
+        self.atomic = AtomicCoordinator(self.fast_path, AtomicState(state))
         self._fast: dict[type[Any], Callable[[Origin, Any], list[Effect] | None]] = {
             m.GetRequest: self.fast_path.get,
             m.PutRequest: self.fast_path.put,
@@ -117,8 +119,8 @@ class MemberNode:
         self.fast_path.messages |= self.atomic.fast_handlers(self.fast_path.answer)
         self.reach = reach = Reachability(state)
         self.collector = collector = TombstoneCollector(state, state.trees, state.hints, pending)
-        greet = collector.gossip.greet
-        self.life = life = Lifecycle(state, stored_topology, votes, reach, greet)
+        mark_table, greet = MarkTable(state.reader), collector.gossip.greet
+        self.life = life = Lifecycle(state, stored_topology, votes, mark_table, reach, greet)
         self.why_not_ready: Callable[[], str] = lambda: readiness.why_not_ready(life)
         self.health_log = HealthLog(life)
         self.builder = TreeBuilder(state)
@@ -130,7 +132,7 @@ class MemberNode:
         reach.on_return += [anti_entropy.on_return, hint_delivery.on_return]
         self.gate = RequestGate(state, lambda: life.replaced or life.yielding.seal)
         life.yielding.is_writing = self._is_writing
-        self.feeds = FeedServer(state, self._why_no_feeds)
+        self.feeds = FeedServer(state, reach, self._why_no_feeds)
         self.stream_source = StreamSource(state, life.copies)
         self.streams = streams = StreamReceiver(
             state,
@@ -140,7 +142,7 @@ class MemberNode:
             may_write=lambda: life.identified,
         )
         self.catching_up = CatchingUp(state, collector.resync.is_open)
-        self.witnesses = Witnesses(state, self._on_loss, anti_entropy.wake)
+        self.witnesses = Witnesses(state, mark_table, self._on_loss, anti_entropy.wake)
         self.read_leases = read_leases = ReadLeases(state, self._reschedule)
         self.fast_path.messages |= read_leases.handlers
         self._reads = read_leases.reads
@@ -236,7 +238,7 @@ class MemberNode:
             m.RecoverRequest: life.recovery.on_request,
             m.RecoverState: life.recovery.on_state,
             **dict.fromkeys((*_OPERATIONS, *REQUESTS), serve(self._coordinate_for)),
-            **{kind: serve(handler) for kind, handler in QUESTIONS.items()},
+            **{kind: serve(handler) for kind, handler in self.atomic.questions.items()},
             m.Scan: serve(self.scans.serve),
             m.ReadPage: serve(lambda _, peer, it: self.scans.begin(Origin(peer, it.id), it)),
             m.Refused: self._on_reply,
@@ -320,8 +322,8 @@ class MemberNode:
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """``step`` for a ``Request``, without the event object."""
         state, kind, origin = self.state, type(message), _new(Origin, (e.LOCAL, ticket))
-        if state.uses is not None:
-            effects = self.eviction.see(state.uses, e.LOCAL, ticket, message)
+        if state.note_reads is not None:
+            effects = self.eviction.see(e.LOCAL, ticket, message)
             if effects is not None:
                 return effects
         if kind in self._reads and (kind is not m.AtomicRequest or message.action == READ):
@@ -338,8 +340,8 @@ class MemberNode:
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
         state, kind = self.state, type(message)
-        if state.uses is not None:
-            effects = self.eviction.see(state.uses, peer, None, message)
+        if state.note_reads is not None:
+            effects = self.eviction.see(peer, None, message)
             if effects is not None:
                 return effects
         if kind in self._reads and (kind is not m.AtomicRequest or message.action == READ):

@@ -1,14 +1,14 @@
 """Node state: identity, clocks, store and reachability, which all mechanisms of a member share.
 
 It answers what follows from this state alone, such as how a peer's record merges with the local
-one. The mechanisms meet only here, so that none depends on another. What a client knows too is in
-``process_state.py``.
+one. What only one mechanism needs is not here: ``node.py`` passes it to constructors. What a client
+knows too is in ``process_state.py``.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from math import inf
 from typing import Any, TypeAlias
 
@@ -18,22 +18,17 @@ from dynamokv.causality.vector_clock import Context, dominates
 from dynamokv.errors import StorageError
 from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng
 from dynamokv.protocol import standing
-from dynamokv.protocol.anti_entropy.trees import MerkleTrees
-from dynamokv.protocol.atomic.late_attempts import LateAttempts
-from dynamokv.protocol.atomic.leases import LeaseTimers
-from dynamokv.protocol.atomic.terms import NodeTerms
-from dynamokv.protocol.doubt.marks import MarkTable
-from dynamokv.protocol.doubt.partitions import Cause, PartitionsInDoubt
 from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.eviction.use_times import UseTimes
-from dynamokv.protocol.failure_detector.detector import FailureDetector
-from dynamokv.protocol.hinted_handoff.hint_store import HintStore
 from dynamokv.protocol.identity import new_actor
+from dynamokv.protocol.lease_state.answers import HeldAnswers
+from dynamokv.protocol.lease_state.copies import LeasedCopies
+from dynamokv.protocol.lease_state.grants import Grants
 from dynamokv.protocol.process_state import ProcessState, Settings
-from dynamokv.protocol.read_leases.answers import HeldAnswers
-from dynamokv.protocol.read_leases.copies import LeasedCopies
-from dynamokv.protocol.read_leases.grants import Grants
-from dynamokv.protocol.tombstone_gc.horizons import HorizonTable, KeptOut, has_ended
+from dynamokv.protocol.stored.doubt import Cause, PartitionsInDoubt
+from dynamokv.protocol.stored.hint_store import HintStore
+from dynamokv.protocol.stored.horizons import HorizonTable, KeptOut, has_ended
+from dynamokv.protocol.stored.terms import NodeTerms
+from dynamokv.protocol.stored.trees import MerkleTrees
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire import keys as row_keys
@@ -59,7 +54,7 @@ class NodeState(ProcessState):
 
     Attributes:
         bounded: the store, if it has a bound.
-        uses: when keys were read; ``None`` until some member is near its bound (``eviction/``).
+        note_reads: tells eviction which keys were read; ``None`` while no member is near its bound.
         store_forgot: the store found data missing when it was opened, and that is not handled yet.
         store_damaged: it may have lost synced writes, and does not know of which keys.
         doubt: the partitions for which this member counts in no quorum (``doubt/``).
@@ -70,8 +65,7 @@ class NodeState(ProcessState):
             lost.
         stored_epoch: the latest epoch whose record is durable here, and with it all writes that
             were accepted before.
-        doubted: members whose answers were late since the failure detector last checked.
-        detector: the failure detector; ``None`` while this node does not probe.
+        late_peers: members whose answers were late since the failure detector last checked.
         displaced: members at whose addresses another process has answered last.
         returned: when each member that was unreachable came back.
         amnesia: a new actor id was taken and is not durable yet.
@@ -80,7 +74,7 @@ class NodeState(ProcessState):
             lacks copies.
         closing: a clean shutdown is in progress, and nothing new is accepted.
         grants, copies, answers: the read leases that it has granted, what it may show under those
-            that it holds, and the answers that wait for holders (``read_leases/``).
+            that it holds, and the answers that wait for holders (``lease_state/``).
         calls: handlers of answers, by message id; requests have their own table.
         subscriptions: to channels, of the processes that this member serves.
         watched: the rows whose changes the runtime reports, each with those who watch it.
@@ -108,18 +102,16 @@ class NodeState(ProcessState):
         self.actor = actor
         self.reader = reader
         self.bounded = bounded
-        self.uses: UseTimes | None = None
+        self.note_reads: Callable[[Sequence[bytes]], None] | None = None
         self.hybrid = hybrid
         self.store_forgot, self.was_clean = forgot, was_clean
         self.store_damaged = damaged
         self.doubt = PartitionsInDoubt(reader)
-        self.marks = MarkTable(reader)
         self.peers_in_doubt: set[NodeId] = set()
         self.unheard: set[NodeId] = set()
         self.in_grace = False
         self.stored_epoch = 0
-        self.doubted: dict[NodeId, None] = {}
-        self.detector: FailureDetector | None = None
+        self.late_peers: dict[NodeId, None] = {}
         self.displaced: set[NodeId] = set()
         self.returned: dict[NodeId, float] = {}
         self.amnesia = self.lacks_writes = False
@@ -127,8 +119,6 @@ class NodeState(ProcessState):
         self.trees = MerkleTrees(reader)
         self.horizons = HorizonTable(reader, clock, self.counters)
         self.terms = NodeTerms(reader)
-        self.leases = LeaseTimers(clock)
-        self.late_attempts = LateAttempts()
         self.grants = Grants(self)
         self.copies = LeasedCopies(self, reader, table)
         self.answers = HeldAnswers(self, self.grants, self.copies)
@@ -212,8 +202,8 @@ class NodeState(ProcessState):
         key, owners = self.locate(name)
         if self.node_id not in owners or standing.why_not(self, standing.READ_ALONE):
             return None
-        if self.uses is not None:
-            self.uses.note((name,))
+        if self.note_reads is not None:
+            self.note_reads((name,))
         try:
             return self.reader.visible(key) or b""
         except StorageError:

@@ -32,7 +32,7 @@ from dynamokv.protocol.effects import Effect, Send, Write, refuse
 from dynamokv.protocol.node_state import ClockDrift, NodeState
 from dynamokv.protocol.overload.memory import any_grows, atomic_grows, put_grows
 from dynamokv.protocol.process_state import NotAsked
-from dynamokv.protocol.tombstone_gc.horizons import KeptOut
+from dynamokv.protocol.stored.horizons import KeptOut
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Propose, ProposeAll
 from dynamokv.wire.keys import partition_of, partition_range, prefix_range

@@ -112,7 +112,7 @@ def metrics_of(
         "trees": tree_status(state),
         "horizons": horizons(state),
         "storage": dict(storage),
-        "peers": {key: _peer(state, key, value) for key, value in members(state).items()},
+        "peers": {key: _peer(state, key, value) for key, value in members(core.reach).items()},
     }
 
 

@@ -21,8 +21,7 @@ from dynamokv.ports import Stat
 from dynamokv.protocol.doubt.catching_up import doubt_status
 from dynamokv.protocol.failure_detector.members import MemberVerdict
 from dynamokv.protocol.failure_detector.reachability import (
-    loop_lag_of,
-    member_status,
+    Reachability,
 )
 from dynamokv.protocol.membership import alerts
 from dynamokv.protocol.membership import health as judgement
@@ -42,15 +41,16 @@ if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
 
 
-def members(state: NodeState) -> dict[str, dict[str, Any]]:
+def members(reach: Reachability) -> dict[str, dict[str, Any]]:
     """Every member by its id, with its state in this process's failure detector."""
+    state = reach.state
     if state.topology is None:
         return {}
     moving = newcomers(state.topology)
     joining = _joining(state.topology, moving)
     return {
         member.node_id.hex(): {
-            **_member(state, member),
+            **_member(reach, member),
             "filling": member.node_id in moving,
             "joining": member.node_id in joining,
         }
@@ -64,7 +64,7 @@ def _with_vitals(core: MemberNode) -> dict[str, dict[str, Any]]:
     levels = {**state.features.levels, state.node_id: FEATURE_LEVEL}
     ahead_ms = {**vitals.ahead_ms, state.node_id: vitals.own_lead_ms}
     full = {**vitals.full, state.node_id: state.memory_full is not None}
-    found = members(state)
+    found = members(core.reach)
     for key, member in found.items():
         node_id = bytes.fromhex(key)
         member["feature_level"] = levels.get(node_id)
@@ -86,8 +86,9 @@ def _joining(topology: RingRecord, filling: Collection[NodeId]) -> set[NodeId]:
     return empty.union(takewhile(filling.__contains__, newest_first))
 
 
-def _member(state: NodeState, member: RingMember) -> dict[str, Any]:
-    verdict, why, since = member_status(state, member.node_id)
+def _member(reach: Reachability, member: RingMember) -> dict[str, Any]:
+    state = reach.state
+    verdict, why, since = reach.member_status(member.node_id)
     if member.node_id in state.displaced:
         verdict, why = MemberVerdict.DOWN, "another process has answered at its address"
     return {
@@ -98,7 +99,7 @@ def _member(state: NodeState, member: RingMember) -> dict[str, Any]:
         "state": verdict.value,
         "why": why,
         "state_seconds": state.clock.monotonic() - since,
-        "loop_lag": loop_lag_of(state, member.node_id),
+        "loop_lag": reach.loop_lag_of(member.node_id),
         "membership": member.state.name.lower(),
         "durable": member.durable,
         "disk_full": member.node_id in state.full,

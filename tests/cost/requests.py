@@ -14,13 +14,13 @@ from benchmarks.harness.calls import VALUE
 from benchmarks.micro import samples
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.anti_entropy.trees import MerkleTrees, PartitionTree
 from dynamokv.protocol.atomic.operation import own_term
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.effects import Write
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.process_state import ProcessState, Settings
+from dynamokv.protocol.stored.trees import MerkleTrees, PartitionTree
 from dynamokv.ring.record_codec import encode
 from dynamokv.runtime.clocks import SystemRng
 from dynamokv.storage.lsm.engine import LSMEngine

@@ -3,7 +3,7 @@
 import pytest
 
 from dynamokv.protocol import standing
-from dynamokv.protocol.doubt.partitions import Cause
+from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.wire.keys import partition_of
 from tests.protocol.single_node import SingleNode
 

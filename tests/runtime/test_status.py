@@ -38,7 +38,7 @@ def test_a_change_that_waits_for_the_only_voter_names_its_disk() -> None:
     voter, other = in_order(ring)
     fill(ring, voter)
     ring.cluster.run_until(lambda: bool(other.state.full))
-    seen = members(other.state)
+    seen = members(other.core.reach)
     assert [it["address"] for it in seen.values() if it["disk_full"]] == [voter.address]
     assert f"the disk refuses writes at {voter.address}" in RingView(seen, {}).text([])
 

@@ -26,7 +26,7 @@ from dynamokv.api.feeds.subscriptions import FeedSubscription
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.errors import DynamoKVError
 from dynamokv.ports import Clock, Rng
-from dynamokv.protocol.atomic.leases import ttl_ms_of
+from dynamokv.protocol.atomic.lock_timers import ttl_ms_of
 from dynamokv.wire.registers import latest
 
 OVERDUE: Final = 0.15

@@ -3,8 +3,7 @@ records that differ.
 
 It also restores records that the local store can no longer read.
 
-- ``trees`` keeps one Merkle tree for each owned partition, and ``tree_builder`` builds them.
+- ``tree_builder`` builds the trees (``stored/trees.py``).
 - ``scheduler`` chooses which partition is compared with which owner, and when.
 - ``exchange`` is the initiating side of a comparison, and ``responder`` the answering side.
-- ``damage`` tracks partitions with quarantined ranges until the other owners have restored them.
 """

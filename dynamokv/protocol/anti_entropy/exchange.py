@@ -31,10 +31,10 @@ from dynamokv.merkle.exchange import Ask, Exchange, Read, Repair, Settle
 from dynamokv.merkle.messages import EDGE, Branches, Compared, CompareRoot, Differing, Question
 from dynamokv.merkle.tree import Sums
 from dynamokv.ports import Reader
-from dynamokv.protocol.anti_entropy.damage import PartitionDamage
 from dynamokv.protocol.effects import Effect, ExchangeStored, Send, Write
 from dynamokv.protocol.node_state import Answered, ClockDrift, NodeState
-from dynamokv.protocol.tombstone_gc.horizons import KeptOut
+from dynamokv.protocol.stored.damage import PartitionDamage
+from dynamokv.protocol.stored.horizons import KeptOut
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records

@@ -30,10 +30,10 @@ from dynamokv.merkle.messages import (
 )
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT
 from dynamokv.protocol import standing
-from dynamokv.protocol.anti_entropy.damage import UNREADABLE
 from dynamokv.protocol.anti_entropy.exchange import PartitionReader
 from dynamokv.protocol.effects import Effect, Send, refuse
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.stored.damage import UNREADABLE
 from dynamokv.wire import record as records
 from dynamokv.wire.messages import RefusedReason
 

@@ -38,12 +38,12 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.merkle.messages import CompareRoot, Question
 from dynamokv.merkle.tree import Sums
-from dynamokv.protocol.anti_entropy.damage import UnreadableTree
 from dynamokv.protocol.anti_entropy.exchange import ExchangeSession
 from dynamokv.protocol.anti_entropy.responder import ExchangeResponder
 from dynamokv.protocol.anti_entropy.root_comparison import RootComparison
 from dynamokv.protocol.effects import Effect, ExchangeStored, LiftQuarantine
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.stored.damage import UnreadableTree
 from dynamokv.ring.record import MovePhase
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Refused

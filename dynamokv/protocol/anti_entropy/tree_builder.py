@@ -22,9 +22,9 @@ import math
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.protocol.anti_entropy.trees import TreeBuild
 from dynamokv.protocol.effects import Effect, Report
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.stored.trees import TreeBuild
 
 
 class TreeBuilder:

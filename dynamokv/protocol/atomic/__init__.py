@@ -15,7 +15,7 @@ Rules:
       coordinator finds every value that was decided, and no value of a lower term is decided
       afterwards.
     - *Promises are durable* before they are answered, also the coordinator's own. A node that may
-      have lost something refuses all terms so far (``terms.py``).
+      have lost something refuses all terms so far (``stored/terms.py``).
     - *An owner with a damaged partition shows nothing of it* until all others have restored it. The
       first may bring an older value, and the two would be a majority without the decided one.
     - *What was found is proposed again* before it is shown or built upon. It may be on a minority
@@ -35,7 +35,7 @@ Rules:
       record counts as no acceptance: only answers to ``Propose`` do.
     - Fallback replicas and hints take no part. Anti-entropy restores an owner that missed a value.
     - An expiry takes effect by a decided write, because the clocks of two owners may differ. The
-      leases of locks do not depend on wall clocks at all (``leases.py``).
+      leases of locks do not depend on wall clocks at all (``lock_timers.py``).
     - *Versions only grow*, whatever the clocks say: they are the fencing tokens of locks.
 
 Other requests go to the first owner that is up, which so keeps its term. Those that begin at the

@@ -96,7 +96,7 @@ class AtomicBatchOp(AtomicSteps):
             record = newest(key) or records.ABSENT
             self.terms[key], self.records[key] = term, record
             self.registers[key] = register = latest(record)
-            knows_all = knows_all and self._surveys.knows(key, term, record, register)
+            knows_all = knows_all and self._atomic.surveys.knows(key, term, record, register)
         return self._decide(state, sure=False) if knows_all else self._claim(state)
 
     # --- what comes back --------------------------------------------------------------------------
@@ -138,7 +138,7 @@ class AtomicBatchOp(AtomicSteps):
         for at, call in enumerate(self.calls):
             key = self.keys[at]
             if call.action != Action.READ and not self.records[key]:
-                effects += self._surveys.begin(key, self.terms[key], self.quorum.yes)
+                effects += self._atomic.surveys.begin(key, self.terms[key], self.quorum.yes)
         return effects
 
     # --- the two steps ----------------------------------------------------------------------------
@@ -187,11 +187,11 @@ class AtomicBatchOp(AtomicSteps):
             register = self.registers[key] if record == self.records[key] else latest(record)
             if register is not None and register.term > term:
                 return self._repeat("another coordinator took over the keys")
-            if is_suspect(state, key, register, call, term):
+            if is_suspect(self._atomic, key, register, call, term):
                 outcomes.append(ALONE)
                 continue
             try:
-                outcome, following = settle(state, key, record, register, call, term)
+                outcome, following = settle(state, self._atomic, key, record, register, call, term)
             except (ValueError, Uncertain):
                 outcomes.append(ALONE)
                 continue

@@ -3,12 +3,13 @@ owner that does so, or to this node's part as an owner."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
 from dynamokv.protocol import standing
 from dynamokv.protocol.atomic.batch import AtomicBatchOp
 from dynamokv.protocol.atomic.fast_path import AtomicFastPath
-from dynamokv.protocol.atomic.operation import AtomicOp, first_up
+from dynamokv.protocol.atomic.operation import AtomicOp, AtomicState, first_up
 from dynamokv.protocol.atomic.reads import AtomicReadsOp
 from dynamokv.protocol.atomic.replica import (
     awaits_repair,
@@ -18,7 +19,6 @@ from dynamokv.protocol.atomic.replica import (
     serve_propose,
     serve_propose_all,
 )
-from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.coordinator.fast_path import FastHandler, FastPath, serve_current
 from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.effects import LOCAL, Effect, Origin
@@ -44,15 +44,6 @@ _new: Final = tuple.__new__
 REQUESTS: Final = having(Trait.ATOMIC)
 """What applications ask for."""
 
-QUESTIONS: Final[dict[type[Any], Handler]] = {
-    Claim: serve_claim,
-    ClaimAll: serve_claim_all,
-    Propose: serve_propose,
-    ProposeAll: serve_propose_all,
-}
-"""What a coordinator asks the owners, and how they serve it."""
-
-
 SEEN_MAX: Final = 4096
 """Requests of others that a coordinator recognises if they arrive twice."""
 
@@ -66,10 +57,17 @@ def _leads(state: NodeState, name: bytes) -> bool:
 class AtomicCoordinator:
     """Begins the requests for atomic keys of one node."""
 
-    def __init__(self, fast_path: FastPath) -> None:
+    def __init__(self, fast_path: FastPath, atomic: AtomicState) -> None:
         self._state, self._pending = fast_path.state, fast_path.pending
-        self._surveys = Surveys(self._state)
-        self.fast_path = AtomicFastPath(fast_path, self._surveys)
+        self._atomic = atomic
+        # What a coordinator asks the owners, and how they serve it.
+        self.questions: dict[type[Any], Handler] = {
+            Claim: serve_claim,
+            ClaimAll: serve_claim_all,
+            Propose: partial(serve_propose, atomic.lock_timers),
+            ProposeAll: partial(serve_propose_all, atomic.lock_timers),
+        }
+        self.fast_path = AtomicFastPath(fast_path, self._atomic)
         # By sender, id and epoch. When the first set is full, it takes the place of the second.
         self._seen: tuple[set[tuple[bytes, int, int]], ...] = (set(), set())
 
@@ -101,7 +99,7 @@ class AtomicCoordinator:
             if (effects := admit(pending, origin, request, is_first=leads)) is not None:
                 return effects
         now = state.clock.monotonic()
-        return pending.start(kind(state.new_id(), origin, request, now, self._surveys), now)
+        return pending.start(kind(state.new_id(), origin, request, now, self._atomic), now)
 
     def _is_new(self, request: tuple[bytes, int, int]) -> bool:
         """Whether a request comes for the first time. If one that did nothing came again later, it
@@ -119,6 +117,6 @@ class AtomicCoordinator:
         state = self._state
         return {
             **dict.fromkeys(REQUESTS, serve_current(state, self._begin_for)),
-            **{kind: serve_current(state, serve) for kind, serve in QUESTIONS.items()},
+            **{kind: serve_current(state, serve) for kind, serve in self.questions.items()},
             **dict.fromkeys((Claimed, Outbid, Siblings, AtomicDone, AtomicBatchDone), answer),
         }

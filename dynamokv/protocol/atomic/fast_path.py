@@ -11,17 +11,16 @@ from typing import Any, Final
 from dynamokv.errors import StorageError
 from dynamokv.protocol import standing
 from dynamokv.protocol.atomic.decision import Outcome, Uncertain, decide
-from dynamokv.protocol.atomic.operation import AtomicOp, is_suspect, own_term, settle
+from dynamokv.protocol.atomic.operation import AtomicOp, AtomicState, is_suspect, own_term, settle
 from dynamokv.protocol.atomic.reads import AtomicReadsOp, may_be_decided
 from dynamokv.protocol.atomic.replica import promised_for
-from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.coordinator.fast_path import FastPath, quorum_so_far
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import FastOperation
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
 from dynamokv.protocol.effects import Effect, Origin, Reply, Send
+from dynamokv.protocol.lease_state.answers import Shown
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.read_leases.answers import Shown
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import READ, AtomicDone, AtomicRequest, Claim, ClaimAll, Propose, Register
@@ -58,7 +57,7 @@ class FastProposal(FastOperation):
     """A write that needs no claim."""
 
     awaits = Replicated
-    surveys: Surveys
+    atomic: AtomicState
     proposal: Propose
     outcome: Outcome
 
@@ -68,7 +67,7 @@ class FastProposal(FastOperation):
         return acknowledge(state, self, _new(AtomicDone, (self.origin.id, *self.outcome)), shown)
 
     def full(self, state: NodeState) -> AtomicOp:
-        it = AtomicOp(self.id, self.origin, self.request, self.began, self.surveys)
+        it = AtomicOp(self.id, self.origin, self.request, self.began, self.atomic)
         it.key, it.term, [it.record] = self.key, self.proposal.term, self.proposal.records
         it.epoch, it.quorum = self.epoch, quorum_so_far(self)
         it.outcome, it.proposed = self.outcome, True
@@ -79,7 +78,7 @@ class FastRead(FastOperation):
     """A read that completes when another owner confirms this node's term and record."""
 
     awaits = Same
-    surveys: Surveys
+    atomic: AtomicState
     claim: Claim | ClaimAll
     found: tuple[bytes, bytes, Register | None]
 
@@ -94,7 +93,7 @@ class FastRead(FastOperation):
         return acknowledge(state, self, _new(AtomicDone, (self.origin.id, *outcome)), shown)
 
     def full(self, state: NodeState) -> AtomicOp | AtomicReadsOp:
-        fields = self.id, self.origin, self.request, self.began, self.surveys
+        fields = self.id, self.origin, self.request, self.began, self.atomic
         it = AtomicOp(*fields) if self.origin.peer else AtomicReadsOp(*fields)
         if isinstance(it, AtomicOp):
             it.key, (it.term, it.record, _) = self.key, self.found
@@ -119,9 +118,9 @@ def _is_newest(state: NodeState, key: bytes, record: bytes) -> bool:
 class AtomicFastPath:
     """Starts the fast requests for atomic keys. ``FastPath`` handles their answers."""
 
-    def __init__(self, fast_path: FastPath, surveys: Surveys) -> None:
+    def __init__(self, fast_path: FastPath, atomic: AtomicState) -> None:
         self._state, self._pending = fast_path.state, fast_path.pending
-        self._others, self._surveys = fast_path.healthy_others, surveys
+        self._others, self._atomic = fast_path.healthy_others, atomic
 
     def begin(self, origin: Origin, request: AtomicRequest) -> list[Effect] | None:
         """Start a request; ``None`` if it does not qualify."""
@@ -163,14 +162,14 @@ class AtomicFastPath:
     def _write(self, operation: FastProposal, others: tuple[NodeId, ...]) -> list[Effect] | None:
         state, key, request = self._state, operation.key, operation.request
         term, held = own_term(state, key), state.reader.newest(key) or records.ABSENT
-        register = latest(held)
-        if not self._surveys.knows(key, term, held, register):
+        atomic, register = self._atomic, latest(held)
+        if not atomic.surveys.knows(key, term, held, register):
             return None
-        if is_suspect(state, key, register, request, term):
+        if is_suspect(atomic, key, register, request, term):
             return None
         time = state.hybrid.last
         try:
-            operation.outcome, record = settle(state, key, held, register, request, term)
+            operation.outcome, record = settle(state, atomic, key, held, register, request, term)
         except (ValueError, Uncertain):
             record = b""
         if not record:
@@ -179,7 +178,7 @@ class AtomicFastPath:
             return None
         id = self._pending.enter(operation, others, MESSAGE_BYTES + len(key) + len(record))
         proposal = _new(Propose, (id, state.version, request.budget_ms, term, [key], [record]))
-        operation.proposal, operation.surveys, operation.yes = proposal, self._surveys, []
+        operation.proposal, operation.atomic, operation.yes = proposal, atomic, []
         return replicate(state, id, [(key, record)], proposal, others)
 
     def _read(self, operation: FastRead, others: tuple[NodeId, ...]) -> list[Effect] | None:
@@ -198,7 +197,7 @@ class AtomicFastPath:
         asked = state.read_order(others, id, operation.began)
         if not state.grants.leases:
             del asked[1:]
-        operation.surveys, operation.yes = self._surveys, [state.node_id]
+        operation.atomic, operation.yes = self._atomic, [state.node_id]
         operation.turn = min(operation.deadline, operation.began + state.load.hedging.delay)
         self._pending.enter(operation, asked, message_bytes(operation.claim))
         return [_new(Send, (owner, operation.claim)) for owner in asked]

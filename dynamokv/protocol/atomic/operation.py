@@ -12,8 +12,9 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
-from dynamokv.protocol.atomic import leases
+from dynamokv.protocol.atomic import lock_timers
 from dynamokv.protocol.atomic.decision import Outcome, Uncertain, decide, may_be_forgotten
+from dynamokv.protocol.atomic.late_attempts import LateAttempts
 from dynamokv.protocol.atomic.replica import awaits_repair, promised_for, serve_claim
 from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.cleared import emptied
@@ -21,10 +22,10 @@ from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
 from dynamokv.protocol.coordinator.retries import MAYBE_APPLIED
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.lease_state.answers import Shown
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
-from dynamokv.protocol.read_leases.answers import Shown
-from dynamokv.protocol.tombstone_gc.horizons import KeptOut, has_ended
+from dynamokv.protocol.stored.horizons import KeptOut, has_ended
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import (
@@ -55,6 +56,16 @@ def own_term(state: NodeState, key: bytes) -> bytes:
     return state.terms.own(partition, state.topology.versions[partition], state.actor)
 
 
+class AtomicState:
+    """What one member keeps in memory for atomic keys. Its durable terms are in ``NodeState``."""
+
+    def __init__(self, state: NodeState) -> None:
+        self.clock = state.clock
+        self.surveys = Surveys(state)
+        self.lock_timers = lock_timers.LockTimers(state.clock)
+        self.late_attempts = LateAttempts()
+
+
 class AtomicSteps:
     """The steps of one operation.
 
@@ -67,9 +78,11 @@ class AtomicSteps:
     is_light = True
     has_failed = no_room = False
 
-    def __init__(self, id: int, origin: Origin, request: Any, now: float, surveys: Surveys) -> None:
+    def __init__(
+        self, id: int, origin: Origin, request: Any, now: float, atomic: AtomicState
+    ) -> None:
         self.id = id
-        self._surveys = surveys
+        self._atomic = atomic
         self.origin = origin
         self.request = request
         self.began = now
@@ -141,6 +154,7 @@ def first_up(state: NodeState, name: bytes) -> NodeId | None:
 
 def settle(
     state: NodeState,
+    atomic: AtomicState,
     key: bytes,
     record: bytes,
     register: Register | None,
@@ -151,10 +165,10 @@ def settle(
     nothing if the record stands as it is. Raises what ``decide`` raises."""
     wall_ms, is_lease = state.clock.wall_ms(), is_lease_row(key)
     if is_lease:
-        request = leases.with_ttl_as_value(request)
+        request = lock_timers.with_ttl_as_value(request)
         if register is not None:
             own = _is_sole_writer(state, key, register, term)
-            register = state.leases.localize(key, register, wall_ms, own=own)
+            register = atomic.lock_timers.localize(key, register, wall_ms, own=own)
     known = register is None or register.term == term
     if state.clears and register is not None and not known:
         applied = register.outcome_of(request.token)
@@ -180,9 +194,9 @@ def settle(
     # Without a value, it is collected like a tombstone.
     expires_ms = change.expires_ms if change.content else wall_ms
     if is_lease:
-        state.leases.start(key, change, change.expires_ms - wall_ms)
+        atomic.lock_timers.start(key, change, change.expires_ms - wall_ms)
         if change.expires_ms:
-            expires_ms = leases.kept_until_ms(change, time, state.hybrid.drift_max_ms)
+            expires_ms = lock_timers.kept_until_ms(change, time, state.hybrid.drift_max_ms)
     if expires_ms and version > time:
         # Versions after its collection are above the horizon, and so above this one.
         expires_ms = max(expires_ms, wall_ms_of(version) + 1)
@@ -193,21 +207,22 @@ def settle(
 
 
 def is_suspect(
-    state: NodeState, key: bytes, register: Register | None, request: AtomicRequest, term: bytes
+    atomic: AtomicState, key: bytes, register: Register | None, request: AtomicRequest, term: bytes
 ) -> bool:
     """Whether a first attempt may have been applied already (``late_attempts.py``). It has to see
     each register and request before ``settle`` does."""
-    late = state.late_attempts
     if register is not None and register.term != term:
-        late.took_over(partition_of(key), register)
+        atomic.late_attempts.took_over(partition_of(key), register)
     if request.again:
         if request.action != READ:
-            late.saw_repetition(partition_of(key), request, state.clock.wall_ms())
+            atomic.late_attempts.saw_repetition(partition_of(key), request, atomic.clock.wall_ms())
         return False
     if register is None or not register.crowded_ms:
         return False
-    until_ms = late.youngest_ms(partition_of(key))
-    return until_ms > 0 and may_be_forgotten(register, request, until_ms, state.clock.wall_ms())
+    until_ms = atomic.late_attempts.youngest_ms(partition_of(key))
+    if not until_ms:
+        return False
+    return may_be_forgotten(register, request, until_ms, atomic.clock.wall_ms())
 
 
 def _is_sole_writer(state: NodeState, key: bytes, register: Register, term: bytes) -> bool:
@@ -250,7 +265,7 @@ class AtomicOp(AtomicSteps):
                 FailedCode.UNAVAILABLE, "the coordinator cannot read its copy of the key"
             )
         register = latest(record)
-        known = self._surveys.knows(self.key, self.term, record, register)
+        known = self._atomic.surveys.knows(self.key, self.term, record, register)
         if known and self.request.action != READ:
             return self._decide(state, record, register, sure=False)
         return self._claim(state, record)
@@ -306,7 +321,7 @@ class AtomicOp(AtomicSteps):
             return self._fail("the coordinator cannot read its copy of the key")
         survey: list[Effect] = []
         if not record and self.request.action != READ:
-            survey = self._surveys.begin(self.key, self.term, self.quorum.yes)
+            survey = self._atomic.surveys.begin(self.key, self.term, self.quorum.yes)
         for found in self.found:
             record = records.join_records(record or None, found) if found else record
         return self._decide(state, record, latest(record), sure=True) + survey
@@ -345,8 +360,8 @@ class AtomicOp(AtomicSteps):
         """Decide about the request. ``sure``: ``record`` covers what a majority holds."""
         if register is not None and register.term > self.term:
             return self._give_way(state, register.term)
-        token, late = self.request.token, state.late_attempts
-        if is_suspect(state, self.key, register, self.request, self.term):
+        token, late = self.request.token, self._atomic.late_attempts
+        if is_suspect(self._atomic, self.key, register, self.request, self.term):
             if self.proposed:
                 return self._end(FailedCode.INDETERMINATE, MAYBE_APPLIED)
             if not late.was_asked(token, self.term):
@@ -356,7 +371,9 @@ class AtomicOp(AtomicSteps):
                     "the request may be a delayed duplicate, and has to be sent again",
                 )
         try:
-            outcome, changed = settle(state, self.key, record, register, self.request, self.term)
+            outcome, changed = settle(
+                state, self._atomic, self.key, record, register, self.request, self.term
+            )
         except ValueError as error:
             return self._end(FailedCode.USAGE, str(error))
         except Uncertain:

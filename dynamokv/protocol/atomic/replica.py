@@ -11,7 +11,7 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol import standing
-from dynamokv.protocol.atomic.leases import ttl_ms_of
+from dynamokv.protocol.atomic.lock_timers import LockTimers, ttl_ms_of
 from dynamokv.protocol.effects import ClaimStored, Effect, Send, Write, refuse
 from dynamokv.protocol.membership.request_gate import catch_up_soon
 from dynamokv.protocol.node_state import Answered, NodeState
@@ -84,7 +84,9 @@ def serve_claim(state: NodeState, peer: bytes, message: Claim) -> list[Effect]:
     return [Write(state.reader.stage(rows), stored, stored._replace(term=b"", answer=failed))]
 
 
-def serve_propose(state: NodeState, peer: bytes, message: Propose) -> list[Effect]:
+def serve_propose(
+    timers: LockTimers, state: NodeState, peer: bytes, message: Propose
+) -> list[Effect]:
     """Store the record, unless a higher term is promised."""
     id, _, _, term, keys, found = message
     promised = promised_for(state, keys[0])
@@ -92,8 +94,8 @@ def serve_propose(state: NodeState, peer: bytes, message: Propose) -> list[Effec
         catch_up_soon(state, message)
         return [Send(peer, Outbid(id, promised))]
     if state.memory_full or is_lease_row(keys[0]):
-        return _accept(state, peer, message)
-    return supersede(state, peer, id, keys, found, CALL) or _accept(state, peer, message)
+        return _accept(timers, state, peer, message)
+    return supersede(state, peer, id, keys, found, CALL) or _accept(timers, state, peer, message)
 
 
 def agrees(state: NodeState, message: ClaimAll) -> bool:
@@ -146,15 +148,19 @@ def serve_claim_all(state: NodeState, peer: bytes, message: ClaimAll) -> list[Ef
     return refuse(peer, message.id, RefusedReason.DIFFERS, DIFFERS)
 
 
-def serve_propose_all(state: NodeState, peer: bytes, message: ProposeAll) -> list[Effect]:
+def serve_propose_all(
+    timers: LockTimers, state: NodeState, peer: bytes, message: ProposeAll
+) -> list[Effect]:
     """Store the records, unless a higher term is promised for any of them."""
     if any(map(lt, message.terms, map(partial(promised_for, state), message.keys))):
         catch_up_soon(state, message)
         return refuse(peer, message.id, RefusedReason.DIFFERS, DIFFERS)
-    return _accept(state, peer, message)
+    return _accept(timers, state, peer, message)
 
 
-def _accept(state: NodeState, peer: bytes, message: Propose | ProposeAll) -> list[Effect]:
+def _accept(
+    timers: LockTimers, state: NodeState, peer: bytes, message: Propose | ProposeAll
+) -> list[Effect]:
     """Store the records. Time the leases among them, because this node may coordinate them next."""
     id, epoch, budget_ms, _, keys, found = message
     effects = serve_replicate(
@@ -164,7 +170,7 @@ def _accept(state: NodeState, peer: bytes, message: Propose | ProposeAll) -> lis
     if effects and type(effects[0]) is Write:
         for key, record in effects[0].rows:
             if is_lease_row(key) and (register := latest(record or records.ABSENT)) is not None:
-                state.leases.start(key, register, ttl_ms_of(register))
+                timers.start(key, register, ttl_ms_of(register))
     else:
         catch_up_soon(state, message)
     return effects

@@ -20,6 +20,7 @@ from typing import Final
 from dynamokv.protocol.channels.publisher import owners_in_order
 from dynamokv.protocol.channels.queues import QueuedSessions
 from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.feeds.owner_polls import OwnerPolls
 from dynamokv.protocol.feeds.sessions import Contents, FeedSession
 from dynamokv.protocol.node_state import NodeState
@@ -61,8 +62,9 @@ class SubscribedChannel:
 class SubscribedChannels(QueuedSessions[SubscribedChannel]):
     """The sessions of ``Feed.CHANNELS``."""
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: NodeState, reach: Reachability) -> None:
         super().__init__(state)
+        self._reach = reach
         self.polls = OwnerPolls(state, Feed.OWNED_CHANNELS, self)
         self._epoch = state.epoch
         self._by_name: dict[bytes, SubscribedChannel] = {}
@@ -230,8 +232,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
 
     def _is_gone(self, owner: NodeId) -> bool:
         """Whether neither this member reaches an owner, nor those that it has asked to try."""
-        state = self.state
-        if owner in state.up:
+        if owner in self.state.up:
             return False
-        peer = state.detector.member_table.peers.get(owner) if state.detector else None
-        return peer is None or peer.update.state >= ProbedState.SUSPECT
+        gossiped = self._reach.gossiped_state(owner)
+        return gossiped is None or gossiped >= ProbedState.SUSPECT

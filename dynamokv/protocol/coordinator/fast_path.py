@@ -29,8 +29,8 @@ from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.quorum import Quorum
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
 from dynamokv.protocol.effects import Effect, Origin
+from dynamokv.protocol.lease_state.answers import Shown
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.read_leases.answers import Shown
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import Consistency, NodeId

@@ -252,7 +252,7 @@ class GetOp:
                 return self.start(state)
             self.backoff *= 2
             self.turn = now + self.backoff * (1 + state.rng.random())
-            state.doubted.update(dict.fromkeys(self.waiting))
+            state.late_peers.update(dict.fromkeys(self.waiting))
             missing = 0 if self.replied else self.quorum.missing((), self.spare)
             hedges = state.load.hedging.budget.spend(min(missing, len(self.spare)))
             self.hedged = self.hedged or hedges > 0

@@ -21,7 +21,7 @@ Rules:
       for it. If the keys have different owners now, each owner gets its keys, and all groups of
       owners have to reach the level.
     - A write that quorum reads have to see also waits for the holders of read leases
-      (``read_leases/answers.py``). A coordinator that is no owner any more does not know them. Once
+      (``lease_state/answers.py``). A coordinator that is no owner any more does not know them. Once
       it has its level, it asks the owners that have acknowledged to wait for them (``Invalidate``).
       Beside an earlier release, it needs all owners instead.
 
@@ -65,10 +65,10 @@ from dynamokv.protocol.coordinator.retries import next_attempt
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.hinted_handoff.delivery import fallback_replicas
+from dynamokv.protocol.lease_state.answers import NOTHING, Shown
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.protocol.process_state import NotAsked
-from dynamokv.protocol.read_leases.answers import NOTHING, Shown
 from dynamokv.ring.record import holders_of
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import record as records

@@ -22,8 +22,8 @@ from dynamokv.protocol.effects import (
     Written,
     answer,
 )
+from dynamokv.protocol.lease_state.answers import HeldOperation, Shown
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.read_leases.answers import HeldOperation, Shown
 from dynamokv.protocol.replica import grows
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import Message

@@ -5,7 +5,7 @@ Two quorums share a member, and that member is trusted to remember. If it has fo
 forms a majority with an owner that missed the write: a read goes back in time, or a lock gets a
 second holder. So the member abstains until it has fetched what each other owner holds.
 
-``partitions`` keeps which partitions are in doubt, ``abstention`` refuses requests for them, and
+``stored/doubt.py`` keeps the partitions in doubt, ``abstention`` refuses requests for them, and
 ``catching_up`` ends the doubt. The store reports its own damage. It cannot know that it is an
 older copy of itself, so other members remember enough to tell it (``witnesses``).
 

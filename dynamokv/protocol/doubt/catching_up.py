@@ -20,9 +20,9 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.protocol.doubt.partitions import CAUSES
 from dynamokv.protocol.effects import Effect, Report
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.stored.doubt import CAUSES
 from dynamokv.types import NodeId
 
 REVIEW_SECONDS: Final = 0.05

@@ -29,9 +29,10 @@ from typing import Any, Final, get_args
 
 from dynamokv import limits
 from dynamokv.merkle.messages import CompareRoots, Question, SameRoots
-from dynamokv.protocol.doubt.partitions import Cause
+from dynamokv.protocol.doubt.marks import MarkTable
 from dynamokv.protocol.effects import NO_ROWS, Effect, Received, Requeue, Send, Write
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.features import ASKS_FEATURES, Feature
@@ -67,11 +68,12 @@ class Witnesses:
     def __init__(
         self,
         state: NodeState,
+        marks: MarkTable,
         on_loss: Callable[[Cause], list[Effect]],
         on_heard: Callable[[], None],
     ) -> None:
         self.awaited: set[NodeId] = set()
-        self._state = state
+        self._state, self.marks = state, marks
         # Not ``state.features``: a start waits for these answers, so a witness is asked at each new
         # connection without a pause. And watches must not wait for a witness that is not up yet.
         self._levels: dict[NodeId, int] = {}
@@ -195,9 +197,9 @@ class Witnesses:
         self.awaited &= state.unheard & state.linked
         if trees.was_written or trees.unknown or state.doubt.partitions:
             trees.was_written = False
-            for marks in state.marks.values():
+            for marks in self.marks.values():
                 marks.is_stale = True
-        former = state.marks.keep_only(state.member_ids)
+        former = self.marks.keep_only(state.member_ids)
         effects: list[Effect] = [Write(state.reader.stage(former))] if former else []
         for peer in sorted(state.linked.intersection([*self._witnesses, *state.unheard])):
             effects += self._ask(peer)
@@ -218,7 +220,7 @@ class Witnesses:
             return [Send(peer, m.TopologyRequest(ASKS_FEATURES, state.settings.cluster))]
         if level < Feature.MARKS:
             return self._hear(peer)
-        marks, in_doubt = state.marks[peer], bool(state.doubt.partitions)
+        marks, in_doubt = self.marks[peer], bool(state.doubt.partitions)
         if marks.confirmed is None:
             return [Send(peer, Mark(self._run, 0, in_doubt))]
         if not state.writable or (marks.confirmed == marks.told and not marks.is_stale):
@@ -232,7 +234,7 @@ class Witnesses:
         if not state.is_member(peer):
             # It may be a former member, which will learn that from the topology.
             return [Send(peer, Marked(message.run, 0, state.epoch))]
-        marks = state.marks[peer]
+        marks = self.marks[peer]
         if not 0 < message.mark < marks.heard:
             (state.peers_in_doubt.add if message.in_doubt else state.peers_in_doubt.discard)(peer)
         marks.heard = max(marks.heard, message.mark)
@@ -246,7 +248,7 @@ class Witnesses:
         state, peer = self._state, NodeId(peer)
         if message.run != self._run or not state.is_member(peer):
             return []
-        marks, effects = state.marks[peer], list[Effect]()
+        marks, effects = self.marks[peer], list[Effect]()
         if message.mark > marks.told:
             marks.told = message.mark
             is_damaged = state.store_damaged or marks.was_unreadable
@@ -261,5 +263,5 @@ class Witnesses:
     def _store(self, peer: NodeId, then: Send, otherwise: Send | None) -> Write:
         """Write the marks for a member, together with the doubt that they may have caused."""
         state = self._state
-        rows = state.reader.stage([state.marks.row(peer), *state.doubt.rows()])
+        rows = state.reader.stage([self.marks.row(peer), *state.doubt.rows()])
         return Write(rows, then, otherwise)

@@ -62,6 +62,7 @@ class Eviction:
         self._shedding = Shedding(state, remover(), leaving_since)
         self._budget = None if state.bounded is None else EvictionBudget(state, state.bounded)
         self._near: tuple[Evictor, WaitingWrites] | None = None
+        self.uses: UseTimes | None = None
         self._greeted: set[bytes] = set()
         self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
             AskUses: self._on_ask,
@@ -144,16 +145,17 @@ class Eviction:
 
     # --- messages ---------------------------------------------------------------------------------
 
-    def see(self, uses: UseTimes, peer: bytes, id: int | None, message: Any) -> list[Effect] | None:
+    def see(self, peer: bytes, id: int | None, message: Any) -> list[Effect] | None:
         """Note a read, or let a write wait. ``None`` if the message goes on. ``id``: the ticket of
         a request of this process."""
         kind = type(message)
         if kind in WRITES and is_write(message):
             return self._hold(Origin(peer, message.id if id is None else id), message)
+        assert self.uses is not None
         if kind in READS:
-            uses.note(message.names)
+            self.uses.note(message.names)
         elif kind is ClaimAll or kind is Claim or (kind is Fetch and message.purpose is CALL):
-            uses.note([key[ROW_PREFIX_BYTES:] for key in message.keys])
+            self.uses.note([key[ROW_PREFIX_BYTES:] for key in message.keys])
         return None
 
     def _hold(self, origin: Origin, write: Any) -> list[Effect] | None:
@@ -196,7 +198,8 @@ class Eviction:
 
     def _uses(self, room_bytes: float) -> UseTimes:
         state = self._state
-        if state.uses is None:
+        if self.uses is None:
             slots = int(max(SLOTS_MIN, min(room_bytes / BYTES_PER_SLOT, SLOTS_MAX)))
-            state.uses = UseTimes(state.clock, state.copies.table, slots)
-        return state.uses
+            self.uses = UseTimes(state.clock, state.copies.table, slots)
+            state.note_reads = self.uses.note
+        return self.uses

@@ -31,8 +31,8 @@ from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
 from dynamokv.protocol.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.eviction.candidates import Candidate
 from dynamokv.protocol.eviction.sampling import is_unchanged
+from dynamokv.protocol.lease_state.answers import Shown
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.read_leases.answers import Shown
 from dynamokv.types import Consistency
 from dynamokv.wire import atomic
 from dynamokv.wire import record as records

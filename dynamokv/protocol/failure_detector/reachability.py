@@ -38,74 +38,13 @@ FULL_SECONDS: Final = 10.0
 writes, and another voter needs this time to take the lead and choose a record."""
 
 
-def member_status(state: NodeState, peer: NodeId) -> MemberStatus:
-    """The present status of a member. Without a failure detector, the connection decides."""
-    if state.detector is None or peer == state.node_id:
-        linked = peer in state.linked
-        verdict, why = (
-            (MemberVerdict.UP, "linked") if linked else (MemberVerdict.DOWN, "no link to it")
-        )
-        return MemberStatus(verdict, why, state.clock.monotonic())
-    found = state.detector.verdict(peer)
-    if peer not in state.linked and found.verdict is not MemberVerdict.DOWN:
-        # The member has reached this node over its own connection, which carries no requests back.
-        return found._replace(verdict=MemberVerdict.DOWN, why="no link to it yet")
-    return found
-
-
-def loop_lag_of(state: NodeState, peer: NodeId) -> float:
-    """Lag of a member's event loop in seconds, as measured by that member."""
-    if state.detector is None:
-        return 0.0
-    member_table = state.detector.member_table
-    known = member_table.peers.get(peer)
-    return (member_table.own if known is None else known.update).lag_ms / 1000
-
-
-def answering(state: NodeState) -> set[NodeId]:
-    """The members that count in a quorum now.
-
-    A member that has been slow for a second counts as unavailable. Every new connection counts as
-    slow until the first probe is answered. A member in doubt does not count, nor does one at whose
-    address another process has answered.
-    """
-    now = state.clock.monotonic()
-    late = {
-        peer
-        for peer in state.slow
-        if now - member_status(state, peer).since >= limits.SLOW_MISSES_SECONDS
-    }
-    return state.up - late - state.peers_in_doubt - state.displaced
-
-
-def levels_in_reach(
-    state: NodeState,
-    members: set[NodeId] | None = None,
-    quantifier: Callable[[Iterable[bool]], bool] = all,
-) -> list[int]:
-    """The consistency levels at which ``all`` partitions, or ``any``, find enough owners among
-    these members. Default: those that are answering."""
-    if state.topology is None:
-        return []
-    counted = answering(state) if members is None else members
-    partitions = {state.groups(partition) for partition in range(len(state.owners))}
-
-    def is_in_reach(level: int) -> bool:
-        return quantifier(
-            all(len(counted.intersection(it)) >= replicas_needed(level, len(it)) for it in groups)
-            for groups in partitions
-        )
-
-    levels = (Consistency.QUORUM, *range(1, state.topology.n + 1), Consistency.ALL)
-    return [int(level) for level in levels if is_in_reach(level)]
-
-
 class Reachability:
     """Keeps the sets of reachable members in ``state`` current.
 
     Attributes:
         speaks: the boot time of this run is durable, so that no later run reuses it; only then are
             probes answered.
+        is_probing: verdicts decide where requests are sent, and not connections alone.
         is_passed_over: the disk counts as refusing, although it may take small writes.
         on_return: called when a member is up again, or no longer slow after a long time.
         missing_since: when each member that is slow or down last answered in time.
@@ -117,12 +56,80 @@ class Reachability:
             state.node_id, next_boot(state), state.rng, counters=state.counters
         )
         self.on_return: list[Callable[[NodeId], list[Effect]]] = []
-        self.speaks = self.is_passed_over = False
+        self.speaks = self.is_probing = self.is_passed_over = False
         self.vitals = VitalSigns(state)
         self.missing_since: dict[NodeId, float] = {}
         self._slow_since: dict[NodeId, float] = {}
         self._full_until = -inf
         state.full = self.detector.member_table.full
+
+    def member_status(self, peer: NodeId) -> MemberStatus:
+        """The present status of a member. Before probing begins, the connection decides."""
+        state = self.state
+        if not self.is_probing or peer == state.node_id:
+            linked = peer in state.linked
+            verdict, why = (
+                (MemberVerdict.UP, "linked") if linked else (MemberVerdict.DOWN, "no link to it")
+            )
+            return MemberStatus(verdict, why, state.clock.monotonic())
+        found = self.detector.verdict(peer)
+        if peer not in state.linked and found.verdict is not MemberVerdict.DOWN:
+            # The member has reached this node over its own link, which carries no requests back.
+            return found._replace(verdict=MemberVerdict.DOWN, why="no link to it yet")
+        return found
+
+    def loop_lag_of(self, peer: NodeId) -> float:
+        """Lag of a member's event loop in seconds, as measured by that member."""
+        if not self.is_probing:
+            return 0.0
+        member_table = self.detector.member_table
+        known = member_table.peers.get(peer)
+        return (member_table.own if known is None else known.update).lag_ms / 1000
+
+    def answering(self) -> set[NodeId]:
+        """The members that count in a quorum now.
+
+        A member that has been slow for a second counts as unavailable. Every new connection counts
+        as slow until the first probe is answered. A member in doubt does not count, nor does one at
+        whose address another process has answered.
+        """
+        state, now = self.state, self.state.clock.monotonic()
+        late = {
+            peer
+            for peer in state.slow
+            if now - self.member_status(peer).since >= limits.SLOW_MISSES_SECONDS
+        }
+        return state.up - late - state.peers_in_doubt - state.displaced
+
+    def levels_in_reach(
+        self,
+        members: set[NodeId] | None = None,
+        quantifier: Callable[[Iterable[bool]], bool] = all,
+    ) -> list[int]:
+        """The consistency levels at which ``all`` partitions, or ``any``, find enough owners among
+        these members. Default: those that are answering."""
+        state = self.state
+        if state.topology is None:
+            return []
+        counted = self.answering() if members is None else members
+        partitions = {state.groups(partition) for partition in range(len(state.owners))}
+
+        def is_in_reach(level: int) -> bool:
+            return quantifier(
+                all(
+                    len(counted.intersection(it)) >= replicas_needed(level, len(it))
+                    for it in groups
+                )
+                for groups in partitions
+            )
+
+        levels = (Consistency.QUORUM, *range(1, state.topology.n + 1), Consistency.ALL)
+        return [int(level) for level in levels if is_in_reach(level)]
+
+    def gossiped_state(self, peer: NodeId) -> int | None:
+        """The ``ProbedState`` that the ring has for a member; ``None`` if that is not known."""
+        known = self.detector.member_table.peers.get(peer) if self.is_probing else None
+        return None if known is None else known.update.state
 
     def adopt(self, member_ids: Iterable[NodeId]) -> None:
         state, now = self.state, self.state.clock.monotonic()
@@ -136,7 +143,7 @@ class Reachability:
     def begin(self) -> list[Effect]:
         """Start to probe. From now on, verdicts decide where requests are sent."""
         state, now = self.state, self.state.clock.monotonic()
-        state.detector = self.detector
+        self.is_probing = True
         out: Outgoing = []
         for peer in self.detector.member_table.peers:
             if peer in state.linked:
@@ -168,7 +175,7 @@ class Reachability:
         state = self.state
         (state.linked.add if up else state.linked.discard)(peer)
         out: Outgoing = []
-        if state.detector is not None:
+        if self.is_probing:
             out = self.detector.on_link(peer, up, state.clock.monotonic())
         return self._update_routing(peer) + self._route(out)
 
@@ -187,13 +194,13 @@ class Reachability:
 
     def tick(self, now: float) -> list[Effect]:
         """Run the failure detector, and probe the members whose answers to requests are late."""
-        doubted, self.state.doubted = self.state.doubted, {}
+        late_peers, self.state.late_peers = self.state.late_peers, {}
         if now >= self._full_until and self.state.node_id in self.state.full:
             self.detector.member_table.record_disk(full=False)
-        if self.state.detector is None:
+        if not self.is_probing:
             return []
         out: Outgoing = []
-        for peer in doubted:
+        for peer in late_peers:
             out += self.detector.doubt(peer, now)
         if now >= self.detector.next_deadline():
             out += self.detector.tick(now)
@@ -201,13 +208,13 @@ class Reachability:
 
     def next_deadline(self) -> float:
         """When ``tick`` has something to do, in monotonic seconds."""
-        return inf if self.state.detector is None else self.detector.next_deadline()
+        return self.detector.next_deadline() if self.is_probing else inf
 
     def _route(self, out: Outgoing) -> list[Effect]:
         """Turn outgoing messages into effects, and apply the verdicts that changed."""
         effects: list[Effect] = [Send(peer, message) for peer, message in out]
         for peer in self.detector.changed():
-            if self.state.detector is not None:
+            if self.is_probing:
                 effects += [*self._report(peer), *self._update_routing(peer)]
         return effects
 
@@ -222,7 +229,7 @@ class Reachability:
     def _update_routing(self, peer: NodeId) -> list[Effect]:
         """Update the sets of reachable members for one peer."""
         state, now = self.state, self.state.clock.monotonic()
-        verdict = member_status(state, peer).verdict
+        verdict = self.member_status(peer).verdict
         if verdict is MemberVerdict.UP or peer not in self.detector.member_table.peers:
             self.missing_since.pop(peer, None)
         else:

@@ -25,8 +25,8 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.effects import Effect, HintsRefused, Send, Write, refuse
-from dynamokv.protocol.hinted_handoff.hint_store import HintKind, HintPage, StoredHint
 from dynamokv.protocol.node_state import ClockDrift, NodeState
+from dynamokv.protocol.stored.hint_store import HintKind, HintPage, StoredHint
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m

@@ -36,6 +36,7 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import Effect, Origin, answer
+from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.attendance import Attendance
 from dynamokv.protocol.membership.ballots import Ballots
 from dynamokv.protocol.membership.departures import Departures
@@ -130,12 +131,12 @@ class Changes:
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
-    def __init__(self, state: NodeState, ballots: Ballots) -> None:
+    def __init__(self, state: NodeState, ballots: Ballots, reach: Reachability) -> None:
         self.state = state
         self.ballots = ballots
         self.attendance = Attendance(state)
         self.departures = Departures(state)
-        self.removals = Removals(state)
+        self.removals = Removals(state, reach)
         self.wanted: dict[bytes, Wanted] = {}
         self.when_idle: Callable[[RingRecord], RingRecord | None] = lambda _: None
         self.due = math.inf

@@ -18,7 +18,6 @@ from typing import Final
 
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.doubt.catching_up import why_in_doubt
-from dynamokv.protocol.failure_detector.reachability import answering, levels_in_reach
 from dynamokv.protocol.membership.alerts import why_unavailable, with_cure
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.progress import blocked_by
@@ -65,7 +64,7 @@ def judge(
     """
     if reason := _why_unfit(life) or fault:
         return MemberHealth(reason)
-    reached, ready_at = levels_in_reach(life.state), _ready_at(life)
+    reached, ready_at = life.reach.levels_in_reach(), _ready_at(life)
     outage = "" if level in reached else why_unavailable(life.state)
     reason = outage or full_disk or life.seed_check.split
     return MemberHealth(reason, level in ready_at, () if full_disk else tuple(reached), ready_at)
@@ -94,13 +93,13 @@ def _why_no_owner(life: Lifecycle) -> str:
 
 def _ready_at(life: Lifecycle) -> tuple[int, ...]:
     state = life.state
-    now, counted, is_starting = state.clock.monotonic(), answering(state), False
+    now, counted, is_starting = state.clock.monotonic(), life.reach.answering(), False
     for peer, since in life.reach.missing_since.items():
         if peer not in state.seen_up:
             is_starting |= now - since < START_SECONDS and not _was_missed(life, peer)
         elif now - since < state.settings.restart_seconds:
             counted.add(peer)
-    return tuple(levels_in_reach(state, counted, all if is_starting else any))
+    return tuple(life.reach.levels_in_reach(counted, all if is_starting else any))
 
 
 def _was_missed(life: Lifecycle, peer: NodeId) -> bool:

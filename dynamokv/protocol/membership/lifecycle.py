@@ -37,6 +37,7 @@ from dynamokv.causality.hlc import time_at
 from dynamokv.errors import StorageError
 from dynamokv.ports import Staged
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.doubt.marks import MarkTable
 from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.identity import Identity
@@ -157,6 +158,7 @@ class Lifecycle:
         state: NodeState,
         stored_topology: RingRecord | None,
         votes: AcceptorState | None,
+        marks: MarkTable,
         reach: Reachability,
         greet: Callable[[NodeId], list[Effect]],
     ) -> None:
@@ -166,7 +168,7 @@ class Lifecycle:
         self.copies = PartitionCopies(state)
         self.move_rate = MoveRate(state)
         self.ballots = Ballots(state, votes)
-        self.changes = Changes(state, self.ballots)
+        self.changes = Changes(state, self.ballots, reach)
         self.join_server = JoinServer(state, self.changes)
         self.recovery = Recovery(state, self.changes, self.decided)
         self.manager = Manager(state, self.join_server, self.recovery, self.copies)
@@ -178,7 +180,7 @@ class Lifecycle:
         self.seed_check = SeedCheck(state, self.gossip.topology_for, self.yielding)
         self.identity = IdentityRows(state)
         self.own_rows = OwnRowRepair(
-            state, self.ballots, self.copies.leftovers, self.identity.write
+            state, marks, self.ballots, self.copies.leftovers, self.identity.write
         )
         self.ready = False
         self.replaced = ""

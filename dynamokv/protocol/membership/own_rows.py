@@ -6,12 +6,12 @@ safe substitute:
 
 ::
 
-    terms      refusal of all terms so far (``atomic/terms.py``)
+    terms      refusal of all terms so far (``stored/terms.py``)
     votes      none, and no new vote until the other voters have ended the epoch (``ballots.py``)
     topology   that of another member (``joining.py``)
     horizons   none; the other owners bring them back (``tombstone_gc/resync.py``)
     copies     none; moves to this member begin again (``range_transfer/leftovers.py``)
-    doubt      all partitions are in doubt (``doubt/partitions.py``)
+    doubt      all partitions are in doubt (``stored/doubt.py``)
     marks      none; a witness that remembers one puts the member in doubt (``doubt/marks.py``)
     trees      built from the data
     hints      given up; anti-entropy brings their targets what any owner has
@@ -31,6 +31,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from dynamokv.ports import Range, Row
+from dynamokv.protocol.doubt.marks import MarkTable
 from dynamokv.protocol.effects import Effect, LiftQuarantine, OwnRowsStored, Report, Write
 from dynamokv.protocol.membership.ballots import Ballots
 from dynamokv.protocol.node_state import NodeState
@@ -61,11 +62,13 @@ class OwnRowRepair:
     def __init__(
         self,
         state: NodeState,
+        marks: MarkTable,
         ballots: Ballots,
         leftovers: Leftovers,
         write_identity: Callable[[], Effect],
     ) -> None:
         self.state = state
+        self._marks = marks
         self._ballots = ballots
         self._leftovers = leftovers
         self._write_identity = write_identity
@@ -115,7 +118,7 @@ class OwnRowRepair:
             *self._leftovers.rows(topology.partitions),
             *state.horizons.rows(topology.partitions),
             *state.doubt.rows(),
-            *[state.marks.row(peer) for peer in state.member_ids if peer != state.node_id],
+            *[self._marks.row(peer) for peer in state.member_ids if peer != state.node_id],
             topology_row(topology),
             self._ballots.row(),
         ]

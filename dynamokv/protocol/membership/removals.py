@@ -28,6 +28,7 @@ from typing import Final
 
 from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.protocol.effects import Effect, Report, Send
+from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.alerts import why_undecidable
 from dynamokv.protocol.membership.lost_owners import without_quorum
 from dynamokv.protocol.node_state import NodeState
@@ -50,8 +51,8 @@ RETURN_SECONDS: Final = 3.0
 class Removals:
     """The members that are away, as one node sees them. Times are monotonic seconds."""
 
-    def __init__(self, state: NodeState) -> None:
-        self.state = state
+    def __init__(self, state: NodeState, reach: Reachability) -> None:
+        self.state, self._reach = state, reach
         self._ticked_at = self._cut_off_since = state.clock.monotonic()
         self._away_since: dict[NodeId, float] = {}
         self._returned_at: dict[NodeId, float] = {}
@@ -92,7 +93,7 @@ class Removals:
         for peer in self._away_since:
             if is_cut_off or self._seconds_left(peer, now) <= 0:
                 self._logged[peer] = why = self._obstacle(record, peer, now)
-                if why and why != before.get(peer) and state.detector is not None:
+                if why and why != before.get(peer) and self._reach.is_probing:
                     texts.append(f"member {state.address_of(peer)} is away, and stays: {why}")
         return [Report("ring", "WARNING", text) for text in texts] + self._tell_returned(now)
 
@@ -197,9 +198,7 @@ class Removals:
         return 2 * len(members & self.state.up) > len(members)
 
     def _is_declared_down(self, peer: NodeId) -> bool:
-        detector = self.state.detector
-        known = detector.member_table.peers.get(peer) if detector is not None else None
-        return known is not None and known.update.state == ProbedState.DOWN
+        return self._reach.gossiped_state(peer) == ProbedState.DOWN
 
     def _missing(self, record: RingRecord, now: float) -> set[NodeId]:
         """The owners whose copies cannot be counted on."""

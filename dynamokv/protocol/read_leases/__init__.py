@@ -2,6 +2,7 @@
 
 An owner is a *holder* of leases from the other owners, its *grantors*. A *copy* is the result of a
 read, which the holder may give again. Copies are in a table that other threads and processes read.
+``grants.py``, ``copies.py`` and ``answers.py`` are in ``lease_state/``.
 
 Rules:
     - A holder uses a copy only while it has a lease from every other owner of the key. Only owners

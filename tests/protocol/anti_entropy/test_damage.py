@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dynamokv.ports import Range
-from dynamokv.protocol.anti_entropy.damage import DamagedPartitions
+from dynamokv.protocol.stored.damage import DamagedPartitions
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire.keys import row_key
 from tests.protocol.fakes import Store

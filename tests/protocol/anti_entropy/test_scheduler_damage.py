@@ -14,10 +14,10 @@ from dynamokv.merkle.messages import Branches, CompareLeaves, CompareRoot, Diffe
 from dynamokv.merkle.tree import FAN_OUT
 from dynamokv.ports import Range
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.anti_entropy.damage import UNREADABLE
 from dynamokv.protocol.anti_entropy.exchange import ExchangeSession
 from dynamokv.protocol.node_state import ClockDrift
-from dynamokv.protocol.tombstone_gc.horizons import KeptOut
+from dynamokv.protocol.stored.damage import UNREADABLE
+from dynamokv.protocol.stored.horizons import KeptOut
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import partition_of
 from tests.protocol.anti_entropy.pair import Pair, Side, row, some

@@ -13,7 +13,7 @@ from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.errors import CorruptionError
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.anti_entropy.trees import TOLD_MAX, MerkleTrees, PartitionTree
+from dynamokv.protocol.stored.trees import TOLD_MAX, MerkleTrees, PartitionTree
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process

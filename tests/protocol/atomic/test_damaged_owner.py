@@ -78,7 +78,7 @@ def test_a_call_does_not_begin_a_repair_anew_whose_quarantine_is_being_lifted() 
 
 def test_it_waits_for_all_owners_though_the_first_has_made_all_readable() -> None:
     one = Coordinator()
-    one.state.detector = None  # its peers answer no probes
+    one.node.reach.is_probing = False  # its peers answer no probes
     one.put()
     record = one.store.newest(one.key)
     one.store.disk.damaged.add(one.key)

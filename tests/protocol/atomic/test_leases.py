@@ -3,8 +3,8 @@
 import pytest
 
 from dynamokv.causality.hlc import time_at
-from dynamokv.protocol.atomic import leases
-from dynamokv.protocol.atomic.leases import LeaseTimers
+from dynamokv.protocol.atomic import lock_timers
+from dynamokv.protocol.atomic.lock_timers import LockTimers
 from dynamokv.protocol.atomic.replica import serve_propose
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.clocks import NodeClock
@@ -134,14 +134,14 @@ def lease(version, ttl_ms=5_000, expires_ms=99):
 
 
 def test_a_lease_of_an_earlier_release_ends_at_its_wall_time():
-    timers = LeaseTimers(NodeClock(Schedule()))
+    timers = LockTimers(NodeClock(Schedule()))
     assert timers.localize(b"job", lease(1, ttl_ms=1), 500, own=False).expires_ms == 99
 
 
 def test_the_oldest_timer_is_dropped_and_its_lease_lasts_longer(monkeypatch):
-    monkeypatch.setattr(leases, "TIMERS_MAX", 2)
+    monkeypatch.setattr(lock_timers, "TIMERS_MAX", 2)
     schedule = Schedule()
-    timers = LeaseTimers(NodeClock(schedule))
+    timers = LockTimers(NodeClock(schedule))
     for key in (b"a", b"b", b"c"):
         timers.start(key, lease(1), 5_000)
     schedule.run_until(2 * SECOND)
@@ -150,11 +150,13 @@ def test_the_oldest_timer_is_dropped_and_its_lease_lasts_longer(monkeypatch):
 
 
 def test_a_lease_is_kept_by_the_later_of_wall_clock_and_hybrid_time():
-    assert leases.kept_until_ms(lease(1, expires_ms=6_000), time_at(900), 10) == 6_010
-    assert leases.kept_until_ms(lease(1, expires_ms=6_000), time_at(70_000), 10) == 75_010
+    assert lock_timers.kept_until_ms(lease(1, expires_ms=6_000), time_at(900), 10) == 6_010
+    assert lock_timers.kept_until_ms(lease(1, expires_ms=6_000), time_at(70_000), 10) == 75_010
 
 
 def test_a_malformed_proposal_for_a_lease_is_refused_and_not_timed():
     one = Coordinator()
     proposal = Propose(7, one.state.version, 1_000, b"", [one.state.locate(NAME)[0]], [b"junk"])
-    assert sent(Refused, serve_propose(one.state, one.peers[0], proposal))
+    assert sent(
+        Refused, serve_propose(LockTimers(one.state.clock), one.state, one.peers[0], proposal)
+    )

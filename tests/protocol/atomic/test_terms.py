@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dynamokv.protocol.atomic.terms import NodeTerms
+from dynamokv.protocol.stored.terms import NodeTerms
 from dynamokv.types import Actor
 from dynamokv.wire import atomic
 from dynamokv.wire.keys import TERMS

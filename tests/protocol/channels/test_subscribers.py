@@ -51,9 +51,9 @@ class Serving(Member):
         self.step(e.PeerDown(owner))
         self.take(m.Poll, owner)
         self.waiting.pop(owner, None)
-        self.state.detector = self.node.reach.detector
-        self.state.detector.members(self.peers, self.state.clock.monotonic())
-        peer = self.state.detector.member_table.peers[owner]
+        self.node.reach.is_probing = True
+        self.node.reach.detector.members(self.peers, self.state.clock.monotonic())
+        peer = self.node.reach.detector.member_table.peers[owner]
         peer.update = peer.update._replace(state=state)
 
     def later(self):

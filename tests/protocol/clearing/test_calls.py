@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from dynamokv import limits
-from dynamokv.protocol.doubt.partitions import Cause
 from dynamokv.protocol.effects import Received
+from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire.clears import AskVersion, ClearReply, StoredVersion, WantClear

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.hinted_handoff.hint_store import HintKind, StoredHint
+from dynamokv.protocol.stored.hint_store import HintKind, StoredHint
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m

@@ -8,7 +8,7 @@ from dynamokv.causality.hlc import time_at
 from dynamokv.causality.vector_clock import Context, Dot, KeyState, Version
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.tombstone_gc.horizons import KeptOut, has_ended
+from dynamokv.protocol.stored.horizons import KeptOut, has_ended
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m

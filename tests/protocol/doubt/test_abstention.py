@@ -5,7 +5,7 @@ import pytest
 from dynamokv.merkle.messages import CompareRoot, CompareRoots, SameRoots
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.doubt.catching_up import doubt_status
-from dynamokv.protocol.doubt.partitions import Cause, PartitionsInDoubt
+from dynamokv.protocol.stored.doubt import Cause, PartitionsInDoubt
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Claim

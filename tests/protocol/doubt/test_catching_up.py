@@ -5,7 +5,6 @@ import pytest
 
 from dynamokv.protocol.doubt.catching_up import REMIND_SECONDS, doubt_status, why_in_doubt
 from dynamokv.protocol.effects import Manage
-from dynamokv.protocol.failure_detector.reachability import levels_in_reach
 from dynamokv.testing.disk_loss import PowerCut
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -51,7 +50,7 @@ def test_it_says_what_it_waits_for(caplog):
         "waits_for": ["n2:1"],
         "unreachable": ["n2:1"],
     }
-    assert Consistency.QUORUM not in levels_in_reach(ring["n3"].state)
+    assert Consistency.QUORUM not in ring["n3"].core.reach.levels_in_reach()
     ring.cluster.run(REMIND_SECONDS)
     assert why_in_doubt(state) in caplog.text
     assert "cannot reach n2:1" in why_in_doubt(state)

@@ -9,8 +9,8 @@ import pytest
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.get import RETRY_SECONDS
 from dynamokv.protocol.doubt.catching_up import doubt_status
-from dynamokv.protocol.doubt.partitions import Cause
 from dynamokv.protocol.doubt.witnesses import GRACE_SECONDS
+from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.features import ASKS_FEATURES, Feature
@@ -81,7 +81,7 @@ def test_kills_and_power_cuts_raise_no_doubt():
 def test_marks_rest_while_nothing_is_written():
     ring = ForgetfulRing()
     ring.cluster.run(3.0)
-    marks = ring["n1"].state.marks.values()
+    marks = ring["n1"].core.witnesses.marks.values()
     before = [mark.told for mark in marks]
     ring.cluster.run(10.0)
     assert [mark.told for mark in marks] == before != []

@@ -130,7 +130,7 @@ def test_a_member_of_an_earlier_release_is_not_asked():
     cache.run(2.5)
     cache.push()
     assert not cache.holds(old[0])
-    assert (earlier.state.uses, bool(cache.members[2].state.uses)) == (None, True)
+    assert (earlier.state.note_reads, bool(cache.members[2].state.note_reads)) == (None, True)
 
 
 @pytest.mark.parametrize(
@@ -156,10 +156,10 @@ def test_a_member_far_from_its_bound_notes_nothing_until_it_is_half_full(monkeyp
     cache = Cache(bounds=(BYTES_MAX,), n=1)
     cache.fill(range(FITTING // 3))
     cache.run(2.0)
-    assert cache.first.state.uses is None
+    assert cache.first.state.note_reads is None
     cache.fill(range(FITTING))
     cache.run(2.0)
-    assert cache.first.state.uses is not None
+    assert cache.first.state.note_reads is not None
     assert cache.share() < evictor.START
 
 

@@ -4,9 +4,9 @@ from itertools import permutations
 
 import pytest
 
-from dynamokv.protocol.doubt.partitions import Cause
 from dynamokv.protocol.eviction.candidates import candidate_of
 from dynamokv.protocol.eviction.removal import POLL_SECONDS, Remover
+from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m

@@ -9,9 +9,6 @@ from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.failure_detector.gossip import Update, columns
 from dynamokv.protocol.failure_detector.members import DetectorSettings, MemberVerdict
 from dynamokv.protocol.failure_detector.reachability import (
-    levels_in_reach,
-    loop_lag_of,
-    member_status,
     next_boot,
 )
 from dynamokv.testing.simulation.clocks import START_MS
@@ -82,8 +79,8 @@ def test_who_does_not_answer_over_a_link_that_works_is_slow_and_up() -> None:
     assert lone.state.slow == {held}
     assert held in lone.state.up
     assert lone.state.counters["peers_slow"] == 1
-    assert member_status(lone.state, held).why == "does not answer in time"
-    assert member_status(lone.state, held).since > member_status(lone.state, other).since
+    assert lone.node.reach.member_status(held).why == "does not answer in time"
+    assert lone.node.reach.member_status(held).since > lone.node.reach.member_status(other).since
     # It returns, and answers all that it was asked.
     assert reports(ack(lone, held)) == [f"member {held.hex()[:8]} is up: answers"]
     assert lone.state.slow == set()
@@ -98,9 +95,9 @@ def test_only_serving_members_probe_and_all_answer() -> None:
     assert newcomer.probes == []
     assert newcomer.state.up == {newcomer.me, peer}
     assert newcomer.state.slow == set()
-    assert member_status(newcomer.state, peer)[:2] == (MemberVerdict.UP, "linked")
-    assert member_status(newcomer.state, newcomer.peers[1]).verdict is MemberVerdict.DOWN
-    assert loop_lag_of(newcomer.state, peer) == 0.0
+    assert newcomer.node.reach.member_status(peer)[:2] == (MemberVerdict.UP, "linked")
+    assert newcomer.node.reach.member_status(newcomer.peers[1]).verdict is MemberVerdict.DOWN
+    assert newcomer.node.reach.loop_lag_of(peer) == 0.0
     effects = newcomer.receive(peer, Probe(7, False, *columns([word(peer)])))
     assert reports(effects) == []
     [answer] = newcomer.probes
@@ -127,9 +124,9 @@ def test_who_has_another_address_is_not_ready_and_heard_without_a_link_is_not_up
     silent = lone.peers[1]
     lone.receive(silent, Probe(7, False, *columns([word(silent, lag=40)])))
     assert silent not in lone.state.up
-    assert member_status(lone.state, silent)[:2] == (MemberVerdict.DOWN, "no link to it yet")
-    assert loop_lag_of(lone.state, silent) == 0.04
-    assert loop_lag_of(lone.state, lone.me) == 0.0
+    assert lone.node.reach.member_status(silent)[:2] == (MemberVerdict.DOWN, "no link to it yet")
+    assert lone.node.reach.loop_lag_of(silent) == 0.04
+    assert lone.node.reach.loop_lag_of(lone.me) == 0.0
 
 
 def test_a_probe_that_never_left_is_as_good_as_a_link_that_broke() -> None:
@@ -140,7 +137,7 @@ def test_a_probe_that_never_left_is_as_good_as_a_link_that_broke() -> None:
     lone.after(1.0)
     [probe] = [s.message for s in lone.probes if s.peer == silent and type(s.message) is Probe][:1]
     lone.step(e.Undelivered(silent, probe))
-    assert member_status(lone.state, silent)[:2] == (MemberVerdict.DOWN, "no link to it")
+    assert lone.node.reach.member_status(silent)[:2] == (MemberVerdict.DOWN, "no link to it")
     before = len(lone.probes)
     lone.step(e.Undelivered(silent, probe))
     lone.step(e.Undelivered(lone.peers[0], probe))
@@ -262,7 +259,7 @@ def test_who_is_late_for_a_read_is_probed_at_once_and_not_for_each() -> None:
     lone.after(0.04)
     assert asked[0] in [probe.peer for probe in lone.probes]
     assert len({probe.peer for probe in lone.probes}) == len(lone.probes)
-    assert lone.state.doubted == {}
+    assert lone.state.late_peers == {}
 
 
 def test_a_forward_prefers_owners_that_are_not_slow() -> None:
@@ -303,38 +300,41 @@ QUORUM, ONE, TWO, THREE, ALL = int(Consistency.QUORUM), 1, 2, 3, int(Consistency
 
 
 def test_a_lone_member_reaches_its_own_quorum() -> None:
-    assert levels_in_reach(SingleNode(1).state) == [QUORUM, ONE, ALL]
-    assert levels_in_reach(Bench(rings.node_id(0), None, address="a:1", seeds=("b:1",)).state) == []
+    assert SingleNode(1).node.reach.levels_in_reach() == [QUORUM, ONE, ALL]
+    assert (
+        Bench(rings.node_id(0), None, address="a:1", seeds=("b:1",)).node.reach.levels_in_reach()
+        == []
+    )
 
 
 def test_levels_follow_who_is_up() -> None:
     lone = answering()
-    assert levels_in_reach(lone.state) == [QUORUM, ONE, TWO, THREE, ALL]
+    assert lone.node.reach.levels_in_reach() == [QUORUM, ONE, TWO, THREE, ALL]
     lone.step(e.PeerDown(lone.peers[0]))
-    assert levels_in_reach(lone.state) == [QUORUM, ONE, TWO]
+    assert lone.node.reach.levels_in_reach() == [QUORUM, ONE, TWO]
     lone.step(e.PeerDown(lone.peers[1]))
-    assert levels_in_reach(lone.state) == [ONE]
+    assert lone.node.reach.levels_in_reach() == [ONE]
 
 
 def test_in_a_larger_ring_every_partition_counts() -> None:
     lone = answering(5)
     for peer in lone.peers[:2]:
         lone.step(e.PeerDown(peer))
-    assert levels_in_reach(lone.state) == [ONE]
+    assert lone.node.reach.levels_in_reach() == [ONE]
 
 
 def test_a_member_that_stays_slow_does_not_answer() -> None:
     lone = SingleNode(2)
     assert lone.state.slow == set(lone.peers)
-    assert QUORUM in levels_in_reach(lone.state), "it has not been asked for long"
+    assert QUORUM in lone.node.reach.levels_in_reach(), "it has not been asked for long"
     lone.wait(SLOW_MISSES_SECONDS)
-    assert levels_in_reach(lone.state) == [ONE]
+    assert lone.node.reach.levels_in_reach() == [ONE]
 
 
 def test_in_a_joint_move_a_level_has_to_be_in_reach_of_both_groups() -> None:
     """With the next owners alone, two of three would do."""
     ring = owned_by(ring_record(3, partitions=8), *ids(0, 1))
     lone = SingleNode(topology=joint_with(ring, *ids(0, 1, 2)))
-    assert levels_in_reach(lone.state) == [QUORUM, ONE, TWO, ALL]
+    assert lone.node.reach.levels_in_reach() == [QUORUM, ONE, TWO, ALL]
     lone.step(e.PeerDown(rings.node_id(1)))
-    assert levels_in_reach(lone.state) == [ONE]
+    assert lone.node.reach.levels_in_reach() == [ONE]

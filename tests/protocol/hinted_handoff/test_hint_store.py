@@ -11,7 +11,7 @@ from dynamokv import limits
 from dynamokv.errors import CorruptionError
 from dynamokv.limits import HINT_COUNT_ITEMS
 from dynamokv.ports import Range, Row
-from dynamokv.protocol.hinted_handoff.hint_store import (
+from dynamokv.protocol.stored.hint_store import (
     STRAY_ITEMS,
     WINDOW_PARTITIONS,
     HintKind,

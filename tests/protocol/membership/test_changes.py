@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.ballots import Ballots
 from dynamokv.protocol.membership.changes import READY_SECONDS, READY_SHARE, Changes
 from dynamokv.protocol.membership.replies import join_request
@@ -32,7 +33,7 @@ class Leader(Copying):
     def __init__(self, ring: RingRecord | None = None) -> None:
         super().__init__((ring or moving_ring(joint=True)).with_voters([LEAVES]), node_id=LEAVES)
         # It keeps its peers for up, though they answer no probes, and names no other voters.
-        self.state.detector = None
+        self.node.reach.is_probing = False
         self.node.life.changes._voters = lambda *_: ()
 
     def settles_with(self, *complete: NodeId, mark: int = 0) -> bool:
@@ -101,7 +102,7 @@ def proposed(record: RingRecord, up: set[NodeId]) -> RingRecord | None:
     state.stored_epoch, state.up = record.epoch, up
     ballots = Ballots(state, None)
     ballots.adopt(record.epoch)
-    changes = Changes(state, ballots)
+    changes = Changes(state, ballots, Reachability(state))
     changes.due = 0.0
     changes.tick(1000.0)
     return decode(codec.decode(ballots._value)) if ballots._value is not None else None

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.limits import SOURCE_SILENT_SECONDS
-from dynamokv.protocol.failure_detector.reachability import member_status
 from dynamokv.protocol.membership.progress import changes
 from dynamokv.wire.messages import Management
 from tests.protocol.membership.changing_ring import (
@@ -28,7 +27,7 @@ def test_a_newcomer_joins_through_a_voter_with_a_full_disk(number: int) -> None:
     ring.until(lambda: full.state.node_id not in record_of(newcomer).voters, 5.0)
     assert len(record_of(newcomer).voters) == 3
     assert any("disk refuses writes" in line for line in full.reports)
-    assert member_status(newcomer.state, full.state.node_id).why == "its disk refuses writes"
+    assert newcomer.core.reach.member_status(full.state.node_id).why == "its disk refuses writes"
     ring.check()
 
 

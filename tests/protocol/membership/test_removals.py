@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from dynamokv.limits import REPLACE_SECONDS
-from dynamokv.protocol.doubt.partitions import Cause
 from dynamokv.protocol.membership.progress import changes
-from dynamokv.protocol.membership.removals import RETURN_SECONDS, Removals
+from dynamokv.protocol.membership.removals import RETURN_SECONDS
+from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.ring.record import MemberState
 from dynamokv.wire.messages import Management
 from dynamokv.wire.stops import Absence
@@ -28,7 +28,7 @@ def ring_of(count, **settings):
     """A ring, and its members with the leader first."""
     ring = ChangingRing(count, **{"remove_after": AFTER, "partitions": 4, **settings})
     for member in ring.members:
-        table = member.state.detector.member_table
+        table = member.node.reach.detector.member_table
         table.settings = table.settings._replace(suspicion_periods=3.0, suspicion_spread=1.0)
     return ring, *in_order(ring)
 
@@ -328,7 +328,7 @@ def test_the_only_copy_is_never_given_up():
 
 
 def test_a_process_without_a_ring_misses_nobody():
-    assert Removals(seeking().state).status() == {}
+    assert seeking().node.life.changes.removals.status() == {}
 
 
 # --- it returns -----------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ import pytest
 from dynamokv.errors import CorruptionError
 from dynamokv.merkle.messages import CompareKeys
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.anti_entropy import trees
+from dynamokv.protocol.stored import trees
 from dynamokv.wire import record as records
 from dynamokv.wire.blocks import ChangesFetched, FetchChanges
 from tests.protocol.range_transfer.streaming import NAMES, Streaming, lost

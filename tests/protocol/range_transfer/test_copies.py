@@ -215,7 +215,7 @@ def copied(steps: int, answer=lambda owner, message: owner.receive(NEW, message)
     owner.store.rows[LONE_ROW] = held()
     for member in (new, owner):
         # It keeps its peers for up, though they answer no probes.
-        member.state.detector = None
+        member.node.reach.is_probing = False
         member.settle()
         numbers = range(steps * limits.TREE_STEP_ROWS)
         member.store.rows.update({row(number, PARTITION): held() for number in numbers})

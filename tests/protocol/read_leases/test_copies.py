@@ -5,8 +5,8 @@ import pytest
 from dynamokv import limits
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.fast_path import FastGet
+from dynamokv.protocol.lease_state import copies
 from dynamokv.protocol.process_state import ProcessState, Settings
-from dynamokv.protocol.read_leases import copies
 from dynamokv.protocol.read_leases.replies import reply_from
 from dynamokv.types import Consistency
 from dynamokv.wire import atomic

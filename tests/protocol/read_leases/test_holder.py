@@ -4,8 +4,8 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.doubt.partitions import Cause
 from dynamokv.protocol.read_leases.holder import NOT_READ
+from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.ring.record import MemberState
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m

@@ -10,7 +10,7 @@ from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.anti_entropy import trees
+from dynamokv.protocol.stored import trees
 from dynamokv.protocol.tombstone_gc import busy_round
 from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.testing.simulation.clocks import START_MS

@@ -18,7 +18,6 @@ from dynamokv.protocol.effects import Effect, Event
 from dynamokv.protocol.failure_detector.detector import FailureDetector
 from dynamokv.protocol.failure_detector.gossip import NEVER, Incarnation, Update
 from dynamokv.protocol.failure_detector.members import Peer
-from dynamokv.protocol.failure_detector.reachability import member_status
 from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
@@ -80,13 +79,13 @@ def doubts(members: list[Process]) -> list[str]:
 
 
 def _doubt(one: Process, other: Process) -> str:
-    state, id = one.state, other.state.node_id
-    if state.detector is None or id not in state.detector.member_table.peers:
+    state, reach, id = one.state, one.core.reach, other.state.node_id
+    if not reach.is_probing or id not in reach.detector.member_table.peers:
         return "knows no such member"
-    why = member_status(state, id).why
+    why = reach.member_status(id).why
     if id not in state.up or id in state.slow:
         return why
-    news = state.detector.member_table.peers[id].update
+    news = reach.detector.member_table.peers[id].update
     return "" if news.state == ProbedState.ALIVE else f"says it is {ProbedState(news.state).name}"
 
 

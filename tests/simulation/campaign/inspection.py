@@ -13,8 +13,8 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Row, Staged
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.effects import Write
-from dynamokv.protocol.hinted_handoff.hint_store import HintKind, StoredHint
 from dynamokv.protocol.node import MemberNode
+from dynamokv.protocol.stored.hint_store import HintKind, StoredHint
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk

@@ -21,8 +21,8 @@ from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Scope
 from dynamokv.errors import DynamoKVError
-from dynamokv.protocol.read_leases.answers import OVERDUE_SHARE
-from dynamokv.protocol.read_leases.grants import MARGIN
+from dynamokv.protocol.lease_state.answers import OVERDUE_SHARE
+from dynamokv.protocol.lease_state.grants import MARGIN
 from dynamokv.protocol.read_leases.replies import reply_from
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds

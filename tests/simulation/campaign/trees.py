@@ -10,7 +10,7 @@ from functools import partial
 
 from dynamokv.merkle.tree import Tree
 from dynamokv.ports import StorageEngine
-from dynamokv.protocol.anti_entropy.trees import PartitionTree
+from dynamokv.protocol.stored.trees import PartitionTree
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import keys as row_keys
 from tests.simulation.campaign.inspection import looked

@@ -10,14 +10,14 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from dynamokv.protocol.atomic import decision, leases, operation, replica
+from dynamokv.protocol.atomic import decision, lock_timers, operation, replica
 from dynamokv.protocol.atomic.batch import AtomicBatchOp
 from dynamokv.protocol.atomic.late_attempts import LateAttempts
-from dynamokv.protocol.atomic.leases import LeaseTimers
+from dynamokv.protocol.atomic.lock_timers import LockTimers
 from dynamokv.protocol.atomic.operation import AtomicOp
 from dynamokv.protocol.atomic.reads import AtomicReadsOp, may_be_decided
 from dynamokv.protocol.atomic.survey import Surveys
-from dynamokv.protocol.atomic.terms import NodeTerms
+from dynamokv.protocol.stored.terms import NodeTerms
 from dynamokv.runtime.commit_queue import CommitQueue
 from dynamokv.wire.atomic import Register, term_of
 from tests.protocol.atomic import (
@@ -167,13 +167,13 @@ _MUTANTS: Final = (
     Mutant(
         "a lease ends by the wall clock of its next coordinator",
         "each owner counts the ttl on its monotonic clock",
-        (Edit(LeaseTimers.localize, "if not ttl_ms:", "if True:"),),
+        (Edit(LockTimers.localize, "if not ttl_ms:", "if True:"),),
         trial=shown_by(test_leases.test_the_next_coordinator_ends_a_lease_after_its_ttl, 8),
     ),
     Mutant(
         "a lease is collected before the slowest clock has reached its end",
         "collection waits for the slowest clock",
-        (Edit(leases.kept_until_ms, "return max(", "return register.expires_ms or max("),),
+        (Edit(lock_timers.kept_until_ms, "return max(", "return register.expires_ms or max("),),
         trial=shown_by(test_leases.test_collection_waits_for_the_clock_of_the_coordinator),
     ),
     Mutant(

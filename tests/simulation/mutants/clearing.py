@@ -12,7 +12,7 @@ from dynamokv.protocol.clearing.sweep import ClearSweep
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.eviction.sampling import Sample
-from dynamokv.protocol.read_leases.grants import Grants
+from dynamokv.protocol.lease_state.grants import Grants
 from dynamokv.protocol.replica import read_partitions
 from tests.protocol.clearing import test_calls, test_sweep
 from tests.simulation.campaign.plan import draw_for_clears

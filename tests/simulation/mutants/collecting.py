@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.anti_entropy.trees import PartitionTree
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.stored.horizons import HorizonTable
+from dynamokv.protocol.stored.trees import PartitionTree
 from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.protocol.tombstone_gc.horizon_gossip import HorizonGossip
-from dynamokv.protocol.tombstone_gc.horizons import HorizonTable
 from dynamokv.protocol.tombstone_gc.notes import ChangeNotes
 from dynamokv.protocol.tombstone_gc.read_barrier import ReadBarrier
 from dynamokv.protocol.tombstone_gc.resync import Resync

@@ -12,8 +12,8 @@ from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.quorum import why_not_here
 from dynamokv.protocol.doubt import abstention, catching_up
-from dynamokv.protocol.doubt.partitions import PartitionsInDoubt
 from dynamokv.protocol.doubt.witnesses import Witnesses
+from dynamokv.protocol.stored.doubt import PartitionsInDoubt
 from dynamokv.storage.lsm.wal.recovery import recover_logs
 from dynamokv.wire import implied_fields
 from dynamokv.wire.messages import CALL

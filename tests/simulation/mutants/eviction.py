@@ -277,7 +277,7 @@ EVICTION: Final = (
     Mutant(
         "a read of the own replica is no use",
         "reads from local memory count as use",
-        (Edit(NodeState.read_here, "self.uses.note((name,))", "pass"),),
+        (Edit(NodeState.read_here, "self.note_reads((name,))", "pass"),),
         trial=shown_by(test_evictor.test_a_read_of_the_own_replica_counts_as_use),
     ),
     Mutant(

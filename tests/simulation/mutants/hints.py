@@ -8,7 +8,7 @@ from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.quorum import Quorum
 from dynamokv.protocol.hinted_handoff import delivery
 from dynamokv.protocol.hinted_handoff.delivery import HintDelivery
-from dynamokv.protocol.hinted_handoff.hint_store import HintStore
+from dynamokv.protocol.stored.hint_store import HintStore
 from tests.protocol.hinted_handoff import test_delivery
 from tests.simulation.collecting_trial import nothing_deleted_returns
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by

@@ -13,13 +13,13 @@ from typing import Any, Final
 from dynamokv.protocol.coordinator.fast_path import FastPut
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.lease_state.answers import HeldAnswers
+from dynamokv.protocol.lease_state.copies import LeasedCopies
+from dynamokv.protocol.lease_state.grants import Grants
 from dynamokv.protocol.membership import request_gate
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
-from dynamokv.protocol.read_leases.answers import HeldAnswers
-from dynamokv.protocol.read_leases.copies import LeasedCopies
 from dynamokv.protocol.read_leases.dispatch import ReadLeases
-from dynamokv.protocol.read_leases.grants import Grants
 from dynamokv.protocol.read_leases.holder import LeaseHolder
 from dynamokv.protocol.read_leases.replies import reply_from
 from dynamokv.protocol.watch.keys import KeySessions

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.merkle import exchange as merkle_exchange
-from dynamokv.protocol.anti_entropy.damage import DamagedPartitions
 from dynamokv.protocol.anti_entropy.exchange import ExchangeSession
 from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler, SlowRounds
-from dynamokv.protocol.anti_entropy.trees import MerkleTrees, PartitionTree
 from dynamokv.protocol.node import MemberNode
+from dynamokv.protocol.stored.damage import DamagedPartitions
+from dynamokv.protocol.stored.trees import MerkleTrees, PartitionTree
 from dynamokv.runtime.commit_queue import CommitQueue
 from tests.protocol.anti_entropy import test_quarantine_repair, test_scheduler_damage
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.anti_entropy.trees import MerkleTrees, PartitionTree
 from dynamokv.protocol.range_transfer.offers import Offers
 from dynamokv.protocol.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.range_transfer.streams import StreamReceiver
+from dynamokv.protocol.stored.trees import MerkleTrees, PartitionTree
 from dynamokv.runtime.commit_queue import CommitQueue
 from dynamokv.storage.lsm.streams import Streams
 from dynamokv.wire import blocks

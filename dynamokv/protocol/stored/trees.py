@@ -28,8 +28,8 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.merkle.tree import Tree, decode
 from dynamokv.ports import Changes, Reader, Row
-from dynamokv.protocol.anti_entropy.damage import DamagedPartitions
 from dynamokv.protocol.effects import Effect, Write
+from dynamokv.protocol.stored.damage import DamagedPartitions
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Actor
 from dynamokv.wire import keys as row_keys

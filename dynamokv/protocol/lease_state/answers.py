@@ -26,9 +26,9 @@ from typing import Any, Final, Protocol
 
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer, refuse
+from dynamokv.protocol.lease_state.copies import LeasedCopies
+from dynamokv.protocol.lease_state.grants import GrantedLease, Grants
 from dynamokv.protocol.process_state import ProcessState
-from dynamokv.protocol.read_leases.copies import LeasedCopies
-from dynamokv.protocol.read_leases.grants import GrantedLease, Grants
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records

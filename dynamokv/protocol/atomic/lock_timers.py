@@ -1,4 +1,4 @@
-"""Lease timers: when the lease of a lock or an election expires, by this node's own clock.
+"""Lock timers: when the lease of a lock or an election expires, by this node's own clock.
 
 Other values expire at a wall time set by one coordinator, which another may compare with its own
 clock. A lease that ended early for that reason would have two holders. So each owner counts the
@@ -65,7 +65,7 @@ def kept_until_ms(register: Register, time: int, drift_max_ms: int) -> int:
     return max(register.expires_ms, wall_ms_of(time) + ttl_ms_of(register)) + drift_max_ms
 
 
-class LeaseTimers:
+class LockTimers:
     """The timers of one node, by row, the least recently started first."""
 
     def __init__(self, clock: Clock) -> None:

@@ -1,0 +1,4 @@
+"""The state of read leases, which every read, write and move has to respect.
+
+``read_leases/`` has the rules, and exchanges the messages that begin and end a lease.
+"""
