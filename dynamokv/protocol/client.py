@@ -263,12 +263,7 @@ class ClientNode:
         try:
             topology = decode(fields)
         except ValueError as error:
-            state.counters["poison_records"] += 1
-            return [
-                e.Report(
-                    "ring", "ERROR", f"ignored a damaged topology record from a member: {error}"
-                )
-            ]
+            return [e.Report("ring", "ERROR", state.damaged_topology("a member", error))]
         if state.topology is not None and topology.cluster_id != state.topology.cluster_id:
             return self._on_stranger(peer) + self._follow(topology, fields)
         self._end_doubt()

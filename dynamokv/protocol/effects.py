@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from typing import Any, Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
+from dynamokv.limits import TEXT_BYTES_MAX
 from dynamokv.ports import Range, Staged
 from dynamokv.ring.record import RingRecord
 from dynamokv.wire.blocks import Block, BlockSummary
@@ -34,6 +35,17 @@ class Origin(NamedTuple):
 
     peer: bytes
     id: int
+
+
+class Coordinated:
+    """A request at its coordinator: the id of its last attempt, and its monotonic times."""
+
+    def __init__(self, id: int, origin: Origin, request: Any, now: float) -> None:
+        self.id = id
+        self.origin = origin
+        self.request = request
+        self.began = now
+        self.deadline = self.turn = now + request.budget_ms / 1000
 
 
 # --- events ---------------------------------------------------------------------------------------
@@ -473,4 +485,4 @@ def refuse(
     peer: bytes, id: int, reason: RefusedReason, detail: str, *, no_room: bool = False
 ) -> list[Effect]:
     """Refuse a message, unless its sender expects no answer (id 0)."""
-    return [Send(peer, Refused(id, reason, detail, no_room))] if id else []
+    return [Send(peer, Refused(id, reason, detail[:TEXT_BYTES_MAX], no_room))] if id else []

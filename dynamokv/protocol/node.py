@@ -118,7 +118,7 @@ class MemberNode:
         self._served: dict[type[Any], FastHandler] = {}
         self.fast_path.messages |= self.atomic.fast_handlers(self.fast_path.answer)
         self.reach = reach = Reachability(state)
-        self.collector = collector = TombstoneCollector(state, state.trees, state.hints, pending)
+        self.collector = collector = TombstoneCollector(state, pending)
         mark_table, greet = MarkTable(state.reader), collector.gossip.greet
         self.life = life = Lifecycle(state, stored_topology, votes, mark_table, reach, greet)
         self.why_not_ready: Callable[[], str] = lambda: readiness.why_not_ready(life)
@@ -222,7 +222,7 @@ class MemberNode:
             m.Replicate: serve(serve_replicate),
             m.Fetch: serve(serve_fetch),
             m.Hint: serve(serve_hint),
-            Invalidate: serve(lambda _, *it: state.answers.invalidate(state.new_id(), *it)),
+            Invalidate: serve(lambda _, *it: state.answers.invalidate(*it)),
             m.CopyReport: serve(lambda _, *received: life.changes.on_report(*received)),
             m.SlowDown: partial(on_slow_down, state),
             m.ChangeRequest: lambda peer, message: life.join_server.on_change_request(

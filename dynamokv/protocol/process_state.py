@@ -186,6 +186,11 @@ class ProcessState(Ownership):
         self.counters[refusal.counter] += 1
         return FailedCode.OVERLOADED, refusal.text
 
+    def damaged_topology(self, sender: str, error: ValueError) -> str:
+        """Count a topology that cannot be decoded. Returns the text for the log."""
+        self.counters["poison_records"] += 1
+        return f"ignored a damaged topology record from {sender}: {error}"
+
     def read_here(self, name: bytes) -> bytes | None:
         """The record in the own replica. A process without a store has none."""
         return None

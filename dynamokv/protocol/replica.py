@@ -168,8 +168,7 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
         found = [*map(state.reader.visible, message.keys)]
     except StorageError as error:
         state.damaged_read(map(partition_of, message.keys))
-        text = str(error)[: limits.TEXT_BYTES_MAX]
-        return refuse(peer, message.id, RefusedReason.STORAGE, text)
+        return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
     if message.digests and [*map(records.digest, found)] == message.digests:
         return [_new(Send, (peer, _new(Same, (message.id,))))]
     shown = records.fitting([record or records.ABSENT for record in found])
@@ -184,8 +183,7 @@ def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
     try:
         return [Send(peer, read_rows(state, message))]
     except StorageError as error:
-        text = str(error)[: limits.TEXT_BYTES_MAX]
-        return refuse(peer, message.id, RefusedReason.STORAGE, text)
+        return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
 
 
 def read_rows(state: NodeState, message: Scan) -> Scanned:

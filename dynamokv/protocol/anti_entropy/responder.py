@@ -118,8 +118,7 @@ class ExchangeResponder:
             except StorageError as error:
                 self.state.damaged_read([reading.partition])
                 del self._jobs[at]
-                text = str(error)[: limits.TEXT_BYTES_MAX]
-                return effects + refuse(peer, id, RefusedReason.STORAGE, text)
+                return effects + refuse(peer, id, RefusedReason.STORAGE, str(error))
             left -= len(rows)
             if found is not None:
                 del self._jobs[at]

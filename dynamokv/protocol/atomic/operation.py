@@ -18,13 +18,12 @@ from dynamokv.protocol.atomic.late_attempts import LateAttempts
 from dynamokv.protocol.atomic.replica import awaits_repair, promised_for, serve_claim
 from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.cleared import emptied
-from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
+from dynamokv.protocol.coordinator.quorum import QuorumOperation, Verdict, quorum_of
 from dynamokv.protocol.coordinator.retries import MAYBE_APPLIED
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.lease_state.answers import Shown
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.protocol.stored.horizons import KeptOut, has_ended
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import record as records
@@ -39,14 +38,11 @@ from dynamokv.wire.atomic import (
     Register,
 )
 from dynamokv.wire.keys import is_lease_row, partition_of
-from dynamokv.wire.messages import Failed, FailedCode, Message
+from dynamokv.wire.messages import FailedCode, Message
 from dynamokv.wire.registers import latest
 from dynamokv.wire.schema import is_repeated_write, is_write
 
 _new: Final = tuple.__new__
-
-_NOBODY: Final = Quorum(NO_OWNERS, 0)
-"""The quorum between two steps. No answer changes it."""
 
 
 def own_term(state: NodeState, key: bytes) -> bytes:
@@ -66,7 +62,7 @@ class AtomicState:
         self.late_attempts = LateAttempts()
 
 
-class AtomicSteps:
+class AtomicSteps(QuorumOperation):
     """The steps of one operation.
 
     Attributes:
@@ -76,26 +72,14 @@ class AtomicSteps:
     """
 
     is_light = True
-    has_failed = no_room = False
+    proposed = False
 
     def __init__(
         self, id: int, origin: Origin, request: Any, now: float, atomic: AtomicState
     ) -> None:
-        self.id = id
+        super().__init__(id, origin, request, now)
         self._atomic = atomic
-        self.origin = origin
-        self.request = request
-        self.began = now
-        self.deadline = self.turn = now + request.budget_ms / 1000
-        self.replied = self.done = self.proposed = False
-        self.epoch = 0
-        self.quorum = _NOBODY
         self.spare: list[Send] = []
-
-    def waits_for(self, peer: bytes) -> bool:
-        """Whether this owner has neither answered nor failed."""
-        quorum = self.quorum
-        return peer in quorum.owners and peer not in quorum.yes and peer not in quorum.failed
 
     def _begin(self, state: NodeState, owners: tuple[NodeId, ...]) -> list[NodeId]:
         """Begin a step: no earlier answer counts for it. Returns the other owners that can be
@@ -114,11 +98,6 @@ class AtomicSteps:
                 others.append(owner)
         return others
 
-    def _head(self, state: NodeState) -> tuple[int, int, int]:
-        """The first fields of a message to an owner."""
-        budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
-        return self.id, state.version, budget_ms
-
     def _ask_others(self) -> list[Effect]:
         """Send the claim to the owners that were not needed so far."""
         claims, self.spare = self.spare, []
@@ -135,9 +114,9 @@ class AtomicSteps:
         if quorum.failed or self.spare:
             unasked = [*quorum.failed, *[claim.peer for claim in self.spare]]
             asked = [owner for owner in asked if owner not in unasked]
-        has_them = (quorum.yes, asked) if is_covered else ((state.node_id,), ())
+        yes, asked = (quorum.yes, asked) if is_covered else ((state.node_id,), ())
         found, reads = [*map(shown.__getitem__, keys)], not is_write(self.request)
-        return acknowledge(state, self, done, Shown(keys, found, *has_them, reads, self.proposed))
+        return acknowledge(state, self, done, Shown(keys, found, yes, asked, reads, self.proposed))
 
 
 RIVAL_SECONDS: Final = 0.02
@@ -422,7 +401,7 @@ class AtomicOp(AtomicSteps):
         state.counters["atomic_outbid"] += 1
         if first_up(state, self.request.names[0]) != state.node_id:
             return self._end(FailedCode.REGROUP, "another owner coordinates the key now")
-        self.quorum = _NOBODY
+        self.quorum = QuorumOperation.quorum
         self.waits, self.id = True, state.new_id()
         self.turn = state.clock.monotonic() + state.rng.random() * RIVAL_SECONDS
         return []
@@ -437,10 +416,6 @@ class AtomicOp(AtomicSteps):
         return self._end(FailedCode.READ_FAILED if reads else FailedCode.UNAVAILABLE, reason)
 
     def _end(self, code: FailedCode, detail: str) -> list[Effect]:
-        self.done = self.has_failed = True
         if is_repeated_write(self.request._replace(again=self.request.again or self.proposed)):
             code = code.if_uncertain
-        failed: Failed = self.quorum.failed_as(
-            self.origin.id, code, detail[: limits.TEXT_BYTES_MAX]
-        )
-        return [answer(self.origin, failed)]
+        return super()._end(code, detail[: limits.TEXT_BYTES_MAX])

@@ -7,7 +7,6 @@ from functools import partial
 from operator import lt
 from typing import Final
 
-from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol import standing
@@ -69,8 +68,7 @@ def serve_claim(state: NodeState, peer: bytes, message: Claim) -> list[Effect]:
         record, durable = state.reader.newest(key), state.reader.visible(key)
     except StorageError as error:
         state.damaged_read([partition_of(key)])
-        text = str(error)[: limits.TEXT_BYTES_MAX]
-        return refuse(peer, message.id, RefusedReason.STORAGE, text)
+        return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
     rows: list[Row] = list(state.terms.promise(partition_of(key), message.term))
     if record is not None and record != durable:
         rows.append((key, record))

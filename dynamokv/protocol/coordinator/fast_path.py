@@ -106,8 +106,8 @@ class FastPut(FastOperation):
         return acknowledge(state, self, done, shown)
 
     def full(self, state: NodeState) -> PutOp:
-        fields = self.id, self.origin, self.request, self.began
-        put = PutOp.resumed(*fields, key=self.key, made=self.made, may_reissue=True)
+        put = PutOp(self.id, self.origin, self.request, self.began)
+        put.resume(self.key, self.made, may_reissue=True)
         put.epoch, put.quorum, put.owner_sets = self.epoch, quorum_so_far(self), (self.owners,)
         put.stored = state.node_id in self.yes
         return put

@@ -33,11 +33,15 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol import standing
-from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of, why_not_here
+from dynamokv.protocol.coordinator.quorum import (
+    QuorumOperation,
+    Verdict,
+    quorum_of,
+    why_not_here,
+)
 from dynamokv.protocol.coordinator.read_repair import repair
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.context import seal_of
@@ -55,7 +59,7 @@ RETRY_SECONDS: Final = 0.01
 """How often a read looks whether the grace period is over."""
 
 
-class GetOp:
+class GetOp(QuorumOperation):
     """One ``GetRequest``. All of its keys have the same owners, unless these change meanwhile.
 
     Attributes:
@@ -71,20 +75,14 @@ class GetOp:
         is_early: it waits for the end of the grace period.
     """
 
-    is_light = is_early = has_failed = no_room = False
+    request: GetRequest
+    is_early = False
 
     def __init__(self, id: int, origin: Origin, request: GetRequest, now: float) -> None:
-        self.id = id
-        self.origin = origin
-        self.request = request
-        self.began = now
-        self.deadline = now + request.budget_ms / 1000
+        super().__init__(id, origin, request, now)
         self.turn = self.backoff = 0.0
-        self.done = False
-        self.epoch = self.version = 0
-        self.replied = False
+        self.version = 0
         self.hedged = self.mixed = False
-        self.quorum = Quorum(NO_OWNERS, 0)
         self.keys: list[bytes] = []
         self.local: list[bytes] | None = None
         self.raised = 0
@@ -340,7 +338,3 @@ class GetOp:
         if self._unanimous():
             return []
         return repair(state, self.keys, self._joined(), self.answers)
-
-    def _end(self, code: FailedCode, detail: str) -> list[Effect]:
-        self.done = self.has_failed = True
-        return [answer(self.origin, self.quorum.failed_as(self.origin.id, code, detail))]

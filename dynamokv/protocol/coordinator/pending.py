@@ -25,7 +25,7 @@ from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 from dynamokv import limits
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.retries import FailedCall, Retries, is_recent, with_advice
-from dynamokv.protocol.effects import Effect, Origin, Reply, Send, answer
+from dynamokv.protocol.effects import Coordinated, Effect, Origin, Reply, Send, answer
 from dynamokv.protocol.overload.admission import BEHIND, Refusal
 from dynamokv.protocol.process_state import NotAsked, ProcessState
 from dynamokv.types import NodeId
@@ -90,7 +90,7 @@ class PendingOperation(Protocol[OperationState]):
         ...
 
 
-class FastOperation:
+class FastOperation(Coordinated):
     """A request for one key on the fast path (``fast_path.py``). It ends with the answers of this
     node and one other. Further attributes mean what those of a ``PendingOperation`` do.
 
@@ -103,7 +103,6 @@ class FastOperation:
     is_light = reads = False
 
     awaits: ClassVar[type[Any]]
-    id: int
     asked: Sequence[NodeId]
     yes: list[NodeId]
 

@@ -55,7 +55,7 @@ from dynamokv.ports import Row
 from dynamokv.protocol import standing
 from dynamokv.protocol.coordinator.new_versions import NewVersion, make, make_again, make_plain
 from dynamokv.protocol.coordinator.quorum import (
-    Quorum,
+    QuorumOperation,
     Verdict,
     is_for,
     meets_quorum_reads,
@@ -63,11 +63,10 @@ from dynamokv.protocol.coordinator.quorum import (
 )
 from dynamokv.protocol.coordinator.retries import next_attempt
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
-from dynamokv.protocol.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.hinted_handoff.delivery import fallback_replicas
 from dynamokv.protocol.lease_state.answers import NOTHING, Shown
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.protocol.process_state import NotAsked
 from dynamokv.ring.record import holders_of
 from dynamokv.types import Consistency, NodeId
@@ -88,7 +87,7 @@ from dynamokv.wire.messages import (
 from dynamokv.wire.read_leases import Invalidate
 
 
-class PutOp:
+class PutOp(QuorumOperation):
     """One ``PutRequest``. All of its keys have the same owners, unless these change meanwhile.
 
     Attributes:
@@ -109,20 +108,13 @@ class PutOp:
         must_invalidate: this node has lost a key, and the owners have yet to wait for its holders.
     """
 
-    is_light = abstains = has_siblings = has_failed = is_paused = has_waited = False
-    must_invalidate = no_room = False
+    request: PutRequest
+    abstains = has_siblings = is_paused = has_waited = must_invalidate = False
     owner_sets: tuple[tuple[NodeId, ...], ...]
 
     def __init__(self, id: int, origin: Origin, request: PutRequest, now: float) -> None:
-        self.id = id
-        self.origin = origin
-        self.request = request
-        self.began = now
-        self.deadline = self.turn = now + request.budget_ms / 1000
-        self.replied = self.done = False
-        self.epoch = 0
+        QuorumOperation.__init__(self, id, origin, request, now)
         self.starts = 0
-        self.quorum = Quorum(NO_OWNERS, 0)
         self.stored = False
         self.keys: list[bytes] = []
         self.records: list[bytes] = []
@@ -138,24 +130,11 @@ class PutOp:
         self.hinted: list[bytes] = []
         self.parts: dict[NodeId, list[int]] = {}
 
-    @classmethod
-    def resumed(
-        cls,
-        id: int,
-        origin: Origin,
-        request: PutRequest,
-        began: float,
-        *,
-        key: bytes,
-        made: NewVersion,
-        may_reissue: bool,
-    ) -> PutOp:
-        """The put of one key whose version exists already. ``start`` replicates that version."""
-        put = cls(id, origin, request, began)
-        put.keys, put.indexes = [key], [0]
-        put.records, put.contexts = [made.record], [made.token]
-        put.starts, put.made_again = 1, not may_reissue
-        return put
+    def resume(self, key: bytes, made: NewVersion, *, may_reissue: bool) -> None:
+        """Go on with one key whose version exists already. ``start`` replicates that version."""
+        self.keys, self.indexes = [key], [0]
+        self.records, self.contexts = [made.record], [made.token]
+        self.starts, self.made_again = 1, not may_reissue
 
     def start(self, state: NodeState) -> list[Effect]:
         """Create the versions, write them locally and replicate them. If the owners have changed
@@ -249,8 +228,7 @@ class PutOp:
             self.abstain(state)
         self.stored = unfit is standing.UNPREPARED or state.node_id not in quorum.owners
         own = None if self.stored else [*rows, *self._add_hints(state, unreachable)]
-        budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
-        message = Replicate(self.id, state.version, budget_ms, self.keys, self.records)
+        message = Replicate(*self._head(state), self.keys, self.records)
         effects = replicate(state, self.id, own, message, () if self.parts else others)
         if self.parts:
             effects += [Send(it, Replicate(*message[:3], *self._part(it))) for it in others]
@@ -343,12 +321,7 @@ class PutOp:
 
     def waits_for(self, peer: bytes) -> bool:
         """Whether this replica has neither acknowledged nor failed."""
-        slot = self.fallback_replicas.get(NodeId(peer), peer)
-        return (
-            slot in self.quorum.owners
-            and slot not in self.quorum.yes
-            and slot not in self.quorum.failed
-        )
+        return super().waits_for(self.fallback_replicas.get(NodeId(peer), peer))
 
     def _ask_spare(self) -> list[Effect]:
         hints, self.spare = self.spare, []
@@ -449,8 +422,7 @@ class PutOp:
             quorum.fail(owner, "it has not acknowledged the write")
         asked = [owner for owner in quorum.yes if owner != state.node_id]
         quorum.yes = [owner for owner in quorum.yes if owner == state.node_id]
-        budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
-        head = self.id, state.version, budget_ms
+        head = self._head(state)
         return [Send(owner, Invalidate(*head, *self._part(owner))) for owner in asked]
 
     def _pause(self, state: NodeState) -> list[Effect]:
@@ -494,7 +466,3 @@ class PutOp:
             and records.are_single(self.records)
         )
         return Shown(self.keys, self.records, stored, asked, is_new=is_new)
-
-    def _end(self, code: FailedCode, detail: str) -> list[Effect]:
-        self.done = self.has_failed = True
-        return [answer(self.origin, self.quorum.failed_as(self.origin.id, code, detail))]

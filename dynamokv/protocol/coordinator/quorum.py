@@ -18,7 +18,9 @@ from itertools import chain
 from typing import TypeAlias
 
 from dynamokv.protocol import standing
+from dynamokv.protocol.effects import Coordinated, Effect, answer
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.protocol.process_state import NotAsked
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import NodeId, replicas_needed
@@ -222,3 +224,25 @@ def quorum_of(level: int, *owner_sets: tuple[NodeId, ...]) -> Quorum:
             following = owners.next_owners
             groups.append((following, replicas_needed(level, len(following))))
     return Quorum(*groups[0], groups[1:])
+
+
+class QuorumOperation(Coordinated):
+    """What gets, puts and atomic requests share as a ``PendingOperation``."""
+
+    is_light = replied = done = has_failed = no_room = False
+    epoch = 0
+    quorum = Quorum(NO_OWNERS, 0)  # before and between steps; no answer changes it
+
+    def waits_for(self, peer: bytes) -> bool:
+        """Whether this owner has neither answered nor failed."""
+        quorum = self.quorum
+        return peer in quorum.owners and peer not in quorum.yes and peer not in quorum.failed
+
+    def _head(self, state: NodeState) -> tuple[int, int, int]:
+        """The first fields of a message to an owner."""
+        budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
+        return self.id, state.version, budget_ms
+
+    def _end(self, code: FailedCode, detail: str) -> list[Effect]:
+        self.done = self.has_failed = True
+        return [answer(self.origin, self.quorum.failed_as(self.origin.id, code, detail))]

@@ -97,9 +97,8 @@ class TouchOp:
         level, names = request.level, [request.name]
         write = PutRequest(0, 0, budget_ms, level, False, False, 0, names, [b""], [])
         key, made = state.locate(request.name)[0], NewVersion(touched, b"")
-        put = TouchWrite.resumed(
-            self.id, self.origin, write, now, key=key, made=made, may_reissue=False
-        )
+        put = TouchWrite(self.id, self.origin, write, now)
+        put.resume(key, made, may_reissue=False)
         # The budget was rounded. With a later deadline than this request's, the put's last timer
         # would fire forever.
         put.deadline = put.turn = self.deadline

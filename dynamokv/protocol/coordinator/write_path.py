@@ -14,6 +14,7 @@ from dynamokv.protocol import standing
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import (
     LOCAL,
+    Coordinated,
     Effect,
     Origin,
     Send,
@@ -22,7 +23,7 @@ from dynamokv.protocol.effects import (
     Written,
     answer,
 )
-from dynamokv.protocol.lease_state.answers import HeldOperation, Shown
+from dynamokv.protocol.lease_state.answers import Shown
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import grows
 from dynamokv.wire.keys import partition_of
@@ -61,7 +62,7 @@ def replicate(
 
 
 def acknowledge(
-    state: NodeState, operation: HeldOperation, done: Message, shown: Shown
+    state: NodeState, operation: Coordinated, done: Message, shown: Shown
 ) -> list[Effect]:
     """Answer a request that has its quorum, once no holder of a read lease can show anything older
     than ``shown``. Without keys, it waits for none."""

@@ -20,12 +20,11 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass
 from math import inf
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from dynamokv.classes import NamedTuple
-from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer, refuse
+from dynamokv.protocol.effects import LOCAL, Coordinated, Effect, Origin, Send, answer, refuse
 from dynamokv.protocol.lease_state.copies import LeasedCopies
 from dynamokv.protocol.lease_state.grants import GrantedLease, Grants
 from dynamokv.protocol.process_state import ProcessState
@@ -53,29 +52,6 @@ TIME_IS_OVER: Final = (
 _CONFIRMING: Final = frozenset({m.Replicated, m.Siblings, m.Same})
 
 
-class HeldOperation(Protocol):
-    """The coordinator's operation: its last attempt, and its times in monotonic seconds."""
-
-    id: int
-    origin: Origin
-    began: float
-    deadline: float
-
-    @property
-    def request(self) -> Any: ...
-
-
-@dataclass(slots=True)
-class _Invalidation:
-    """The ``HeldOperation`` that stands for a former owner's put."""
-
-    id: int
-    origin: Origin
-    began: float
-    deadline: float
-    request: Invalidate
-
-
 class Shown(NamedTuple):
     """What an answer shows, and who has it.
 
@@ -100,7 +76,7 @@ NOTHING: Final = Shown((), (), (), ())
 class _Held(NamedTuple):
     """An answer, and the leases that it waits for. ``asked``: holders that got ``DropCopies``."""
 
-    operation: HeldOperation
+    operation: Coordinated
     message: m.Message
     shown: Shown
     leases: dict[NodeId, GrantedLease]
@@ -124,7 +100,7 @@ class HeldAnswers:
         self._copies = copies
         self._late = state.settings.read_lease * LATE_SHARE or inf
 
-    def answer(self, operation: HeldOperation, message: m.Message, shown: Shown) -> list[Effect]:
+    def answer(self, operation: Coordinated, message: m.Message, shown: Shown) -> list[Effect]:
         """Answer a request that has its quorum, now or when the holders have confirmed it."""
         state = self._state
         now, owners = state.clock.monotonic(), state.shared_owners or self._owners(shown.keys)
@@ -144,8 +120,9 @@ class HeldAnswers:
         state.idle_until = min(state.idle_until, self.due)
         return effects
 
-    def invalidate(self, id: int, peer: bytes, request: Invalidate) -> list[Effect]:
-        """Wait for the holders in place of a former owner. ``id``: a new one of this member."""
+    def invalidate(self, peer: bytes, request: Invalidate) -> list[Effect]:
+        """Wait for the holders in place of a former owner."""
+        id = self._state.new_id()
         try:
             self._owners(request.keys)
             for record in request.records:
@@ -154,7 +131,7 @@ class HeldAnswers:
             self._state.counters["poison_records"] += 1
             return refuse(peer, request.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
         now, origin = self._state.clock.monotonic(), Origin(peer, request.id)
-        operation = _Invalidation(id, origin, now, now + request.budget_ms / 1000, request)
+        operation = Coordinated(id, origin, request, now)
         shown = Shown(request.keys, request.records, (), ())
         return self.answer(operation, m.Replicated(request.id), shown)
 
@@ -202,7 +179,7 @@ class HeldAnswers:
         counters["held_answers_us"] += round((now - since) * 1_000_000)
         return self._release(operation, message, shown)
 
-    def _release(self, operation: HeldOperation, message: m.Message, shown: Shown) -> list[Effect]:
+    def _release(self, operation: Coordinated, message: m.Message, shown: Shown) -> list[Effect]:
         copies, began, origin = self._copies, operation.began, operation.origin
         if shown.is_read:
             copies.after_read(began, shown.keys, shown.records)

@@ -340,12 +340,7 @@ class Lifecycle:
         try:
             topology = decode(fields)
         except ValueError as error:
-            state.counters["poison_records"] += 1
-            return [
-                e.Report(
-                    "ring", "ERROR", f"ignored a damaged topology record from {peer.hex()}: {error}"
-                )
-            ]
+            return [e.Report("ring", "ERROR", state.damaged_topology(peer.hex(), error))]
         if state.topology is None:
             if not _names(topology, state.node_id):
                 return self.seeker.on_topology(state, topology, peer) if self.seeker else []

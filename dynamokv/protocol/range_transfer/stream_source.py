@@ -73,7 +73,7 @@ class StreamSource:
         peer, id, block, error = event
         self._reading.remove(peer)
         if block is None:
-            return refuse(peer, id, RefusedReason.STORAGE, error[: limits.TEXT_BYTES_MAX])
+            return refuse(peer, id, RefusedReason.STORAGE, error)
         return [Send(peer, BlockFetched(id, block.following, block.data))]
 
     def on_fetch_changes(self, state: NodeState, peer: bytes, ask: FetchChanges) -> list[Effect]:

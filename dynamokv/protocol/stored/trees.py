@@ -97,7 +97,7 @@ class PartitionTree:
         self._rows += summary.rows
         self._passing += summary.passing
 
-    def _apply_pending(self) -> None:
+    def _apply_pending(self) -> Tree:
         before, after = self._before, self.after
         self._before, self.after = {}, {}
         if self.written is not None:
@@ -111,6 +111,7 @@ class PartitionTree:
                 self.end_notes()
         for key, new in after.items():
             self._replace(key, before[key], new)
+        return self._tree
 
     def _replace(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
         self._tree.replace(key, records.digest(old), records.digest(new))
@@ -157,20 +158,16 @@ class PartitionTree:
         return passing
 
     def root(self) -> bytes:
-        self._apply_pending()
-        return self._tree.root()
+        return self._apply_pending().root()
 
     def branches(self) -> bytes:
-        self._apply_pending()
-        return self._tree.branches()
+        return self._apply_pending().branches()
 
     def leaves(self, branch: int) -> bytes:
-        self._apply_pending()
-        return self._tree.leaves(branch)
+        return self._apply_pending().leaves(branch)
 
     def encode(self) -> bytes:
-        self._apply_pending()
-        return self._tree.encode()
+        return self._apply_pending().encode()
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, PartitionTree):

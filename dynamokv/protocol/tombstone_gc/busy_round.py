@@ -66,7 +66,7 @@ class BusyRoundDriver(RoundDriver):
         time: int,
         partitions: Iterable[int],
     ) -> None:
-        super().__init__(state, state.trees, serve, time, partitions)
+        super().__init__(state, serve, time, partitions)
         self._notes = notes
         self._keys: list[bytes] = []
         self._after_pause: Callable[[], list[Effect]] | None = None

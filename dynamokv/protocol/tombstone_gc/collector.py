@@ -25,9 +25,8 @@ from dynamokv.protocol.effects import NO_ROWS, Effect, Send, Write, WriteBarrier
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.tombstone_gc.busy_round import BusyRoundDriver
 from dynamokv.protocol.tombstone_gc.horizon_gossip import HorizonGossip
-from dynamokv.protocol.tombstone_gc.interfaces import PendingHints, PendingReads, Trees
 from dynamokv.protocol.tombstone_gc.notes import ChangeNotes
-from dynamokv.protocol.tombstone_gc.read_barrier import ReadBarrier
+from dynamokv.protocol.tombstone_gc.read_barrier import PendingReads, ReadBarrier
 from dynamokv.protocol.tombstone_gc.resync import Resync
 from dynamokv.protocol.tombstone_gc.round import RoundDriver, agreed
 from dynamokv.protocol.tombstone_gc.sweeper import TombstoneSweeper
@@ -47,15 +46,11 @@ class TombstoneCollector:
         resync: brings partitions up to date whose horizon is behind.
     """
 
-    def __init__(
-        self, state: NodeState, trees: Trees, hints: PendingHints, reads: PendingReads
-    ) -> None:
+    def __init__(self, state: NodeState, reads: PendingReads) -> None:
         self.state = state
-        self.trees = trees
-        self.hints = hints
-        self.sweeper = TombstoneSweeper(state, trees)
+        self.sweeper = TombstoneSweeper(state)
         self.resync = Resync(state)
-        self.gossip = HorizonGossip(state, trees, self.sweeper, self.resync)
+        self.gossip = HorizonGossip(state, self.sweeper, self.resync)
         self._notes = ChangeNotes(state)
         # The partitions that have left a plain round, with their roots at its end.
         self._dropped: dict[int, bytes | None] = {}
@@ -121,18 +116,18 @@ class TombstoneCollector:
         if is_busy and all(features.supports(member, Feature.BUSY_ROUNDS) for member in others):
             self._driver = BusyRoundDriver(state, self._notes, self.serve_round, time, partitions)
         else:
-            self._driver = RoundDriver(state, self.trees, self.serve_round, time, partitions)
+            self._driver = RoundDriver(state, self.serve_round, time, partitions)
         return effects + self._after(self._driver.start())
 
     def _is_busy(self, partitions: list[int]) -> bool:
         """Whether one of these has left a plain round, and has been written since."""
         earlier = {p: self._dropped.pop(p) for p in partitions if p in self._dropped}
-        return any(self.trees.root(p) != root for p, root in earlier.items())
+        return any(self.state.trees.root(p) != root for p, root in earlier.items())
 
     def _collectable(self, time: int) -> list[int]:
         """Partitions that this member drives, and that have a dead row below this time. A partition
         without a scan result is scanned first."""
-        state, sweeper, trees = self.state, self.sweeper, self.trees
+        state, sweeper, trees = self.state, self.sweeper, self.state.trees
         found = []
         for partition, owners in enumerate(state.owners):
             if state.node_id not in owners or not trees.passing(partition):
@@ -153,7 +148,7 @@ class TombstoneCollector:
     def _after(self, effects: list[Effect]) -> list[Effect]:
         if self._driver is not None and self._driver.done:
             if type(self._driver) is RoundDriver:
-                self._dropped |= {p: self.trees.root(p) for p in self._driver.dropped}
+                self._dropped |= {p: self.state.trees.root(p) for p in self._driver.dropped}
             self._driver = None
         return effects
 
@@ -208,7 +203,7 @@ class TombstoneCollector:
             return [Write(NO_ROWS, agreed(state, peer, Agreed(message.id, [])))]
         is_busy, asked = type(message) is BusyRound, message.partitions
         same = asked if is_busy else self._same(peer, message, asked)
-        free = [p for p in same if not self.hints.holds(p)]
+        free = [p for p in same if not self.state.hints.holds(p)]
         rows = state.horizons.promise(message.time)
         done = agreed(state, peer, Agreed(message.id, free))
         if is_busy:
@@ -279,7 +274,7 @@ class TombstoneCollector:
         if peer == state.node_id:
             return partitions
         roots = dict(zip(message.partitions, message.roots, strict=False))
-        root_of: Callable[[int], bytes | None] = self.trees.root
+        root_of: Callable[[int], bytes | None] = self.state.trees.root
         if type(message) is BusyRound:
             root_of = self._notes.roots_below(message.time, partitions, message.keys).get
         return [

@@ -26,7 +26,6 @@ from __future__ import annotations
 from dynamokv.ports import Row
 from dynamokv.protocol.effects import Effect, Send, Write, WriteBarrier
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.tombstone_gc.interfaces import Trees
 from dynamokv.protocol.tombstone_gc.resync import Resync
 from dynamokv.protocol.tombstone_gc.sweeper import TombstoneSweeper
 from dynamokv.types import NodeId
@@ -36,11 +35,8 @@ from dynamokv.wire.rounds import Horizons
 class HorizonGossip:
     """Sends the horizons of one member, and handles those of others."""
 
-    def __init__(
-        self, state: NodeState, trees: Trees, sweeper: TombstoneSweeper, resync: Resync
-    ) -> None:
+    def __init__(self, state: NodeState, sweeper: TombstoneSweeper, resync: Resync) -> None:
         self.state = state
-        self.trees = trees
         self.sweeper = sweeper
         self.resync = resync
 
@@ -71,7 +67,7 @@ class HorizonGossip:
             partitions,
             [horizons.adopted[p] for p in partitions],
             [horizons.collected.get(p, 0) for p in partitions],
-            [self.trees.root(p) or b"" for p in partitions],
+            [self.state.trees.root(p) or b"" for p in partitions],
         )
 
     def on_horizons(self, peer: bytes, message: Horizons) -> list[Effect]:
@@ -129,7 +125,7 @@ class HorizonGossip:
                 continue
             if not self.state.agrees(partition, message.epoch) or self.state.is_moving(partition):
                 continue
-            if self.trees.root(partition) == root:
+            if self.state.trees.root(partition) == root:
                 horizons.fence(partition, horizon, peer)
                 same.append(at)
             else:
@@ -147,7 +143,7 @@ class HorizonGossip:
             horizon = message.horizons[at]
             if not horizons.is_fenced(partition, horizon, peer, drawn):
                 continue
-            if self.trees.root(partition) == message.trees[at]:
+            if self.state.trees.root(partition) == message.trees[at]:
                 rows.append(horizons.adopt(partition, horizon))
                 times[partition] = message.collected[at]
             else:

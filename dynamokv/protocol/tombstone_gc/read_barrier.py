@@ -16,12 +16,19 @@ Rules:
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from typing import Protocol
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
-from dynamokv.protocol.tombstone_gc.interfaces import PendingReads
 from dynamokv.wire.rounds import Agreed
+
+
+class PendingReads(Protocol):
+    def partitions_read(self, partitions: Collection[int], before: int) -> set[int]:
+        """The partitions, among these, that unanswered reads with ids below ``before`` need. No
+        such read repairs a key in the other partitions afterwards."""
+        ...
 
 
 class _HeldAnswer(NamedTuple):

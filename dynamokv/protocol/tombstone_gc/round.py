@@ -45,7 +45,6 @@ from collections.abc import Callable, Iterable
 from dynamokv import limits
 from dynamokv.protocol.effects import Effect, Send, WriteBarrier
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.tombstone_gc.interfaces import Trees
 from dynamokv.types import NodeId
 from dynamokv.wire.rounds import Agreed, BusyRound, Round, RoundStep
 
@@ -63,7 +62,7 @@ class RoundDriver:
     """
 
     def __init__(
-        self, state: NodeState, trees: Trees, serve: Serve, time: int, partitions: Iterable[int]
+        self, state: NodeState, serve: Serve, time: int, partitions: Iterable[int]
     ) -> None:
         self.state = state
         self.epoch = state.epoch
@@ -73,7 +72,6 @@ class RoundDriver:
         self.step = RoundStep.SETTLE
         self.deadline = 0.0
         self.done = False
-        self._trees = trees
         self._serve = serve
         self._id = 0
         self._roots: dict[int, bytes] = {}
@@ -122,7 +120,7 @@ class RoundDriver:
         return self.left - self._roots.keys()
 
     def _present_roots(self) -> dict[int, bytes]:
-        roots = {partition: self._trees.root(partition) for partition in self.left}
+        roots = {partition: self.state.trees.root(partition) for partition in self.left}
         return {partition: root for partition, root in roots.items() if root is not None}
 
     def _drop(self, partitions: set[int]) -> list[Effect]:

@@ -19,7 +19,6 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.effects import Effect, Write
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.tombstone_gc.interfaces import Trees
 from dynamokv.wire import horizon_rules
 from dynamokv.wire import keys as row_keys
 
@@ -61,16 +60,15 @@ class TombstoneSweeper:
         due: when ``step`` has something to do, in the clock's monotonic seconds.
     """
 
-    def __init__(self, state: NodeState, trees: Trees) -> None:
+    def __init__(self, state: NodeState) -> None:
         self.state = state
-        self.trees = trees
         self.scan_results: dict[int, ScanResult] = {}
         self.due = NEVER
         self._passes: dict[int, _Pass] = {}
 
     def begin(self, partition: int) -> None:
         start = row_keys.partition_range(partition)[0]
-        root = self.trees.root(partition)
+        root = self.state.trees.root(partition)
         self._passes[partition] = _Pass(start, self.state.hybrid.last, root)
         self.due = min(self.due, self.state.clock.monotonic())
 

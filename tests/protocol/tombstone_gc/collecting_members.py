@@ -35,7 +35,7 @@ X, Y = Actor(b"actor xx"), Actor(b"actor yy")
 
 
 class ShownTrees:
-    """``views.Trees`` that looks at the rows themselves."""
+    """``MerkleTrees`` that looks at the rows themselves."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
@@ -55,7 +55,7 @@ class ShownTrees:
 
 
 class KeptHints:
-    """``views.Hints`` of partitions that the test names."""
+    """``HintStore`` of partitions that the test names."""
 
     def __init__(self) -> None:
         self.partitions: set[int] = set()
@@ -97,8 +97,9 @@ class Seat:
         self.state.adopt(council.topology)
         self.state.up = {mb.node_id for mb in council.topology.members}
         self.state.last_id = number * 1000
-        views = self.trees, self.hints, self.reads
-        self.collector = TombstoneCollector(self.state, *views)
+        self.state.hints = self.hints
+        self.state.trees.root, self.state.trees.passing = self.trees.root, self.trees.passing
+        self.collector = TombstoneCollector(self.state, self.reads)
         self.state.topology_listeners.append(self.collector.on_topology_changed)
 
     def do(self, effects: list[Effect]) -> None:

@@ -12,7 +12,6 @@ from dynamokv.merkle.tree import Tree
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.stored import trees
 from dynamokv.protocol.tombstone_gc import busy_round
-from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire import messages as m
 from dynamokv.wire.blocks import BlockSummary
@@ -56,7 +55,7 @@ class BusyCouncil(Council):
             for partition in list(state.trees.unknown):
                 state.trees.begin_empty(partition)
             seat.store.change_listener = state.trees
-            seat.collector = TombstoneCollector(state, state.trees, seat.hints, seat.reads)
+            del state.trees.root, state.trees.passing
             seat.collector.state.features.levels = dict.fromkeys(self.by_id, level)
         self.tombstone, self.hot, self.key = self.keys_in(self.partition, 3)
         self.owners = [self.by_id[it] for it in self.driver.state.owners[self.partition]]

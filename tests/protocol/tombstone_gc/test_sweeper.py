@@ -107,7 +107,7 @@ def test_what_is_written_meanwhile_is_not_taken_away() -> None:
 
 def test_a_sweeper_begins_once_for_each_partition() -> None:
     seat = Council().driver
-    sweeper = TombstoneSweeper(seat.state, seat.trees)
+    sweeper = TombstoneSweeper(seat.state)
     sweeper.begin(3)
     sweeper.begin(3)
     assert sweeper.step(sweeper.due) == []

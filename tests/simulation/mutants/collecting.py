@@ -201,7 +201,7 @@ ROUNDS: Final = (
     Mutant(
         "hints do not hold a round up",
         "nothing goes while somebody keeps a hint of its partition",
-        (Edit(TombstoneCollector._settle, "if not self.hints.holds(p)", ""),),
+        (Edit(TombstoneCollector._settle, "if not self.state.hints.holds(p)", ""),),
         trial=nothing_deleted_returns,
     ),
 )
