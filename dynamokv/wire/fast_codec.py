@@ -248,7 +248,9 @@ def _read_atomic_done(fields: list[Any]) -> Any:
 _HEAD: Final = (int, int, int)
 _CALL: Final = (list, int, bytes, int, int, bool, bytes, bool)
 
-_READERS: Final[dict[tuple[Any, ...], Callable[[list[Any]], Any]]] = {
+_Reader = Callable[[list[Any]], Any]
+
+_READERS: Final[dict[tuple[Any, ...], _Reader]] = {
     (TAG_OF[kind], list, int, *types): reader
     for kind, types, reader in (
         (Replicate, (*_HEAD, list, list), _read_for_replica),
@@ -264,7 +266,7 @@ _READERS: Final[dict[tuple[Any, ...], Callable[[list[Any]], Any]]] = {
 }
 """By the tag of an item, its type, and the types of its fields. So one lookup checks them all."""
 
-_reader_of: Final = _READERS.get
+_reader_of: Final[Callable[[Any, _Reader], _Reader]] = _READERS.get
 
 
 def read(fields: Any) -> Message:
