@@ -95,6 +95,7 @@ def up(pair: Pair) -> None:
         assert side.state.topology is not None
         two = tuple(tuple(o for o in owners if o != third) for owners in side.state.owners)
         side.state.topology = replace(side.state.topology, owners=two)
+        side.state.owners = two
 
 
 def test_what_cannot_be_read_is_brought_back_and_then_read_again() -> None:
