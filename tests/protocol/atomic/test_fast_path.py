@@ -92,12 +92,42 @@ def test_both_ways_do_the_same(first):
     assert min(held, usual[FastForward], usual[FastProposal], usual[FastRead]) > 10
 
 
-def test_a_row_that_breaks_during_a_clients_read_is_not_shown():
+@pytest.mark.parametrize("quarantines", [False, True])
+def test_a_row_that_breaks_during_a_clients_read_is_not_shown(quarantines):
     one = Coordinator()
     one.put()
     request = requests.read(id=9, epoch=one.state.version, names=[one.name_])
     [(peer, claim)] = sent(atomic.Claim, one.receive(CLIENT, request)).items()
     assert type(one.node.pending.operations[claim.id]) is FastRead
+    one.store.disk.quarantines = quarantines
     one.store.disk.damaged.add(one.key)
     [answer] = of(e.Send, one.receive(peer, m.Same(claim.id)))
     assert answer.message.code == m.FailedCode.READ_FAILED
+
+
+def test_nothing_is_proposed_over_a_row_whose_read_finds_the_damage():
+    one = Coordinator()
+    one.put()
+    one.store.disk.quarantines = False
+    one.store.disk.damaged.add(one.key)
+    assert not sent(atomic.Propose, one.ask(requests.write()))
+    assert one.state.counters["damaged_reads"] == 1
+
+
+@pytest.mark.parametrize("writable", [False, True])
+def test_a_member_whose_disk_refuses_forwards_on_the_general_path(writable):
+    one = Coordinator()
+    names = (atomic_name(b"", b"%d" % number) for number in range(99))
+    one.name_ = next(name for name in names if one.owners_of(name)[0] != one.me)
+    one.state.slow.clear()
+    one.state.writable = writable
+    [request] = sent(m.AtomicRequest, one.ask(requests.write())).values()
+    assert (type(one.node.pending.operations[request.id]) is FastForward) == writable
+
+
+@pytest.mark.parametrize("fast_path", [False, True])
+def test_a_request_that_arrives_twice_begins_once(fast_path):
+    one = Coordinator(fast_path=fast_path)
+    request = requests.write()._replace(id=9, epoch=one.state.version, names=[one.name_])
+    assert sent(atomic.Claim, one.receive(CLIENT, request))
+    assert one.receive(CLIENT, request) == []

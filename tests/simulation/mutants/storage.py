@@ -60,12 +60,7 @@ COMMITS: Final = (
     Mutant(
         "a finished write hides the one behind it",
         "the newest record of a key is the one that was decided last",
-        (
-            Edit(
-                CommitQueue._committed,
-                "dict(self._rows)", "{}"
-            ),
-        ),
+        (Edit(CommitQueue._committed, "dict(self._rows)", "{}"),),
     ),
     Mutant(
         "visible before it is on the disk",
