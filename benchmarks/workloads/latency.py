@@ -31,7 +31,7 @@ from benchmarks.harness.report import shown
 from benchmarks.workloads import peers
 from dynamokv.limits import KiB, MiB
 
-RATES: Final = (8000, 4000, 2000, 1000, 500)
+RATES: Final = (8000, 4000, 2500, 2000, 1000, 500)
 """Calls per second of all processes together."""
 
 FLUSHING_RATE_MIN: Final = 2000
